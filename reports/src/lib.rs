@@ -14,6 +14,7 @@ pub mod outline;
 pub mod page;
 mod plot;
 pub mod record;
+pub mod servers;
 pub mod sizing;
 pub mod story;
 pub mod summary;

@@ -126,6 +126,41 @@ fn y(place: f64) -> f64 {
     TOP + (1.0 - place.clamp(0.0, 1.0)) * (SIZE.1 - MARGIN.1 - TOP)
 }
 
+/// A logarithmic axis.
+pub struct Scale {
+    from: f64,
+    to: f64,
+}
+
+impl Scale {
+    /// One on which both figures lie.
+    pub fn new(least: u64, most: u64) -> Scale {
+        let (from, to) = ((least.max(1) as f64).log10(), (most as f64).log10());
+        // Room to see a difference of a tenth, and no more where all is the same.
+        Scale { from: from - 0.02, to: to.max(from + 0.1) + 0.02 }
+    }
+
+    /// Where a figure lies, as a share of the axis.
+    pub fn place(&self, value: u64) -> f64 {
+        ((value.max(1) as f64).log10() - self.from) / (self.to - self.from)
+    }
+
+    /// Round figures along it.
+    pub fn marks(&self) -> impl Iterator<Item = u64> {
+        let decades = (0..18).map(|power| 10_u64.pow(power));
+        let steps: &[u64] = match self.to - self.from {
+            ..0.4 => {
+                &[10, 11, 12, 13, 14, 16, 18, 20, 22, 25, 28, 32, 36, 40, 45, 50, 60, 70, 80, 90]
+            }
+            ..1.3 => &[10, 15, 20, 30, 40, 50, 70],
+            ..4.0 => &[10, 20, 50],
+            _ => &[10],
+        };
+        let marks = decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10));
+        marks.filter(|value| *value > 0 && (0.0..=1.0).contains(&self.place(*value)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,6 +7,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use detcd::shell::usage::thread_cpu_time;
 use detsim_reports::record::{
     Blob, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Put, Range,
     Time,
@@ -125,13 +126,6 @@ pub fn table(figures: &[Figure]) -> String {
     table
 }
 
-/// Processor time of this thread.
-fn cpu_time() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
-}
-
 /// A measurement under way.
 struct Measured {
     name: String,
@@ -160,7 +154,7 @@ impl Measured {
             began: world.now(),
             counts: world.counts(),
             world,
-            cpu: cpu_time(),
+            cpu: thread_cpu_time(),
         }
     }
 
@@ -249,7 +243,7 @@ impl Measured {
             simulated,
             operations: self.ended,
             counts: (steps - self.counts.0, events - self.counts.1),
-            cpu: cpu_time().saturating_sub(self.cpu),
+            cpu: thread_cpu_time().saturating_sub(self.cpu),
             checking: Duration::ZERO,
             hash,
         };
@@ -267,9 +261,9 @@ struct Recorded {
 impl Figure {
     /// Checks what was recorded, which has no findings.
     fn checked(&mut self, history: &History, internals: &Internals, selection: &Selection) {
-        let before = cpu_time();
+        let before = thread_cpu_time();
         let reports = check::all(history, Some(internals), selection);
-        self.checking = cpu_time().saturating_sub(before);
+        self.checking = thread_cpu_time().saturating_sub(before);
         let findings = |report: &CheckReport| report.findings.first().cloned();
         let found = reports.iter().find_map(findings);
         assert!(found.is_none(), "a healthy run has no findings: {found:?}");

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::{Figures, Spread};
 use crate::html::{document, escape, seconds};
-use crate::plot::{Line, Plot, Point};
+use crate::plot::{Line, Plot, Point, Scale};
 
-const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sizing.css"));
+const STYLE: &str = concat!(include_str!("../page.css"), include_str!("../measured.css"));
 
 /// Points of a curve.
 const POINTS: usize = 100;
@@ -358,39 +358,6 @@ impl Row {
             value => self.unit.show(value),
         };
         Some([half, most, all].map(show))
-    }
-}
-
-/// A logarithmic axis.
-struct Scale {
-    from: f64,
-    to: f64,
-}
-
-impl Scale {
-    fn new(least: u64, most: u64) -> Scale {
-        let (from, to) = ((least as f64).log10(), (most as f64).log10());
-        // Room to see a difference of a tenth, and no more where all is the same.
-        Scale { from: from - 0.02, to: to.max(from + 0.1) + 0.02 }
-    }
-
-    fn place(&self, value: u64) -> f64 {
-        ((value.max(1) as f64).log10() - self.from) / (self.to - self.from)
-    }
-
-    /// Round figures along it.
-    fn marks(&self) -> impl Iterator<Item = u64> {
-        let decades = (0..18).map(|power| 10_u64.pow(power));
-        let steps: &[u64] = match self.to - self.from {
-            ..0.4 => {
-                &[10, 11, 12, 13, 14, 16, 18, 20, 22, 25, 28, 32, 36, 40, 45, 50, 60, 70, 80, 90]
-            }
-            ..1.3 => &[10, 15, 20, 30, 40, 50, 70],
-            ..4.0 => &[10, 20, 50],
-            _ => &[10],
-        };
-        let marks = decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10));
-        marks.filter(|value| *value > 0 && (0.0..=1.0).contains(&self.place(*value)))
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::time::{ClockId, clock_gettime};
 
 /// Processor time in user mode and in the kernel.
 pub fn cpu_time(process: impl Display) -> Option<Duration> {
@@ -14,6 +15,12 @@ pub fn cpu_time(process: impl Display) -> Option<Duration> {
     let mut ticks = || fields.next()?.parse::<u64>().ok();
     let ticks = ticks()? + ticks()?;
     Some(Duration::from_nanos(ticks * 1_000_000_000 / clock_ticks_per_second()))
+}
+
+/// Processor time of the thread that asks.
+pub fn thread_cpu_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Bytes of memory that it has, and not only may have.

@@ -5,8 +5,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use detcd::shell::usage::thread_cpu_time;
 use detsim_reports::record::{Finding, RunRecord, Severity, Time, Verdict};
-use rustix::time::{ClockId, clock_gettime};
 
 use super::interrupt::Interrupt;
 use super::library::Loaded;
@@ -124,7 +124,7 @@ pub fn simulate(scenario: &Loaded, seed: u64) -> RunRecord {
 pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
     let script = &job.scenario.script;
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
-    let began = thread_cpu_ns();
+    let began = thread_cpu_time();
     let ran = catch_unwind(AssertUnwindSafe(|| {
         let mut world = choice.make(job.seed, script)?;
         if keep == Keep::Trace {
@@ -143,14 +143,9 @@ pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<St
             (broken(&setup, what), Vec::new())
         }
     };
-    record.cpu_ns = thread_cpu_ns().saturating_sub(began);
+    record.cpu_ns = thread_cpu_time().saturating_sub(began).as_nanos() as u64;
     record.binary = binary::digest().to_owned();
     (record, trace)
-}
-
-fn thread_cpu_ns() -> u64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
 /// The record of a run that the harness itself could not do.

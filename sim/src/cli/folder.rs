@@ -113,6 +113,15 @@ impl Folder {
         Ok(path)
     }
 
+    /// Writes the page of a measurement, which shows the command line, and prints where it is.
+    pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
+        let words: Vec<String> = std::env::args().skip(1).collect();
+        let page = self.put("index.html", page(&format!("detsim {}", words.join(" "))));
+        let page = page.map_err(|error| Usage(format!("the page cannot be written: {error}")))?;
+        println!("\n{}", shown(&page));
+        Ok(())
+    }
+
     /// What a file holds that was written here, if it was.
     pub fn read(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.directory.join(name)).ok()

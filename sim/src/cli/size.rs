@@ -14,7 +14,7 @@ use detsim_reports::sizing::report::{Fault, Report, Run, Setting};
 use super::campaign::{Job, Keep, run_one};
 use super::folder::{Folder, write};
 use super::interrupt::Interrupt;
-use super::library::{Loaded, read, shown};
+use super::library::{Loaded, read};
 use super::progress::{self, Goal};
 use super::seeds::{self, Seeds};
 use super::worlds::{Choice, Where};
@@ -282,10 +282,7 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         write(file, report.csv())
             .map_err(|error| Usage(format!("--csv: {}: {error}", file.display())))?;
     }
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let page = folder.put("index.html", report.page(&format!("detsim {}", words.join(" "))));
-    let page = page.map_err(|error| Usage(format!("the page cannot be written: {error}")))?;
-    println!("\n{}", shown(&page));
+    folder.put_page(|command| report.page(command))?;
     Ok(interrupt.code(0))
 }
 

@@ -1,4 +1,5 @@
-//! A gRPC connection over a socket, which calls one method and counts what comes back.
+//! A gRPC connection over a socket. Calls that begin together leave in one write, as gRPC's own
+//! libraries send them.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -9,33 +10,20 @@ use detcd_wire::grpc::{Channel, Ending, Fields, Told};
 /// What a server may send at once: more than it will.
 const WINDOW_BYTES: u32 = (1 << 31) - 1;
 
-/// A connection that calls one method.
+/// A connection.
 #[derive(Debug)]
 pub struct Caller {
     socket: TcpStream,
     channel: Channel,
-    method: &'static str,
-    told: Vec<Told>,
-}
-
-/// What arrived for a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Arrived {
-    /// Whole messages.
-    pub messages: u32,
-    /// The call is over.
-    pub is_over: bool,
+    buffer: Vec<u8>,
 }
 
 impl Caller {
-    /// Connects, to call this method.
-    pub fn connect(address: &str, method: &'static str) -> io::Result<Caller> {
+    /// Connects.
+    pub fn connect(address: &str) -> io::Result<Caller> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
-        let channel = Channel::new(WINDOW_BYTES);
-        let mut caller = Caller { socket, channel, method, told: Vec::new() };
-        caller.send()?;
-        Ok(caller)
+        Ok(Caller { socket, channel: Channel::new(WINDOW_BYTES), buffer: vec![0; 1 << 16] })
     }
 
     /// Where it can be waited for.
@@ -43,45 +31,38 @@ impl Caller {
         self.socket.as_fd()
     }
 
-    /// Begins a call with one message, with what stands before it. One that is not closed may be
-    /// answered for ever.
-    pub fn call(&mut self, message: &[u8], closes: bool) -> io::Result<()> {
-        let stream = self.channel.call(self.method, Fields::new());
-        self.channel.say(stream, message, closes);
-        self.send()
+    /// Begins a call with its only message, framed; returns its stream.
+    pub fn call(&mut self, method: &'static str, message: &[u8]) -> u32 {
+        let stream = self.channel.call(method, Fields::new());
+        self.channel.say(stream, message, true);
+        stream
     }
 
-    fn send(&mut self) -> io::Result<()> {
-        let written = self.channel.take_output();
-        if written.is_empty() { Ok(()) } else { self.socket.write_all(&written) }
+    /// Writes what waits.
+    pub fn flush(&mut self) -> io::Result<()> {
+        self.socket.write_all(&self.channel.take_output())
     }
 
-    /// Takes what has arrived, once there is something.
-    pub fn receive(&mut self) -> io::Result<Arrived> {
-        let mut buffer = [0; 1 << 14];
-        let size = self.socket.read(&mut buffer)?;
+    /// Takes what has arrived, once there is something. A call that failed is an error.
+    pub fn receive(&mut self) -> io::Result<Vec<Told>> {
+        let size = self.socket.read(&mut self.buffer)?;
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));
         }
-        self.channel.receive(&buffer[..size], &mut self.told).map_err(io::Error::other)?;
-        let mut arrived = Arrived::default();
-        for told in self.told.drain(..) {
+        let mut all = Vec::new();
+        self.channel.receive(&self.buffer[..size], &mut all).map_err(io::Error::other)?;
+        for told in &all {
             match told {
-                Told::Message { stream, bytes, .. } => {
-                    self.channel.took(stream, bytes);
-                    arrived.messages += 1;
-                }
-                Told::Ended { ending: Ending::Done, .. } => arrived.is_over = true,
+                Told::Message { stream, bytes, .. } => self.channel.took(*stream, *bytes),
                 Told::Ended { ending: Ending::Failed(text), .. } => {
-                    return Err(io::Error::other(text));
+                    return Err(io::Error::other(text.clone()));
                 }
                 Told::Ended { ending: Ending::Unheard, .. } | Told::Leaving => {
                     return Err(io::Error::other("the server takes no further calls"));
                 }
-                Told::Ready => {}
+                Told::Ended { ending: Ending::Done, .. } | Told::Ready => {}
             }
         }
-        self.send()?;
-        Ok(arrived)
+        Ok(all)
     }
 }

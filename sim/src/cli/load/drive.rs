@@ -1,14 +1,15 @@
 //! Calls in a row: as fast as they are answered, or at moments that do not wait for answers.
 #![allow(clippy::disallowed_types, reason = "real servers answer in real time")]
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
-use detcd_wire::grpc::framed;
+use detcd_wire::grpc::{Told, framed};
+use prost::Message as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::caller::Caller;
@@ -16,14 +17,19 @@ use super::caller::Caller;
 /// A server that says nothing for so long will never.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Bytes of a value.
-const VALUE_BYTES: usize = 256;
+/// What is written.
+pub const VALUE: &[u8] = &[b'v'; 256];
+
+/// Keys that calls go through; so many calls meet each once.
+pub const KEYS: u64 = 100_000;
 
 /// What clients ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// Writes of ever new keys.
+    /// Writes.
     Put,
+    /// Writes, each of which lasts until so many watchers have seen it.
+    PutWatched(usize),
     /// Reads that the cluster agrees on.
     Get,
     /// Reads of what one member has.
@@ -31,29 +37,22 @@ pub enum Ask {
 }
 
 impl Ask {
-    fn method(self) -> &'static str {
-        match self {
-            Ask::Put => "/etcdserverpb.KV/Put",
-            Ask::Get | Ask::GetSerializable => "/etcdserverpb.KV/Range",
-        }
-    }
-
-    /// The nth request, where so many keys are there already.
-    fn request(self, number: u64, keys: u64) -> Bytes {
-        if self == Ask::Put {
-            let value = vec![b'v'; VALUE_BYTES].into();
-            let key = key(keys + number);
-            return framed(&pb::PutRequest { key, value, ..Default::default() });
-        }
-        let serializable = self == Ask::GetSerializable;
+    /// The method and the message of the nth call.
+    fn request(self, number: u64) -> (&'static str, Bytes) {
         // A large prime leads through all keys in no order.
-        let key = key(number * 7_919 % keys.max(1));
-        framed(&pb::RangeRequest { key, serializable, ..Default::default() })
+        let key = format!("key{:012}", number * 7_919 % KEYS).into();
+        match self {
+            Ask::Put | Ask::PutWatched(_) => {
+                let put = pb::PutRequest { key, value: VALUE.into(), ..Default::default() };
+                ("/etcdserverpb.KV/Put", framed(&put))
+            }
+            Ask::Get | Ask::GetSerializable => {
+                let serializable = self == Ask::GetSerializable;
+                let range = pb::RangeRequest { key, serializable, ..Default::default() };
+                ("/etcdserverpb.KV/Range", framed(&range))
+            }
+        }
     }
-}
-
-fn key(number: u64) -> Bytes {
-    format!("key{number:012}").into()
 }
 
 /// When calls begin.
@@ -66,106 +65,127 @@ pub enum Pace {
     Open(u64),
 }
 
-/// What became of it.
-#[derive(Clone, Debug, Default)]
-pub struct Answers {
-    /// How long each took, in ascending order.
-    pub latencies: Vec<Duration>,
-    /// From the first call to the last answer.
-    pub took: Duration,
-}
-
-impl Answers {
-    /// How long so many of a thousand took at most.
-    pub fn quantile(&self, permille: usize) -> Duration {
-        let place = self.latencies.len() * permille / 1_000;
-        self.latencies.get(place).or(self.latencies.last()).copied().unwrap_or_default()
-    }
-}
-
-/// One client.
-struct Client {
-    caller: Caller,
-    /// Since when it waits.
-    since: Option<Instant>,
-    messages: u32,
-}
-
-/// Who is to be asked, and how.
+/// What is asked, and how.
 #[derive(Clone, Copy, Debug)]
-pub struct Load<'a> {
-    /// The members, each for its share of the clients.
-    pub addresses: &'a [String],
+pub struct Load {
     pub clients: usize,
     pub ask: Ask,
     pub pace: Pace,
-    /// Keys that are there.
-    pub keys: u64,
+    /// No call begins after this time, or after so many.
+    pub time: Duration,
+    pub calls_max: u64,
 }
 
-impl Load<'_> {
-    /// Lets clients ask until a time is over, or so many calls were made.
-    pub fn drive(&self, time: Duration, calls_max: u64) -> io::Result<Answers> {
-        let connect = |place: usize| {
-            let address = &self.addresses[place % self.addresses.len()];
-            let caller = Caller::connect(address, self.ask.method())?;
-            Ok(Client { caller, since: None, messages: 0 })
+/// A call: the place of its connection, and its stream.
+type CallId = (usize, u32);
+
+/// Clients that are connected.
+pub struct Clients {
+    load: Load,
+    callers: Vec<Caller>,
+    /// The connection of each client that has no call under way.
+    idle: VecDeque<usize>,
+    /// When the calls were due that have no answer yet.
+    waiting: BTreeMap<CallId, Instant>,
+    /// Calls that have theirs, with their connections, until all watchers have seen as many.
+    answered: VecDeque<(usize, Instant)>,
+    /// How many events each watch has seen since it was created.
+    events: BTreeMap<CallId, usize>,
+}
+
+impl Clients {
+    /// Clients and watchers share at most so many connections, which go to the members in turn.
+    pub fn connect(load: Load, addresses: &[String], connections: usize) -> io::Result<Clients> {
+        let watchers = if let Ask::PutWatched(watchers) = load.ask { watchers } else { 0 };
+        let connections = connections.min(load.clients + watchers);
+        let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it));
+        let mut places = (0..connections).cycle();
+        let mut clients = Clients {
+            load,
+            callers: callers.collect::<io::Result<_>>()?,
+            idle: places.by_ref().take(load.clients).collect(),
+            waiting: BTreeMap::new(),
+            answered: VecDeque::new(),
+            events: BTreeMap::new(),
         };
-        let mut clients = (0..self.clients).map(connect).collect::<io::Result<Vec<_>>>()?;
-        let mut idle: VecDeque<usize> = (0..clients.len()).collect();
-        let (began, mut calls, mut answers) = (Instant::now(), 0, Answers::default());
+        let (key, range_end) = ("key".into(), "kez".into());
+        let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
+        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        for place in places.take(watchers) {
+            clients.callers[place].call("/etcdserverpb.Watch/Watch", &framed(&create));
+        }
+        while clients.events.len() < watchers {
+            clients.exchange(None)?;
+        }
+        Ok(clients)
+    }
+
+    /// Makes the calls. Returns how long each took, in nanoseconds.
+    pub fn drive(&mut self) -> io::Result<Vec<u64>> {
+        let Load { clients, ask, pace, time, calls_max } = self.load;
+        let (began, mut calls, mut latencies) = (Instant::now(), 0, Vec::new());
         loop {
-            let is_over = began.elapsed() >= time || calls >= calls_max;
-            if is_over && idle.len() == clients.len() {
-                break;
-            }
-            let mut next = None;
-            while !is_over && let Some(place) = idle.front().copied() {
-                let due = match self.pace {
-                    Pace::Closed => Instant::now(),
+            let (now, mut next) = (Instant::now(), None);
+            while now - began < time
+                && calls < calls_max
+                && let Some(place) = self.idle.front().copied()
+            {
+                let due = match pace {
+                    Pace::Closed => now,
                     Pace::Open(rate) => began + Duration::from_nanos(calls * 1_000_000_000 / rate),
                 };
-                if due > Instant::now() {
+                if due > now {
                     next = Some(due);
                     break;
                 }
-                idle.pop_front();
-                let client = &mut clients[place];
-                client.caller.call(&self.ask.request(calls, self.keys), true)?;
-                (client.since, client.messages) = (Some(due), 0);
+                self.idle.pop_front();
+                let (method, message) = ask.request(calls);
+                self.waiting.insert((place, self.callers[place].call(method, &message)), due);
                 calls += 1;
-                if calls >= calls_max {
-                    break;
-                }
             }
-            for place in wait(clients.iter().map(|client| &client.caller), next)? {
-                let client = &mut clients[place];
-                let arrived = client.caller.receive()?;
-                client.messages += arrived.messages;
-                if arrived.is_over
-                    && let Some(since) = client.since.take()
-                {
-                    if client.messages == 0 {
-                        return Err(io::Error::other("the server refused a request"));
+            if next.is_none() && self.idle.len() == clients {
+                return Ok(latencies);
+            }
+            self.exchange(next)?;
+            let (now, seen) = (Instant::now(), self.events.values().copied().min());
+            while seen.is_none_or(|seen| latencies.len() < seen)
+                && let Some((place, due)) = self.answered.pop_front()
+            {
+                latencies.push((now - due).as_nanos() as u64);
+                self.idle.push_back(place);
+            }
+        }
+    }
+
+    /// Sends what waits, and takes what arrives first, but waits only until a moment.
+    fn exchange(&mut self, until: Option<Instant>) -> io::Result<()> {
+        self.callers.iter_mut().try_for_each(Caller::flush)?;
+        for place in wait(&self.callers, until)? {
+            for told in self.callers[place].receive()? {
+                match told {
+                    Told::Message { stream, .. } if self.waiting.contains_key(&(place, stream)) => {
                     }
-                    answers.latencies.push(since.elapsed());
-                    idle.push_back(place);
+                    Told::Message { stream, message, .. } => {
+                        let events = pb::WatchResponse::decode(message)?.events.len();
+                        *self.events.entry((place, stream)).or_default() += events;
+                    }
+                    Told::Ended { stream, .. } => {
+                        let due = self.waiting.remove(&(place, stream));
+                        let due = due.ok_or_else(|| io::Error::other("a watch has ended"))?;
+                        self.answered.push_back((place, due));
+                    }
+                    Told::Ready | Told::Leaving => {}
                 }
             }
         }
-        answers.took = began.elapsed();
-        answers.latencies.sort_unstable();
-        Ok(answers)
+        Ok(())
     }
 }
 
 /// Waits until somebody has received something, or until a moment; says who.
-fn wait<'a>(
-    callers: impl Iterator<Item = &'a Caller>,
-    until: Option<Instant>,
-) -> io::Result<Vec<usize>> {
+fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     let mut sockets: Vec<PollFd<'_>> =
-        callers.map(|caller| PollFd::from_borrowed_fd(caller.socket(), PollFlags::IN)).collect();
+        callers.iter().map(|it| PollFd::from_borrowed_fd(it.socket(), PollFlags::IN)).collect();
     let left = until.map_or(SILENCE, |until| until.saturating_duration_since(Instant::now()));
     let limit = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() };
     let ready = poll(&mut sockets, Some(&limit))?;
@@ -174,44 +194,4 @@ fn wait<'a>(
     }
     let sockets = sockets.iter().enumerate();
     Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(place, _)| place).collect())
-}
-
-/// Writes one key again and again, each time until all watchers have seen it.
-pub fn watched(addresses: &[String], watchers: usize, time: Duration) -> io::Result<Answers> {
-    let watched = key(0);
-    let create = pb::WatchCreateRequest { key: watched.clone(), ..Default::default() };
-    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut callers = Vec::new();
-    for place in 0..watchers {
-        let address = &addresses[place % addresses.len()];
-        let mut caller = Caller::connect(address, "/etcdserverpb.Watch/Watch")?;
-        caller.call(&framed(&create), false)?;
-        callers.push(caller);
-    }
-    gather(&mut callers, 1)?;
-    callers.push(Caller::connect(&addresses[0], Ask::Put.method())?);
-    let value = vec![b'v'; VALUE_BYTES].into();
-    let put = framed(&pb::PutRequest { key: watched, value, ..Default::default() });
-    let (began, mut answers) = (Instant::now(), Answers::default());
-    while began.elapsed() < time {
-        let since = Instant::now();
-        callers[watchers].call(&put, true)?;
-        gather(&mut callers, 1)?;
-        answers.latencies.push(since.elapsed());
-    }
-    answers.took = began.elapsed();
-    answers.latencies.sort_unstable();
-    Ok(answers)
-}
-
-/// Waits until each has so many messages more.
-fn gather(callers: &mut [Caller], messages: u32) -> io::Result<()> {
-    let mut missing = vec![messages; callers.len()];
-    while missing.iter().any(|missing| *missing > 0) {
-        for place in wait(callers.iter(), None)? {
-            let arrived = callers[place].receive()?;
-            missing[place] = missing[place].saturating_sub(arrived.messages);
-        }
-    }
-    Ok(())
 }

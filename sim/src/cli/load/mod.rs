@@ -5,17 +5,17 @@
 mod caller;
 mod drive;
 
-use std::fmt::Write;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detcd::shell::usage::{cpu_time, resident_bytes};
+use detcd::shell::usage::{cpu_time, resident_bytes, thread_cpu_time};
 use detsim_reports::record::MemberName;
+use detsim_reports::servers::{self as report, Report, Round};
 
-use self::drive::{Answers, Ask, Load, Pace, watched};
+use self::drive::{Ask, Clients, KEYS, Load, Pace, VALUE};
+use super::folder::{Folder, write};
+use super::library::shown;
 use super::worlds::named;
 use super::{Usage, time};
 use crate::world::process::{Leave, Links, ProcessWorld};
@@ -24,16 +24,10 @@ use crate::world::{Launch, World};
 /// How long a cluster may take until it has a leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
 
-/// Keys that are there before anything is measured.
-const KEYS: u64 = 10_000;
-
-/// Keys in the end, when memory is looked at.
-const KEYS_IN_MEMORY: u64 = 100_000;
-
 const WATCHERS: usize = 100;
 
-/// Clients that fill a cluster, when it is not what is measured.
-const WRITERS: u16 = 64;
+/// Clients that fill a new cluster.
+const WRITERS: usize = 64;
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -49,6 +43,11 @@ pub struct Servers {
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,64",
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     clients: Vec<u16>,
+    /// Connections that clients and watchers share, as the threads of a program share theirs.
+    /// With 1000 each has its own, and every answer costs the server a system call.
+    #[arg(long, value_name = "N", default_value_t = 8,
+          value_parser = clap::value_parser!(u16).range(1..=1000))]
+    connections: u16,
     /// Writes per second that do not wait for each other.
     #[arg(long, value_name = "N", default_value_t = 1_000,
           value_parser = clap::value_parser!(u64).range(1..=100_000))]
@@ -63,19 +62,34 @@ pub struct Servers {
     /// Write every figure into this file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
+    /// The folder for the page: an empty one. When not said, a new one below `reports/out/bench` in
+    /// the project, and `detsim-out/bench` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 }
 
-/// What was measured of one load on one server.
-#[derive(Clone, Copy, Debug, Default)]
-struct Figure {
-    per_second: f64,
-    /// Processor time of all members for a call, in microseconds.
-    cpu_us: f64,
-    /// Times of answers, in milliseconds.
-    median_ms: f64,
-    late_ms: f64,
-    /// The largest member's memory, in MB; only where it is looked at.
-    resident_mb: f64,
+impl Servers {
+    /// What each cluster is put to, in this order. A faster server gets through more writes in the
+    /// same time, so that only the first load leaves all with the same data: reads follow it.
+    fn loads(&self) -> Vec<(String, Load)> {
+        let (time, pace) = (self.time, Pace::Closed);
+        let usual = Load { clients: WRITERS, ask: Ask::Put, pace, time, calls_max: u64::MAX };
+        let fill = Load { time: Duration::MAX, calls_max: KEYS, ..usual };
+        let mut loads = vec![(format!("put, {KEYS} new keys of {} B", VALUE.len()), fill)];
+        let clients = || self.clients.iter().copied().map(usize::from);
+        for (name, ask) in [
+            ("get", Ask::Get),
+            ("get, serializable", Ask::GetSerializable),
+            ("put", Ask::Put),
+            (&format!("put, seen by {WATCHERS} watchers"), Ask::PutWatched(WATCHERS)),
+        ] {
+            loads
+                .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
+        }
+        let (clients, pace) = (clients().max().unwrap_or(1), Pace::Open(self.rate));
+        loads.push((format!("put, {} a second", self.rate), Load { clients, pace, ..usual }));
+        loads
+    }
 }
 
 /// A cluster of one server.
@@ -121,131 +135,22 @@ impl Cluster {
         self.processes().filter_map(cpu_time).sum()
     }
 
-    /// The figure of what clients do meanwhile.
-    fn measure(
-        &mut self,
-        act: impl FnOnce(&[String]) -> io::Result<Answers>,
-    ) -> Result<Figure, String> {
-        let before = self.cpu();
-        let answers = act(&self.addresses).map_err(|error| error.to_string())?;
-        let (cpu, calls) = (self.cpu() - before, answers.latencies.len().max(1) as f64);
-        let millis = |time: Duration| time.as_secs_f64() * 1e3;
-        Ok(Figure {
-            per_second: calls / answers.took.as_secs_f64(),
-            cpu_us: cpu.as_secs_f64() * 1e6 / calls,
-            median_ms: millis(answers.quantile(500)),
-            late_ms: millis(answers.quantile(990)),
-            resident_mb: 0.0,
+    /// Puts it to a load.
+    fn measure(&self, load: Load, connections: usize) -> std::io::Result<Round> {
+        let mut clients = Clients::connect(load, &self.addresses, connections)?;
+        let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
+        let mut latencies = clients.drive()?;
+        let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
+        let generator_cpu = thread_cpu_time() - own;
+        latencies.sort_unstable();
+        Ok(Round {
+            latencies,
+            took,
+            cpu,
+            resident: self.processes().filter_map(resident_bytes).max().unwrap_or_default(),
+            generator_cpu,
+            generator_resident: resident_bytes("self").unwrap_or_default(),
         })
-    }
-}
-
-/// A load, and what was measured of it.
-struct Measured {
-    load: String,
-    clients: u16,
-    figure: Figure,
-}
-
-/// All loads on a fresh cluster, one after the other.
-struct Round {
-    cluster: Cluster,
-    /// Keys that are there.
-    keys: u64,
-    time: Duration,
-    measured: Vec<Measured>,
-}
-
-impl Round {
-    fn run(command: &Servers, program: &Path, members: u8) -> Result<Vec<Measured>, String> {
-        let cluster = Cluster::start(program, members)?;
-        let mut round = Round { cluster, keys: 0, time: command.time, measured: Vec::new() };
-        round.fill(KEYS)?;
-        let asks =
-            [("put", Ask::Put), ("get", Ask::Get), ("get, serializable", Ask::GetSerializable)];
-        for clients in &command.clients {
-            for (load, ask) in asks {
-                let figure = round.drive(*clients, ask, Pace::Closed, round.time, u64::MAX)?;
-                round.note(load.to_owned(), *clients, figure);
-            }
-        }
-        let most = command.clients.iter().copied().max().unwrap_or(1);
-        let figure = round.drive(most, Ask::Put, Pace::Open(command.rate), round.time, u64::MAX)?;
-        round.note(format!("put, {} a second", command.rate), most, figure);
-        let time = round.time;
-        let figure = round.cluster.measure(|addresses| watched(addresses, WATCHERS, time))?;
-        round.note(format!("put, seen by {WATCHERS} watchers"), 1, figure);
-        let filled = round.fill(KEYS_IN_MEMORY)?;
-        let resident = round.cluster.processes().filter_map(resident_bytes).max();
-        let resident_mb = resident.unwrap_or_default() as f64 / 1e6;
-        let load = format!("{KEYS_IN_MEMORY} keys of 256 B");
-        round.note(load, WRITERS, Figure { resident_mb, ..filled });
-        Ok(round.measured)
-    }
-
-    fn note(&mut self, load: String, clients: u16, figure: Figure) {
-        self.measured.push(Measured { load, clients, figure });
-    }
-
-    /// Writes until there are so many keys.
-    fn fill(&mut self, keys: u64) -> Result<Figure, String> {
-        let missing = keys.saturating_sub(self.keys).max(1);
-        self.drive(WRITERS, Ask::Put, Pace::Closed, Duration::MAX, missing)
-    }
-
-    fn drive(
-        &mut self,
-        clients: u16,
-        ask: Ask,
-        pace: Pace,
-        time: Duration,
-        calls_max: u64,
-    ) -> Result<Figure, String> {
-        let (clients, keys, mut calls) = (clients.into(), self.keys, 0);
-        let figure = self.cluster.measure(|addresses| {
-            let answers = Load { addresses, clients, ask, pace, keys }.drive(time, calls_max)?;
-            calls = answers.latencies.len() as u64;
-            Ok(answers)
-        })?;
-        if ask == Ask::Put {
-            self.keys += calls;
-        }
-        Ok(figure)
-    }
-}
-
-fn median(figures: &[Figure], of: impl Fn(&Figure) -> f64) -> f64 {
-    let mut values: Vec<f64> = figures.iter().map(of).collect();
-    values.sort_unstable_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or_default()
-}
-
-/// A row of the table, for one load on one server.
-struct Row<'a> {
-    server: &'a str,
-    figures: &'a [Figure],
-    /// The first server's.
-    first: &'a [Figure],
-}
-
-impl Row<'_> {
-    fn text(&self) -> String {
-        let median = |of: fn(&Figure) -> f64| median(self.figures, of);
-        let memory = median(|it| it.resident_mb);
-        let (what, unit): (fn(&Figure) -> f64, _) = match memory > 0.0 {
-            true => (|it| it.resident_mb, "MB"),
-            false => (|it| it.cpu_us, "us"),
-        };
-        let ratio = median(what) / self::median(self.first, what).max(f64::MIN_POSITIVE);
-        format!(
-            "  {:<10} {:>10.0} {:>9.0} {unit} {:>6.2} {:>9.2} {:>9.2}\n",
-            self.server,
-            median(|it| it.per_second),
-            median(what),
-            ratio,
-            median(|it| it.median_ms),
-            median(|it| it.late_ms),
-        )
     }
 }
 
@@ -261,46 +166,43 @@ pub fn servers(command: &Servers) -> Result<u8, Usage> {
             *name = format!("{name} {}", place + 1);
         }
     }
-    let mut csv =
-        "members,load,clients,server,round,calls_per_s,cpu_us,median_ms,p99_ms,resident_mb\n"
-            .to_owned();
+    let folder = Folder::open(command.out.as_deref(), "bench")?;
+    let names = servers.iter().map(|(name, _)| name.clone()).collect();
+    let mut report = Report { servers: names, loads: Vec::new() };
     for members in &command.members {
-        // By load, and by server, what each round had.
-        let mut all: Vec<(String, Vec<Vec<Figure>>)> = Vec::new();
-        for number in 1..=command.rounds {
-            for (place, (name, program)) in servers.iter().enumerate() {
-                eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
-                let measured = Round::run(command, program, *members)
-                    .map_err(|error| Usage(format!("{name}, {members} members: {error}")))?;
-                for (row, Measured { load, clients, figure }) in measured.into_iter().enumerate() {
-                    let Figure { per_second, cpu_us, median_ms, late_ms, resident_mb } = figure;
-                    let _infallible = writeln!(
-                        csv,
-                        "{members},\"{load}\",{clients},{name},{number},{per_second:.0},\
-                         {cpu_us:.1},{median_ms:.3},{late_ms:.3},{resident_mb:.1}"
-                    );
-                    if row == all.len() {
-                        let title = format!("{load}; clients: {clients}");
-                        all.push((title, vec![Vec::new(); servers.len()]));
-                    }
-                    all[row].1[place].push(figure);
-                }
-            }
-        }
-        println!(
-            "\nmembers: {members:<4} {:>9} {:>12} {:>6} {:>9} {:>9}",
-            "calls/s", "cpu per call", "ratio", "median ms", "p99 ms"
-        );
-        for (title, by_server) in &all {
-            println!("{title}");
-            for ((server, _), figures) in servers.iter().zip(by_server) {
-                print!("{}", Row { server, figures, first: &by_server[0] }.text());
-            }
-        }
+        report.loads.extend(in_turn(command, &servers, *members)?);
     }
+    print!("{}", report.text());
     if let Some(file) = &command.csv {
-        fs::write(file, csv)
-            .map_err(|error| Usage(format!("--csv: {}: {error}", file.display())))?;
+        write(file, report.csv())
+            .map_err(|error| Usage(format!("--csv: {}: {error}", shown(file))))?;
     }
+    folder.put_page(|command| report.page(command))?;
     Ok(0)
+}
+
+/// Puts a new cluster of each server to all loads, round after round.
+fn in_turn(
+    command: &Servers,
+    servers: &[(String, PathBuf)],
+    members: u8,
+) -> Result<Vec<report::Load>, Usage> {
+    let unmeasured = |(name, load): (String, Load)| {
+        let rounds = vec![Vec::new(); servers.len()];
+        (load, report::Load { members, name, clients: load.clients, rounds })
+    };
+    let mut loads: Vec<_> = command.loads().into_iter().map(unmeasured).collect();
+    for number in 1..=command.rounds {
+        for (place, (name, program)) in servers.iter().enumerate() {
+            eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
+            let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
+            let cluster = Cluster::start(program, members).map_err(failed)?;
+            for (load, measured) in &mut loads {
+                let round = cluster.measure(*load, command.connections.into());
+                let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
+                measured.rounds[place].push(round);
+            }
+        }
+    }
+    Ok(loads.into_iter().map(|(_, measured)| measured).collect())
 }

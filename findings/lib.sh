@@ -171,6 +171,13 @@ node_packages() {
     get "$*" npm install --prefix "$work" --ignore-scripts --no-audit --no-fund "$@"
 }
 
+# python_packages PACKAGE==VERSION...: installs them for the interpreter $python.
+python_packages() {
+    python=$work/python/bin/python
+    get "a Python environment" python3 -m venv "$work/python"
+    get "$*" "$python" -m pip install "$@"
+}
+
 # etcd_tool NAME VERSION: sets $tool to etcd, etcdctl or etcdutl of that version, built once.
 etcd_tool() {
     local module=go.etcd.io/etcd/$1/v3

@@ -168,6 +168,8 @@ defects! {
     LeaseCkptAfterDemote "lease.ckpt_after_demote";
     /// B54: renewals do not wait until what was committed before them is applied.
     LeaseGrantRace "lease.grant_race";
+    /// A leader that was removed from a cluster of two confirms reads alone.
+    ReadRemovedLeader "read.removed_leader";
     /// B58: every question for a read index has the same id.
     ReadReuseCtx "read.reuse_ctx";
     /// B58: reads that wait when the leader changes are served as if the old one had confirmed.

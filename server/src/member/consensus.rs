@@ -42,7 +42,7 @@ pub(super) use convert::{to_log_entry, to_raft_entry};
 pub use status::{RaftProgress, RaftStatus};
 
 /// etcd's compile-time constants (contract-cluster.md, section 4.1).
-const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
+pub(super) const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
 const MAX_INFLIGHT: usize = 512;
 /// What a planted defect has in its place.
 const TOO_MANY_INFLIGHT: usize = 1 << 14;
@@ -307,6 +307,9 @@ impl Consensus {
         }
         self.mistake(&mut message);
         if message.msg_type == MessageType::MsgReadIndex && self.is_leader() {
+            if !self.may_confirm_reads() {
+                return Ok(());
+            }
             self.questions += 1;
             questions::number(&mut message, self.questions);
         }
@@ -362,15 +365,16 @@ impl Consensus {
         }
     }
 
-    /// Appends, or forwards to the leader, fire and forget.
-    pub(super) fn propose(&mut self, kind: EntryKind, data: Bytes) -> Result<(), Dropped> {
-        let mut entry = Entry::default();
-        entry.entry_type = to_raft_kind(kind);
-        entry.data = data;
+    /// Appends entries, or forwards them to the leader in one message, fire and forget.
+    pub(super) fn propose(
+        &mut self,
+        entries: impl IntoIterator<Item = (EntryKind, Bytes)>,
+    ) -> Result<(), Dropped> {
+        let entry = |(kind, data)| Entry { entry_type: to_raft_kind(kind), data, ..Entry::new() };
         let mut message = eraftpb::Message::default();
         message.msg_type = MessageType::MsgPropose;
         message.from = self.node.raft.id;
-        message.entries = vec![entry].into();
+        message.entries = entries.into_iter().map(entry).collect();
         self.step_proposal(message)
     }
 
@@ -413,7 +417,15 @@ impl Consensus {
             self.unguarded.push(ReadState { context, index: self.commit() });
             return;
         }
-        self.node.read_index(context.to_be_bytes().to_vec());
+        if self.may_confirm_reads() {
+            self.node.read_index(context.to_be_bytes().to_vec());
+        }
+    }
+
+    /// Where one voter is left, raft-rs takes the leader for it and asks nobody, also a leader
+    /// that was removed and has been replaced (`findings/raft-removed-leader-reads.sh`).
+    fn may_confirm_reads(&self) -> bool {
+        !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
     }
 
     /// Tells raft to hand leadership to a voter.

@@ -150,6 +150,15 @@ impl Member {
         }
     }
 
+    /// The same for a driver that has more inputs at hand. Requests that are gathered one after
+    /// another share one proposal and one read index, and so their messages and writes. They go
+    /// with the next input of another kind or the next `step`, which is due at once.
+    pub fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
+        let Phase::Running(running) = &mut self.phase else { return self.step(now, input, out) };
+        running.gather(now, input, out);
+        self.after_running(out);
+    }
+
     fn step_unready(&mut self, now: Now, input: Input, out: &mut Outputs) {
         match input {
             Input::Shutdown => {
@@ -203,6 +212,7 @@ impl Member {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.phase {
             Phase::Booting(bootstrap) => bootstrap.next_deadline(),
+            Phase::Running(running) if running.is_gathering => Some(Monotonic::ZERO),
             Phase::Running(running) => Some(running.wake_at),
             Phase::Creating(_) | Phase::Checking(..) | Phase::Stopped => None,
         }

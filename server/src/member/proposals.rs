@@ -71,13 +71,25 @@ impl<W> Proposals<W> {
         }
     }
 
-    /// What was held back, now that there is a leader.
-    pub(super) fn take_unsent(&mut self) -> Vec<Unsent> {
-        let take = |id: u64| {
-            let (kind, data) = self.waiting.get_mut(&id)?.held.take()?;
-            Some(Unsent { id, kind, data })
-        };
-        std::mem::take(&mut self.unsent).into_iter().filter_map(take).collect()
+    /// The oldest of what was held back, until it has so many bytes: at least one, if any waits.
+    pub(super) fn take_unsent(&mut self, enough_bytes: usize) -> Vec<Unsent> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < enough_bytes
+            && let Some(id) = self.unsent.pop_front()
+        {
+            if let Some((kind, data)) = self.waiting.get_mut(&id).and_then(|it| it.held.take()) {
+                bytes += data.len();
+                batch.push(Unsent { id, kind, data });
+            }
+        }
+        self.skip_forgotten();
+        batch
+    }
+
+    fn skip_forgotten(&mut self) {
+        while self.unsent.front().is_some_and(|id| !self.waiting.contains_key(id)) {
+            self.unsent.pop_front();
+        }
     }
 
     pub(super) fn has_unsent(&self) -> bool {
@@ -96,9 +108,7 @@ impl<W> Proposals<W> {
         while self.deadlines.front().is_some_and(|(_, id)| !self.waiting.contains_key(id)) {
             self.deadlines.pop_front();
         }
-        while self.unsent.front().is_some_and(|id| !self.waiting.contains_key(id)) {
-            self.unsent.pop_front();
-        }
+        self.skip_forgotten();
         Some(removed)
     }
 
@@ -163,9 +173,10 @@ mod tests {
             proposals.hold(Unsent { id, kind: EntryKind::Normal, data: Bytes::new() });
         }
         assert_eq!(proposals.take(2), Some(2));
-        let sent: Vec<u64> = proposals.take_unsent().iter().map(|unsent| unsent.id).collect();
+        let sent: Vec<u64> =
+            proposals.take_unsent(usize::MAX).iter().map(|unsent| unsent.id).collect();
         assert_eq!(sent, [1, 3]);
-        assert!(proposals.take_unsent().is_empty() && !proposals.has_unsent());
+        assert!(proposals.take_unsent(usize::MAX).is_empty() && !proposals.has_unsent());
         assert_eq!(proposals.take(1), Some(1), "its entry may still have a result");
     }
 

@@ -66,23 +66,22 @@ impl<W> Reads<W> {
         Reads { request_timeout, next: 0, waiting, round: None, leased_until, defect }
     }
 
-    /// Adds a reader to the next round; starts it if none is under way. The reader's number is
-    /// what it can be forgotten by.
-    pub(super) fn register(&mut self, waiter: W, now: Monotonic) -> (u64, Option<ReadAction<W>>) {
+    /// Adds a reader to the next round. The reader's number is what it can be forgotten by.
+    pub(super) fn register(&mut self, waiter: W) -> u64 {
         let number = self.next;
         self.next += 1;
         if self.defect.is(Defect::ReadJoinInflightBatch)
             && let Some(round) = &mut self.round
         {
             round.batch.insert(number, waiter);
-            return (number, None);
+            return number;
         }
         self.waiting.insert(number, waiter);
-        (number, self.start(now))
+        number
     }
 
     /// Starts a round if readers wait and none is under way.
-    fn start(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
+    pub(super) fn start(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
         if self.round.is_some() || self.waiting.is_empty() {
             return None;
         }
@@ -242,12 +241,17 @@ mod tests {
         actions.into_iter().map(word).collect::<Vec<_>>().join("; ")
     }
 
+    /// A reader comes alone.
+    fn join(reads: &mut Reads<u32>, reader: u32, now: Monotonic) -> (u64, Option<ReadAction<u32>>) {
+        (reads.register(reader), reads.start(now))
+    }
+
     #[test]
     fn readers_that_come_during_a_round_are_served_by_the_next() {
         let (mut reads, mut out) = (Reads::new(7 * SECOND, Planted::default()), Outputs::new());
-        assert_eq!(words(reads.register(1, at(0)).1), "ask");
+        assert_eq!(words(join(&mut reads, 1, at(0)).1), "ask");
         reads.asked(100);
-        assert_eq!(words(reads.register(2, at(1)).1), "");
+        assert_eq!(words(join(&mut reads, 2, at(1)).1), "");
         assert_eq!(words(reads.confirmed(100, 5, 4, at(2), &mut out)), "");
         assert_eq!(words(reads.applied(5, at(3))), "serve [1]; ask");
         reads.asked(101);
@@ -257,7 +261,7 @@ mod tests {
     #[test]
     fn whoever_is_forgotten_is_not_served() {
         let (mut reads, mut out) = (Reads::new(7 * SECOND, Planted::default()), Outputs::new());
-        let numbers: Vec<u64> = (1..=4).map(|reader| reads.register(reader, at(0)).0).collect();
+        let numbers: Vec<u64> = (1..=4).map(|reader| join(&mut reads, reader, at(0)).0).collect();
         reads.asked(100);
         reads.forget(numbers[2]);
         assert_eq!(words(reads.confirmed(100, 5, 5, at(1), &mut out)), "serve [1]; ask");
@@ -269,10 +273,10 @@ mod tests {
     #[test]
     fn an_answer_to_an_earlier_round_is_not_taken() {
         let (mut reads, mut out) = (Reads::new(7 * SECOND, Planted::default()), Outputs::new());
-        let _ = reads.register(1, at(0));
+        let _ = join(&mut reads, 1, at(0));
         reads.asked(100);
         assert_eq!(words(reads.leader_changed(at(1))), "fail [1] etcdserver: leader changed");
-        let _ = reads.register(2, at(2));
+        let _ = join(&mut reads, 2, at(2));
         reads.asked(101);
         assert_eq!(words(reads.confirmed(100, 9, 9, at(3), &mut out)), "");
     }
@@ -281,7 +285,7 @@ mod tests {
     fn the_question_is_repeated_after_the_first_commit_of_a_term_until_it_is_answered() {
         let (mut reads, mut out) = (Reads::new(7 * SECOND, Planted::default()), Outputs::new());
         assert_eq!(words(reads.first_commit_in_term(at(0))), "", "nobody asked");
-        let _ = reads.register(1, at(0));
+        let _ = join(&mut reads, 1, at(0));
         reads.asked(100);
         assert_eq!(words(reads.first_commit_in_term(at(400))), "ask");
         reads.asked(101);
@@ -294,7 +298,7 @@ mod tests {
     #[test]
     fn the_question_is_repeated_and_then_given_up() {
         let (mut reads, mut out) = (Reads::new(SECOND, Planted::default()), Outputs::new());
-        let _ = reads.register(1, at(0));
+        let _ = join(&mut reads, 1, at(0));
         reads.asked(100);
         assert_eq!(words(reads.deadline(at(499), &mut out)), "");
         assert_eq!(words(reads.deadline(at(500), &mut out)), "ask");

@@ -266,9 +266,9 @@ impl Server {
 
     pub(super) fn register_read(&mut self, reader: Reader, now: Now, out: &mut Outputs) {
         let client = reader.client();
-        let (number, action) = self.reads.register(reader, now.monotonic);
+        let number = self.reads.register(reader);
         self.places.enter(client, Place::Read(number));
-        self.read_actions(action, now, out);
+        self.start_reads(now, out);
     }
 
     /// Answers a read from the present state.

@@ -13,7 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use super::arrivals::Arrivals;
-use super::consensus::{Changes, Consensus, Fatal, Origin};
+use super::consensus::{Changes, Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
 use super::contests::{Contests, Errand};
 use super::database_tasks::DatabaseTasks;
 use super::ending::Ending;
@@ -145,6 +145,8 @@ pub(super) struct Server {
     /// When a timer is due next, as it was after the last step.
     pub wake_at: Monotonic,
     pub is_ready: bool,
+    /// Requests that were taken wait for more: raft hears of all with the next step.
+    pub is_gathering: bool,
 }
 
 /// Work on views that is done elsewhere, and who waits for it.
@@ -315,6 +317,7 @@ impl Server {
             changes: Changes::default(),
             wake_at: Monotonic::ZERO,
             is_ready: false,
+            is_gathering: false,
             config,
         };
         if let Some(recovered) = recovered {
@@ -401,7 +404,35 @@ impl Server {
         out.push(Output::LogLine(LogLine::new(level, message)));
     }
 
+    /// Takes an input that others follow at once.
+    pub(super) fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
+        if !matches!(input, Input::Request { .. }) || self.wake_at <= now.monotonic {
+            return self.step(now, input, out);
+        }
+        self.is_gathering = true;
+        self.take(now, input, out);
+    }
+
     pub(super) fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
+        // What was gathered meets the leader that it would have met alone.
+        if std::mem::take(&mut self.is_gathering) {
+            self.start_reads(now, out);
+            self.settle(now, out);
+        }
+        if self.ending.has_come().is_none() {
+            self.take(now, input, out);
+        }
+    }
+
+    /// Asks for the read index that readers wait for, unless more of them may come.
+    pub(super) fn start_reads(&mut self, now: Now, out: &mut Outputs) {
+        if !self.is_gathering {
+            let action = self.reads.start(now.monotonic);
+            self.read_actions(action, now, out);
+        }
+    }
+
+    fn take(&mut self, now: Now, input: Input, out: &mut Outputs) {
         let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
         let silent = now.monotonic.since(self.consensus.last_tick());
         if self.consensus.is_leader() && silent > 3 * tick {
@@ -469,7 +500,6 @@ impl Server {
             Input::PeerCall { id, call } => self.peer_call(id, call, now, out),
             Input::PeerCallDone { id, result } => self.peer_call_done(id, *result, now, out),
             Input::LogDurable(durable) => self.consensus.durable(durable, now.monotonic, out),
-            // Discovery is refused: nobody asked a resolver.
             Input::WorkDone(done) => self.work_done(*done, now, out),
             Input::Deadline => {}
             Input::Shutdown => self.shutdown(now, out),
@@ -541,8 +571,9 @@ impl Server {
                 // Who was served made room for others, whose question is not to wait for a tick.
                 continue;
             }
-            if self.proposals.has_unsent() && self.consensus.leader().is_some() {
-                self.send_unsent(now, out);
+            if self.proposals.has_unsent() && self.may_propose() {
+                let mut batch = self.proposals.take_unsent(MAX_SIZE_PER_MESSAGE as usize);
+                self.send_proposals(&mut batch, now, out);
                 continue;
             }
             let is_enough = slice == 0 || (slice < APPLY_SLICE && out.spent() >= spent_max);
@@ -713,10 +744,10 @@ impl Server {
     /// Proposes a command that nobody waits for: if it is lost now, it is due again later.
     pub(super) fn submit_unawaited(&mut self, command: Command) {
         let proposal = self.own(command);
-        let _ = self.consensus.propose(EntryKind::Normal, proposal.encode().into());
+        let _ = self.consensus.propose([(EntryKind::Normal, proposal.encode().into())]);
     }
 
-    /// Proposes an entry under its id; without a leader it is held back.
+    /// Proposes an entry under its id; without a leader, or while more may come, it is held back.
     pub(super) fn propose(
         &mut self,
         id: u64,
@@ -728,24 +759,25 @@ impl Server {
     ) {
         self.places.enter(waiter.client(), Place::Proposal(id));
         self.proposals.register(id, waiter, now.monotonic);
-        self.send_proposal(Unsent { id, kind, data }, now, out);
-    }
-
-    fn send_proposal(&mut self, unsent: Unsent, now: Now, out: &mut Outputs) {
-        if self.consensus.leader().is_none() {
-            self.proposals.hold(unsent);
-            return;
-        }
-        if self.consensus.propose(unsent.kind, unsent.data).is_err()
-            && let Some(waiter) = self.proposals.take(unsent.id)
-        {
-            self.fail(waiter, ApiError::ProposalDropped, now, out);
+        let unsent = Unsent { id, kind, data };
+        match self.may_propose() {
+            true => self.send_proposals(&mut [unsent], now, out),
+            false => self.proposals.hold(unsent),
         }
     }
 
-    fn send_unsent(&mut self, now: Now, out: &mut Outputs) {
-        for unsent in self.proposals.take_unsent() {
-            self.send_proposal(unsent, now, out);
+    fn may_propose(&self) -> bool {
+        self.consensus.leader().is_some() && !self.is_gathering
+    }
+
+    fn send_proposals(&mut self, batch: &mut [Unsent], now: Now, out: &mut Outputs) {
+        let entries = batch.iter_mut().map(|it| (it.kind, std::mem::take(&mut it.data)));
+        if self.consensus.propose(entries).is_err() {
+            for unsent in batch {
+                if let Some(waiter) = self.proposals.take(unsent.id) {
+                    self.fail(waiter, ApiError::ProposalDropped, now, out);
+                }
+            }
         }
     }
 

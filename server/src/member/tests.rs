@@ -4,6 +4,7 @@ mod cluster;
 mod contests;
 mod database;
 mod downgrades;
+mod gathered;
 mod hostile;
 mod maintenance;
 mod persistence;

@@ -148,7 +148,7 @@ impl Server {
         if self.config.compat == CompatVersion::V3_5 {
             let id = self.ids.next_id();
             let data = v2_put(id, "/0/version".to_owned(), target.to_string());
-            let _ = self.consensus.propose(EntryKind::Normal, data.into());
+            let _ = self.consensus.propose([(EntryKind::Normal, data.into())]);
         } else {
             self.submit_unawaited(Command::ClusterVersion(target.to_string()));
         }

@@ -26,6 +26,10 @@ use crate::proto::mvccpb::KeyValue;
 /// the values it puts: one small value would keep all of it in memory.
 const SHARED_TXN_SIZE_MAX: usize = 3;
 
+/// Values up to this size are copied out of their entries, which would keep a hundred bytes more
+/// in memory for each.
+const COPIED_BYTES_MAX: usize = 1 << 10;
+
 /// What is known of a change before it is added to the history.
 #[derive(Debug, Default)]
 pub(super) struct Known {
@@ -188,7 +192,9 @@ impl Store {
         let previous = if needs_previous { self.state.live(&request.key).cloned() } else { None };
         let value = match &previous {
             Some(previous) if request.ignore_value => previous.value.clone(),
-            _ if execution.shares_values => request.value.clone(),
+            _ if execution.shares_values && request.value.len() > COPIED_BYTES_MAX => {
+                request.value.clone()
+            }
             _ => Bytes::copy_from_slice(&request.value),
         };
         let lease = match &previous {
@@ -272,7 +278,7 @@ impl Store {
         // Not a slice of the request, which would stay in memory as long as the key does.
         let shared = known.first.or_else(|| newest.map(|old| old.kv.key.clone()));
         let shared = shared.unwrap_or_else(|| Bytes::copy_from_slice(key));
-        let kv = kv_of(shared.clone(), previous.map(|previous| &previous.kv));
+        let kv = kv_of(shared, previous.map(|previous| &previous.kv));
         let digest = known.digest.unwrap_or_else(|| digests_of([(&kv, is_delete)])[0]);
         let replaced = previous.map_or(0, |previous| previous.digest);
         self.live_digest = self.live_digest.wrapping_sub(replaced);
@@ -286,7 +292,7 @@ impl Store {
         match history {
             Some(history) => history.push(change.clone()),
             None if is_first => {}
-            None => drop(self.state.keys.insert(shared, History::new(change.clone()))),
+            None => self.state.add_key(change.clone()),
         }
         if revision.main < self.finished_compact_revision {
             self.state.base.insert(revision, change.clone());

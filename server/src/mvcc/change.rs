@@ -10,6 +10,9 @@ use crate::proto::mvccpb::KeyValue;
 /// The number of `KeyValue.value`, behind which only that of the lease stands.
 const VALUE_TAG: u32 = 5;
 
+/// A shorter value is cheaper to copy than to go around.
+const SMALL_BYTES: usize = 512;
+
 /// A put or a delete. The history shares it behind an `Arc`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
@@ -58,9 +61,10 @@ impl Change {
         encoded.expect("a vector has room");
     }
 
-    /// The same in three parts, as `KeyValue::encode_around_value` makes them.
+    /// The same in three parts, as `KeyValue::encode_around_value` makes them; a small one is
+    /// all in the first.
     pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &[u8] {
-        if self.is_delete {
+        if self.is_delete || self.kv.value.len() < SMALL_BYTES {
             self.encode_bucket_value(head);
             return &[];
         }

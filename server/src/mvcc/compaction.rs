@@ -175,9 +175,9 @@ impl Compaction {
 /// What a planted defect does to a delete of exactly the compacted revision.
 fn remove_edge(state: &mut State, position: usize) -> Arc<Change> {
     let change = state.log.remove(position);
-    let history = state.keys.get_mut(&change.kv.key).expect("a change stands under its key");
+    let history = state.keys.get_mut(&change.kv.key[..]).expect("a change stands under its key");
     if !history.remove_oldest() {
-        state.keys.remove(&change.kv.key);
+        state.keys.remove(&change.kv.key[..]);
     }
     change
 }

@@ -76,8 +76,8 @@ impl KeyHasher {
         tail.clear();
         change.encode_bucket_key(head);
         let value = change.encode_around_value(head, tail);
-        let parts = [&head[..], value, tail];
-        let add = |hash: &mut u32| *hash = parts.into_iter().fold(*hash, crc32c::crc32c_append);
+        let parts = [&head[..], value, tail].into_iter().filter(|part| !part.is_empty());
+        let add = |hash: &mut u32| *hash = parts.clone().fold(*hash, crc32c::crc32c_append);
         if let Keep::Nothing(all) = &mut self.keep {
             add(all);
         }

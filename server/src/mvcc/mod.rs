@@ -12,6 +12,7 @@ mod compaction;
 mod footprint;
 mod hash;
 mod history;
+mod index_key;
 mod keys;
 mod range;
 mod restore;

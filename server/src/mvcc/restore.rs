@@ -8,7 +8,6 @@ use std::sync::Arc;
 use super::apply::{Known, digests_of};
 use super::change::Change;
 use super::compaction::Compaction;
-use super::history::History;
 use super::revision::Revision;
 use super::store::Store;
 use crate::lease::Lessor;
@@ -162,7 +161,7 @@ impl Restore {
         self.greatest = Some(first.kv.key.clone());
         self.is_odd = !self.is_odd;
         if self.is_odd {
-            self.store.state.keys.insert(first.kv.key.clone(), History::new(first));
+            self.store.state.add_key(first);
         } else {
             self.held_back.push_back(first);
             self.add_held_back(HELD_BACK);
@@ -174,7 +173,7 @@ impl Restore {
         while self.held_back.len() > left
             && let Some(first) = self.held_back.pop_front()
         {
-            self.store.state.keys.insert(first.kv.key.clone(), History::new(first));
+            self.store.state.add_key(first);
         }
     }
 
@@ -204,7 +203,7 @@ impl Restore {
         }
         leased.sort_unstable();
         leased.dedup();
-        for history in leased.iter().filter_map(|key| store.state.keys.get(key)) {
+        for history in leased.iter().filter_map(|key| store.state.keys.get(&key[..])) {
             let newest = history.newest();
             if newest.kv.lease != 0 && lessor.exists(newest.kv.lease) {
                 lessor.attach(newest.kv.lease, &newest.kv.key);

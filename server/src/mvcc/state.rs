@@ -3,7 +3,6 @@
 //! `keys` holds every version of every key, and the same changes stand in revision order in `base`
 //! (older than the last finished compaction, sparse) followed by `log` (the rest, complete).
 
-use bytes::Bytes;
 use imbl::{OrdMap, Vector};
 use std::fmt;
 use std::sync::{Arc, Mutex};
@@ -11,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use super::change::Change;
 use super::hash::CompactionHash;
 use super::history::History;
+use super::index_key::IndexKey;
 use super::keys::KeyRange;
 use super::revision::Revision;
 use crate::api::ApiError;
@@ -20,7 +20,7 @@ use crate::proto::mvccpb::KeyValue;
 
 #[derive(Clone)]
 pub(super) struct State {
-    pub(super) keys: OrdMap<Bytes, History>,
+    pub(super) keys: OrdMap<IndexKey, History>,
     pub(super) base: OrdMap<Revision, Arc<Change>>,
     pub(super) log: Vector<Arc<Change>>,
     pub(super) revision: i64,
@@ -60,6 +60,11 @@ impl State {
     /// The header that every answer of this package carries.
     pub(super) fn header(&self) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { revision: self.revision, ..Default::default() })
+    }
+
+    /// Adds a key that is not there, with its first change.
+    pub(super) fn add_key(&mut self, first: Arc<Change>) {
+        self.keys.insert(IndexKey::new(&first.kv.key), History::new(first));
     }
 
     /// The put that makes up `key` now.

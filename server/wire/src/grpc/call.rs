@@ -93,13 +93,16 @@ impl Call {
         })
     }
 
-    /// The header fields of an answer that has messages.
-    pub fn fields(&self) -> Fields {
+    /// The header fields of an answer that has messages, unless it has begun already.
+    pub fn begin_answer(&mut self) -> Option<Fields> {
+        if std::mem::replace(&mut self.has_begun, true) {
+            return None;
+        }
         let mut fields = first_fields("200", self.kind.clone());
         if self.packs {
             fields.push(("grpc-encoding", "gzip".into()));
         }
-        fields
+        Some(fields)
     }
 
     /// Tells the member of a stream that it serves before the client has said anything.

@@ -150,7 +150,8 @@ pub(super) fn frame(message: &impl prost::Message, packs: bool) -> Bytes {
         framed = pack(framed, &message.encode_to_vec()).expect("a vector grows");
         framed[0] = 1;
     } else {
-        message.encode(&mut framed).expect("a vector grows");
+        // `encode` would measure it once more.
+        message.encode_raw(&mut framed);
     }
     let length = (framed.len() - PREFIX_BYTES) as u32;
     framed[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());

@@ -296,7 +296,7 @@ impl GrpcConnection {
             Ok(Taken::All) => self.say_goodbye(stream, inputs),
             Ok(Taken::Health { answer, is_last }) => {
                 let Some(mut call) = self.calls.remove(stream) else { return };
-                self.send(stream, &mut call, answer.into());
+                self.send(stream, call.begin_answer(), answer.into());
                 match is_last {
                     true => self.end(stream, &call, Status::OK),
                     false => self.calls.insert(stream, call),
@@ -333,7 +333,7 @@ impl GrpcConnection {
             }
             Ok(response) => {
                 let answer = methods::answer(response, call.packs);
-                self.send(stream, &mut call, answer);
+                self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
             }
             Err(error) => {
@@ -345,12 +345,11 @@ impl GrpcConnection {
     /// Sends a message on a stream.
     pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
-        let Some(mut call) = self.calls.remove(stream) else { return };
+        let Some(call) = self.calls.get_mut(stream) else { return };
         let message = methods::item(item, call.packs);
         call.owes(message.len() as u64, bytes);
-        let is_done = call.answered();
-        self.send(stream, &mut call, message);
-        self.calls.insert(stream, call);
+        let (fields, is_done) = (call.begin_answer(), call.answered());
+        self.send(stream, fields, message);
         if is_done {
             self.say_goodbye(stream, inputs);
         }
@@ -367,9 +366,9 @@ impl GrpcConnection {
         self.end(stream, &call, status);
     }
 
-    fn send(&mut self, stream: u32, call: &mut Call, message: Framed) {
-        if !std::mem::replace(&mut call.has_begun, true) {
-            self.http.respond(stream, &call.fields());
+    fn send(&mut self, stream: u32, first_fields: Option<Fields>, message: Framed) {
+        if let Some(fields) = first_fields {
+            self.http.respond(stream, &fields);
         }
         (self.pinged_ns, self.strikes) = (None, 0);
         self.http.send(stream, message.parts(), &mut self.events);

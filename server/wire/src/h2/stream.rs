@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::hpack::Fields;
 
@@ -55,9 +55,10 @@ impl Stream {
     pub fn take(&mut self, room: usize, out: &mut Vec<u8>) -> usize {
         let mut left = room;
         while let Some(Piece::Data(data)) = self.queue.front_mut() {
-            let part = data.split_to(left.min(data.len()));
-            out.extend_from_slice(&part);
-            left -= part.len();
+            let part = left.min(data.len());
+            out.extend_from_slice(&data[..part]);
+            data.advance(part);
+            left -= part;
             if !data.is_empty() {
                 break;
             }

@@ -325,7 +325,7 @@ impl Node {
             }
             let mut outputs = std::mem::take(&mut self.outputs);
             for input in self.inputs.drain(..) {
-                member.step(now, input, &mut outputs);
+                member.gather(now, input, &mut outputs);
             }
             if is_due {
                 member.step(now, Input::Deadline, &mut outputs);

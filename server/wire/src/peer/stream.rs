@@ -91,8 +91,10 @@ impl StreamWriter {
 }
 
 fn sized(message: &impl Message, out: &mut Vec<u8>) {
-    out.extend_from_slice(&(message.encoded_len() as u64).to_be_bytes());
-    message.encode(out).expect("a vector grows");
+    let length = message.encoded_len();
+    out.reserve(size_of::<u64>() + length);
+    out.extend_from_slice(&(length as u64).to_be_bytes());
+    message.encode_raw(out);
 }
 
 /// Reads a stream.

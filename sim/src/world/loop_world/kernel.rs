@@ -12,6 +12,7 @@ use detsim_reports::record::{Internals, OpId};
 
 use super::LoopWorld;
 use super::host::{Host, Inbound, Process, Stage};
+use super::machine::Machine;
 use super::observer::Seen;
 use super::packet::{Event, Packet, ProcessRef};
 use super::panic;
@@ -155,7 +156,9 @@ impl LoopWorld {
         let now = host.clocks.at(self.now);
         process.meter.input(&input, process.recorded);
         let outputs = &mut self.outputs;
-        if let Err(panic) = panic::guard(|| machine.step(now, input, outputs)) {
+        // As a process does with all that it has read in one turn.
+        let step = if host.waiting.is_empty() { Machine::step } else { Machine::gather };
+        if let Err(panic) = panic::guard(|| step(&mut **machine, now, input, outputs)) {
             return self.panicked(place, panic);
         }
         host.busy_until = self.now + self.options.step_ns.max(host.step_ns);

@@ -31,6 +31,10 @@ pub trait Program: std::fmt::Debug {
 pub trait Machine {
     /// Takes an input.
     fn step(&mut self, now: Now, input: Input, out: &mut Outputs);
+    /// Takes an input behind which others wait.
+    fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
+        self.step(now, input, out);
+    }
     /// Goes on with other entropy.
     fn reseed(&mut self, entropy: [u8; 32]);
     /// When it wants `Input::Deadline` at the latest.

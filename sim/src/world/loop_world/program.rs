@@ -40,6 +40,10 @@ impl Machine for Member {
         Member::step(self, now, input, out);
     }
 
+    fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
+        Member::gather(self, now, input, out);
+    }
+
     fn reseed(&mut self, entropy: [u8; 32]) {
         Member::reseed(self, entropy);
     }

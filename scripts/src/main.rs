@@ -12,6 +12,7 @@ usage: cargo run -p scripts -- VERB
           comparison with a real etcd
   full    the same with every peer, longer sweeps and client libraries of several languages; with
           `--without java` it needs no Java, and so on for each folder of scripts/clients; with
+          `--without advisories` it needs no network but for packages; with
           `--from planted` before all others it goes on from the stage of this name
   tidy    the house rules alone
   bless   runs the tests and writes their expected texts anew; read the diff";
@@ -37,21 +38,20 @@ fn usage() -> ExitCode {
 }
 
 fn full(root: &Path, options: &[&str]) -> ExitCode {
-    let (from, clients) = match options {
-        ["--from", stage, clients @ ..] => (Some(*stage), clients),
-        clients => (None, clients),
+    let (from, rest) = match options {
+        ["--from", stage, rest @ ..] => (Some(*stage), rest),
+        rest => (None, rest),
     };
-    if !clients.chunks(2).all(|option| leaves_out(root, option)) {
-        return usage();
-    }
-    exit(ci::run(root, Scope::Full, Peers::Needed, Options { from, clients }))
+    let without: Option<Vec<&str>> = rest.chunks(2).map(|it| left_out(root, it)).collect();
+    let Some(without) = &without else { return usage() };
+    exit(ci::run(root, Scope::Full, Peers::Needed, Options { from, without }))
 }
 
-/// Whether an option does without a language that there is.
-fn leaves_out(root: &Path, option: &[&str]) -> bool {
-    let has_programs =
-        |language| root.join("scripts/clients").join(language).join("programs.sh").exists();
-    matches!(option, ["--without", language] if has_programs(language))
+/// What an option does without, if there is such a thing.
+fn left_out<'a>(root: &Path, option: &[&'a str]) -> Option<&'a str> {
+    let ["--without", what] = *option else { return None };
+    let is_language = root.join("scripts/clients").join(what).join("programs.sh").exists();
+    (is_language || what == ci::ADVISORIES).then_some(what)
 }
 
 fn exit(is_good: bool) -> ExitCode {

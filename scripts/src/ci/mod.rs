@@ -1,7 +1,6 @@
 //! What CI runs, in stages: each prints its time, all run even if one fails, and the last lines say
 //! what became of them and what the test runners counted.
 
-mod licence;
 mod scenarios;
 mod stage;
 
@@ -41,13 +40,16 @@ pub enum Peers {
     LeftOut,
 }
 
+/// The stage that needs more than a registry of packages: RustSec's database, from GitHub.
+pub const ADVISORIES: &str = "advisories";
+
 /// What a run leaves out.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options<'a> {
     /// Stages before the one of this name.
     pub from: Option<&'a str>,
-    /// Options of `clients.sh`.
-    pub clients: &'a [&'a str],
+    /// Languages of `clients.sh`, and `ADVISORIES`.
+    pub without: &'a [&'a str],
 }
 
 /// Runs all stages in the repository at `root`. Returns whether all passed.
@@ -55,7 +57,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     let mut stages = Stages::new(options.from);
     stages.command("format", cargo(root).args(["fmt", "--all", "--", "--check"]));
     stages.function("tidy", || tidy_stage(root));
-    stages.function("licences", || licence_stage(root));
+    stages.command("licences", &mut deny(root, &["licenses", "sources"]));
     stages.command("lint", lint(root).args(["--", "-D", "warnings"]));
     let planted = ["--features", "detsim/planted", "--", "-D", "warnings"];
     stages.command("lint planted", lint(root).args(planted));
@@ -97,19 +99,31 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
         scenarios::with_peers(root, scope, &mut stages);
     }
     if scope == Scope::Full {
-        scenarios::planted(root, &mut stages);
-        if peers == Peers::Needed {
-            let kubernetes = root.join("scripts/kubernetes.sh");
-            stages.command("kubernetes", &mut Command::new(kubernetes));
-            let mut libraries = Command::new(root.join("scripts/clients.sh"));
-            stages.command("clients", libraries.args(options.clients));
-        }
-        stages.command("fuzz targets", &mut fuzz(root));
-        // Its folder says how it is compiled.
-        let mut madsim = cargo(&root.join("tests/madsim"));
-        stages.command("madsim", madsim.args(["test", "--locked"]));
+        only_in_full(root, peers, options, &mut stages);
     }
     report(stages)
+}
+
+/// The stages that no single change waits for.
+fn only_in_full(root: &Path, peers: Peers, options: Options<'_>, stages: &mut Stages) {
+    scenarios::planted(root, stages);
+    if peers == Peers::Needed {
+        let kubernetes = root.join("scripts/kubernetes.sh");
+        stages.command("kubernetes", &mut Command::new(kubernetes));
+        let mut libraries = Command::new(root.join("scripts/clients.sh"));
+        let languages = options.without.iter().filter(|it| **it != ADVISORIES);
+        stages.command("clients", libraries.args(languages.flat_map(|it| ["--without", it])));
+    }
+    stages.command("fuzz targets", &mut fuzz(root));
+    // Its folder says how it is compiled.
+    let mut madsim = cargo(&root.join("tests/madsim"));
+    stages.command("madsim", madsim.args(["test", "--locked"]));
+    // Not for every change: a new advisory would fail one that has nothing to do with it.
+    let left_out = || Ending::LeftOut("WITHOUT ADVISORIES".to_owned());
+    match options.without.contains(&ADVISORIES) {
+        true => stages.function(ADVISORIES, left_out),
+        false => stages.command(ADVISORIES, &mut deny(root, &[ADVISORIES])),
+    };
 }
 
 /// Runs all tests with leave to write their expected texts anew.
@@ -177,23 +191,11 @@ fn tidy_stage(root: &Path) -> Ending {
     }
 }
 
-fn licence_stage(root: &Path) -> Ending {
-    let metadata = cargo(root).args(["metadata", "--format-version", "1", "--locked"]).output();
-    let metadata = match metadata {
-        Ok(output) => serde_json::from_slice(&output.stdout),
-        Err(error) => return Ending::Failed(error.to_string()),
-    };
-    let refused = match metadata {
-        Ok(metadata) => licence::refused(&metadata),
-        Err(error) => return Ending::Failed(format!("cargo metadata: {error}")),
-    };
-    for package in &refused {
-        println!("{package}");
-    }
-    match refused.len() {
-        0 => Ending::Passed,
-        count => Ending::Failed(format!("{count} licences that are not allowed")),
-    }
+/// Checks of `cargo deny`.
+fn deny(root: &Path, checks: &[&str]) -> Command {
+    let mut deny = Command::new(root.join("scripts/deny.sh"));
+    deny.args(checks);
+    deny
 }
 
 /// Prints what became of the stages; the last line is the sum of the test runners' closing lines.

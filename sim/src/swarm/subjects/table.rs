@@ -263,6 +263,21 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
+    // raft asks nobody where there is one voter, and who is removed stays for a second: with short
+    // timeouts it is replaced before it goes.
+    Subject {
+        name: "from one member and back",
+        turns: 2,
+        sizes: &[1, 2, 3],
+        without: LOSSES,
+        flags: "heartbeat-interval=40 election-timeout={400|1000} snapshot-count={50|10000}",
+        lines: &[
+            "option client-timeout={100ms|2s}",
+            "workload register clients=8 rate=100/s keys=2",
+            "nemesis membership change=shrink,{grow|learner} min-voters=1 targets={leader|one} \
+             every=1s..3s for=1s..3s",
+        ],
+    },
     Subject {
         name: "watchers",
         turns: 2,

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Holds all dependencies to `.deny.toml`, with cargo-deny.
+#
+#   scripts/deny.sh CHECK...
+#       CHECK is licenses, sources or advisories; the last fetches RustSec's database from GitHub
+#
+# Where cargo-deny is not installed it is put into $XDG_CACHE_HOME/detcd-tools: conda-forge's build
+# if there is micromamba, or else from its sources, which takes some minutes once.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+version=0.19.0
+tools=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/cargo-deny-$version
+PATH=$tools/bin:$PATH
+
+fetch() {
+    command -v micromamba >/dev/null &&
+        micromamba create --quiet --yes --prefix "$tools" -c conda-forge "cargo-deny=$version"
+}
+
+command -v cargo-deny >/dev/null || fetch ||
+    cargo install --quiet --locked --debug --root "$tools" "cargo-deny@$version"
+exec cargo-deny --workspace --all-features --locked check "$@"

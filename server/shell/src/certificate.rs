@@ -6,13 +6,16 @@ use std::sync::Arc;
 use detcd::config::flags::Settings;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_cert::Certificate;
+use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::serial_number::SerialNumber;
 
 /// The attribute `commonName` (RFC 4519, section 2.3).
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
@@ -23,6 +26,23 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let parts = certificate.tbs_certificate.subject.0.iter().flat_map(|part| part.0.iter());
     let name = parts.into_iter().find(|part| part.oid == COMMON_NAME)?;
     String::from_utf8(name.value.value().to_vec()).ok()
+}
+
+/// The serial numbers on a list of revoked certificates in DER, or on several in PEM. As in etcd,
+/// nobody asks who has signed a list: the operator has named it.
+pub fn revoked_serials(file: &[u8]) -> Result<Vec<SerialNumber>, String> {
+    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(file).collect();
+    let mut lists = lists.map_err(|error| error.to_string())?;
+    if lists.is_empty() {
+        lists.push(file.to_vec().into());
+    }
+    let mut serials = Vec::new();
+    for list in lists {
+        let list = CertificateList::from_der(&list).map_err(|error| error.to_string())?;
+        let entries = list.tbs_cert_list.revoked_certificates.into_iter().flatten();
+        serials.extend(entries.map(|entry| entry.serial_number));
+    }
+    Ok(serials)
 }
 
 /// The names that callers may have; any, if there are none.
@@ -42,11 +62,6 @@ impl Names {
         Names { common: list("cn"), hosts: list("hostname") }
     }
 
-    /// Whether anybody with a good certificate will do.
-    pub fn is_empty(&self) -> bool {
-        self.common.is_empty() && self.hosts.is_empty()
-    }
-
     fn allow(&self, certificate: &CertificateDer<'_>) -> Result<bool, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let has = |host: &String| {
@@ -59,13 +74,28 @@ impl Names {
     }
 }
 
-/// Takes those callers alone whose certificates have one of the names.
+/// Takes those callers alone whose certificates have one of the names, and are not revoked.
 #[derive(Debug)]
 pub struct Named {
     /// Whether a certificate is good at all.
     pub inner: Arc<dyn ClientCertVerifier>,
     /// Whom it may name.
     pub names: Names,
+    /// The certificates that are worth nothing any more.
+    pub revoked: Vec<SerialNumber>,
+}
+
+impl Named {
+    fn refuse_revoked(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
+        if self.revoked.is_empty() {
+            return Ok(());
+        }
+        let shown = Certificate::from_der(shown).map_err(|_| CertificateError::BadEncoding)?;
+        match self.revoked.contains(&shown.tbs_certificate.serial_number) {
+            true => Err(CertificateError::Revoked.into()),
+            false => Ok(()),
+        }
+    }
 }
 
 impl ClientCertVerifier for Named {
@@ -80,6 +110,10 @@ impl ClientCertVerifier for Named {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
+        intermediates
+            .iter()
+            .chain([end_entity])
+            .try_for_each(|shown| self.refuse_revoked(shown))?;
         match self.names.allow(end_entity)? {
             true => Ok(verified),
             false => Err(Error::General("client certificate authentication failed".to_owned())),

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::mpsc::Receiver;
 
 use detcd::config::Config;
+use detcd::config::url::behind_scheme;
 use detcd::membership::json::list;
 use detcd::report::{Level, LogLine};
 use detcd_wire::client::Offer;
@@ -11,8 +12,9 @@ use detcd_wire::node::Port;
 use mio::{Poll, Token, Waker};
 
 use crate::log::Log;
-use crate::self_signed;
+use crate::self_signed::{self, Side};
 use crate::socket::Listener;
+use crate::tls::Tls;
 use crate::workers::{Mailbox, Message, Workers};
 
 /// Messages of threads have arrived.
@@ -35,6 +37,7 @@ impl Doors {
     /// Opens all, and says so.
     pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, Doors)> {
         self_signed::make_missing(config, log)?;
+        Tls::of(config, Side::Peer).check_for_calls()?;
         let poll = Poll::new()?;
         let mut listeners = Vec::new();
         let shares_port = config.flags.is_on("socket-reuse-port");
@@ -42,6 +45,9 @@ impl Doors {
             for url in urls {
                 let fail = |error: io::Error| io::Error::other(format!("listen {url}: {error}"));
                 let mut listener = Listener::bind(url, shares_port).map_err(fail)?;
+                if listener.is_secure {
+                    Tls::of(config, Side::of(port)).check_for_port(behind_scheme(url))?;
+                }
                 listener.register(poll.registry(), Token(LISTENERS + listeners.len()))?;
                 listeners.push((port, listener));
             }

@@ -4,6 +4,7 @@
 //! do what takes long. None of etcd's rules stands here: what becomes of a member's outputs is
 //! decided by `detcd::driver`, and what bytes mean by `detcd_wire`.
 
+mod admission;
 mod arguments;
 mod certificate;
 mod clock;

@@ -18,6 +18,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
+use crate::admission::Caller;
 use crate::clock::Clock;
 use crate::doors::{CONNECTIONS, Doors, LISTENERS, WAKER};
 use crate::files;
@@ -159,8 +160,8 @@ impl Process {
                 return;
             }
             let listener = &mut self.doors.listeners[place].1;
-            let stream = match listener.accept() {
-                Ok(stream) => stream,
+            let (stream, address) = match listener.accept() {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     // Whoever is left waits until there is room.
                     self.is_full |= error.kind() != io::ErrorKind::WouldBlock;
@@ -170,8 +171,11 @@ impl Process {
             let tls = if port == Port::Peers { &self.peer_tls } else { &self.client_tls };
             let tls = listener.is_secure.then(|| tls.accept(protocols(port))).transpose();
             let number = self.node.accept(port, listener.is_secure);
-            self.node.is_at(number, || stream.address());
-            if let Err(error) = tls.and_then(|tls| self.sockets.add(number, stream, tls)) {
+            self.node.is_at(number, || address);
+            let caller = listener
+                .is_secure
+                .then(|| Caller::new(&self.config.flags, Side::of(port), address));
+            if let Err(error) = tls.and_then(|tls| self.sockets.add(number, stream, tls, caller)) {
                 self.node.closed(number, "", self.clock.now());
                 self.say(Level::Warn, "cannot take a connection", &error.to_string());
             }
@@ -201,6 +205,10 @@ impl Process {
             for (connection, time) in std::mem::take(&mut self.sockets.profiles) {
                 workers::profile(connection, time, &self.doors.mailbox);
             }
+            for (connection, lookup) in self.sockets.lookups.drain(..) {
+                workers::look_up(connection, lookup, &self.doors.mailbox);
+            }
+            self.sockets.rejections.drain(..).for_each(|line| self.log.write(&line));
             if !self.node.has_news() {
                 return;
             }
@@ -234,7 +242,7 @@ impl Process {
         let connected = address.and_then(TcpStream::connect).and_then(|stream| {
             stream.set_nodelay(true)?;
             let tls = call.is_secure.then(|| self.peer_tls.connect(&call.host)).transpose()?;
-            self.sockets.add(call.connection, Stream::Tcp(stream), tls)
+            self.sockets.add(call.connection, Stream::Tcp(stream), tls, None)
         });
         if let Err(error) = connected {
             self.node.closed(call.connection, &error.to_string(), self.clock.now());
@@ -289,6 +297,9 @@ impl Process {
             Message::Work(done) => self.node.work_done(done),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
             Message::Resolved(call, address) => self.call(&call, address),
+            Message::LookedUp(connection, found) => {
+                self.sockets.looked_up(&mut self.node, connection, found, now);
+            }
             Message::Signal(signal) => {
                 let text = "received signal; shutting down";
                 let name = if signal == SIGINT { "interrupt" } else { "terminated" };

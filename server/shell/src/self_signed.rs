@@ -9,6 +9,7 @@ use std::path::Path;
 use detcd::config::Config;
 use detcd::config::url::Url;
 use detcd::report::{Level, LogLine};
+use detcd_wire::node::Port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -30,7 +31,13 @@ pub enum Side {
 }
 
 impl Side {
-    fn name(self) -> &'static str {
+    /// Whose certificates count at a port.
+    pub fn of(port: Port) -> Side {
+        if port == Port::Peers { Side::Peer } else { Side::Client }
+    }
+
+    /// As folders and the log call it.
+    pub fn name(self) -> &'static str {
         match self {
             Side::Client => "client",
             Side::Peer => "peer",

@@ -12,6 +12,7 @@ use mio::{Interest, Registry, Token};
 use rustix::net::{self, sockopt};
 use rustls::Connection;
 
+use crate::admission::{Caller, Lookup};
 use crate::certificate::common_name;
 use crate::tls;
 
@@ -61,15 +62,16 @@ impl Listener {
         Ok(Listener { socket: Listening::Tcp(socket), is_secure })
     }
 
-    /// Takes the next connection, if there is one.
-    pub fn accept(&mut self) -> io::Result<Stream> {
+    /// Takes the next connection, if there is one, and says where it comes from if that is on a
+    /// network. A socket that was reset meanwhile would not tell that any more.
+    pub fn accept(&mut self) -> io::Result<(Stream, Option<SocketAddr>)> {
         match &mut self.socket {
             Listening::Tcp(listener) => {
-                let (stream, _) = listener.accept()?;
+                let (stream, address) = listener.accept()?;
                 stream.set_nodelay(true)?;
-                Ok(Stream::Tcp(stream))
+                Ok((Stream::Tcp(stream), Some(address)))
             }
-            Listening::Unix(listener) => listener.accept().map(|(stream, _)| Stream::Unix(stream)),
+            Listening::Unix(listener) => Ok((Stream::Unix(listener.accept()?.0), None)),
         }
     }
 
@@ -117,14 +119,6 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Where the other end is, if it is on a network.
-    pub fn address(&self) -> Option<SocketAddr> {
-        match self {
-            Stream::Tcp(stream) => stream.peer_addr().ok(),
-            Stream::Unix(_) => None,
-        }
-    }
-
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.read(buffer),
@@ -200,6 +194,8 @@ impl Stream {
 pub struct Socket {
     stream: Stream,
     tls: Option<Box<Connection>>,
+    /// Who has called and is not let in yet: nobody hears the input.
+    pub caller: Option<Box<Caller>>,
     /// What TLS has not sealed yet.
     plain: Outbox,
     /// What waits to be written.
@@ -236,6 +232,7 @@ impl Socket {
         Ok(Socket {
             stream,
             tls: tls.map(Box::new),
+            caller: None,
             plain: Outbox::default(),
             sent: Outbox::default(),
             input: BytesMut::new(),
@@ -253,6 +250,21 @@ impl Socket {
         Some(common_name(certificate).unwrap_or_default())
     }
 
+    /// Lets the caller in once the handshake is over, unless there is something to look up first.
+    pub fn admit(&mut self) -> io::Result<Option<Lookup>> {
+        let (Some(caller), Some(tls)) = (&mut self.caller, &self.tls) else { return Ok(None) };
+        if tls.is_handshaking() || caller.is_waiting {
+            return Ok(None);
+        }
+        let shown = tls.peer_certificates().and_then(<[_]>::first);
+        let lookup = caller.judge(shown).map_err(io::Error::other)?;
+        match lookup {
+            Some(_) => caller.is_waiting = true,
+            None => self.caller = None,
+        }
+        Ok(lookup)
+    }
+
     /// There is something to read, or room to write.
     pub fn wake(&mut self, event: &mio::event::Event) {
         self.may_read |= event.is_readable() || event.is_read_closed() || event.is_error();
@@ -262,7 +274,9 @@ impl Socket {
 
     /// Whether there may be more to read now.
     pub fn may_read(&self) -> bool {
-        self.may_read && !self.is_finished
+        self.may_read
+            && !self.is_finished
+            && !self.caller.as_ref().is_some_and(|caller| caller.is_waiting)
     }
 
     /// Reads what is there, up to a connection's turn, by way of a buffer.

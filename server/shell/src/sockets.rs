@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use detcd::report::LogLine;
 use detcd::time::Now;
 use detcd_wire::client::Figures;
 use detcd_wire::node::Node;
@@ -11,6 +12,7 @@ use mio::event::Event;
 use mio::{Registry, Token};
 use rustls::Connection;
 
+use crate::admission::{Caller, Lookup};
 use crate::doors::CONNECTIONS;
 use crate::figures::figures;
 use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
@@ -27,10 +29,17 @@ pub struct Sockets {
     buffer: Vec<u8>,
     /// Who waits for a profile of so much time.
     pub profiles: Vec<(u32, Duration)>,
+    /// Who waits for name servers; `looked_up` follows.
+    pub lookups: Vec<(u32, Lookup)>,
+    /// What the log is to say of those who stayed out.
+    pub rejections: Vec<LogLine>,
 }
 
 /// Tells the node what was received, as far as it listens.
 fn hear(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
+    if socket.caller.is_some() {
+        return;
+    }
     if !socket.input.is_empty()
         && node.asks_name(number)
         && let Some(name) = socket.certified_name()
@@ -50,13 +59,22 @@ impl Sockets {
             writable: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
             profiles: Vec::new(),
+            lookups: Vec::new(),
+            rejections: Vec::new(),
         }
     }
 
-    /// Watches a connection, which may have TLS.
-    pub fn add(&mut self, number: u32, stream: Stream, tls: Option<Connection>) -> io::Result<()> {
+    /// Watches a connection, which may have TLS, and then a caller who is not let in yet.
+    pub fn add(
+        &mut self,
+        number: u32,
+        stream: Stream,
+        tls: Option<Connection>,
+        caller: Option<Caller>,
+    ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);
-        let socket = Socket::new(stream, tls, &self.registry, token)?;
+        let mut socket = Socket::new(stream, tls, &self.registry, token)?;
+        socket.caller = caller.map(Box::new);
         self.sockets.insert(number, socket);
         self.writable.insert(number);
         Ok(())
@@ -89,7 +107,9 @@ impl Sockets {
                 // It is read again once something was written.
                 continue;
             }
-            let read = socket.read(&mut self.buffer);
+            let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
+            let read =
+                read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
             hear(node, number, socket, now);
             match read {
                 Err(error) => self.lost(node, number, &error.to_string(), now),
@@ -100,9 +120,22 @@ impl Sockets {
         }
     }
 
+    /// Name servers have told whether a caller is let in.
+    pub fn looked_up(&mut self, node: &mut Node, number: u32, found: Result<(), String>, now: Now) {
+        let Some(socket) = self.sockets.get_mut(&number) else { return };
+        match found {
+            Ok(()) => {
+                socket.caller = None;
+                self.readable.insert(number);
+            }
+            Err(why) => self.lost(node, number, &why, now),
+        }
+    }
+
     fn lost(&mut self, node: &mut Node, number: u32, why: &str, now: Now) {
         node.closed(number, why, now);
-        self.close(number);
+        let caller = self.sockets.remove(&number).and_then(|socket| socket.caller);
+        self.rejections.extend(caller.map(|caller| caller.rejection(why)));
     }
 
     /// Writes what others are told, each in its turn.

@@ -1,15 +1,17 @@
 //! TLS: certificates as etcd's flags name them, read anew for each connection, so that new ones
 //! need no restart (contract-api.md, section 8.1; contract-cluster.md, section 1.2).
 
+use std::fmt::Display;
 use std::io::{self, ErrorKind, Read, Write};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::BytesMut;
 use detcd::config::Config;
 use detcd::config::flags::Settings;
+use detcd::storage::disk::words;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
@@ -18,7 +20,7 @@ use rustls::{
     ServerConnection, SupportedProtocolVersion,
 };
 
-use crate::certificate::{Named, Names};
+use crate::certificate::{Named, Names, revoked_serials};
 use crate::self_signed::{self, Anybody, Side};
 use crate::socket::Outbox;
 
@@ -29,6 +31,13 @@ pub const HTTP2: &[u8] = b"h2";
 
 /// What may wait for a socket that has no room.
 const SEALED_MAX: usize = 1 << 18;
+
+/// Whom the system trusts. These are many, and are read once.
+static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    Arc::new(roots)
+});
 
 /// The files of one port.
 #[derive(Clone, Debug)]
@@ -133,6 +142,28 @@ impl Tls {
         }
     }
 
+    /// Reads what calls to others need, so that a wrong path shows at the start.
+    pub fn check_for_calls(&self) -> io::Result<()> {
+        if !self.own.0.is_empty() {
+            identity(&self.own.0, &self.own.1)?;
+        }
+        if !self.trusted.is_empty() {
+            self.roots()?;
+        }
+        Ok(())
+    }
+
+    /// The same for a port that is listened on.
+    pub fn check_for_port(&self, address: &str) -> io::Result<()> {
+        if self.certificate.is_empty() || self.key.is_empty() {
+            return Err(io::Error::other(format!(
+                "cannot listen on TLS for {address}: KeyFile and CertFile are not presented"
+            )));
+        }
+        self.accept(&[])?;
+        self.check_for_calls()
+    }
+
     /// The side that is called, and speaks these protocols, the best first.
     pub fn accept(&self, protocols: &[&[u8]]) -> io::Result<Connection> {
         let builder = ServerConfig::builder_with_provider(self.strength.provider.clone())
@@ -173,30 +204,25 @@ impl Tls {
 
     /// Who judges the certificates of callers.
     fn verifier(&self) -> io::Result<Arc<dyn ClientCertVerifier>> {
-        let roots = Arc::new(self.roots()?);
-        let mut builder =
-            WebPkiClientVerifier::builder_with_provider(roots, self.strength.provider.clone());
-        if !self.revoked.is_empty() {
-            let lists = CertificateRevocationListDer::pem_file_iter(&self.revoked)
-                .and_then(Iterator::collect::<Result<Vec<_>, _>>)
-                .map_err(unreadable(&self.revoked))?;
-            // As in etcd the list says who is out, and nothing of those who are not on it.
-            let builder_with_list = builder.with_crls(lists).only_check_end_entity_revocation();
-            builder = builder_with_list.allow_unknown_revocation_status();
-        }
+        let provider = self.strength.provider.clone();
+        let builder = WebPkiClientVerifier::builder_with_provider(self.roots()?, provider);
         let inner = builder.build().map_err(io::Error::other)?;
-        Ok(match self.names.is_empty() {
-            true => inner,
-            false => Arc::new(Named { inner, names: self.names.clone() }),
-        })
+        let revoked = match &*self.revoked {
+            "" => Vec::new(),
+            path => revoked_serials(&read(path)?).map_err(unreadable(path))?,
+        };
+        Ok(Arc::new(Named { inner, names: self.names.clone(), revoked }))
     }
 
-    fn roots(&self) -> io::Result<RootCertStore> {
+    fn roots(&self) -> io::Result<Arc<RootCertStore>> {
+        if self.trusted.is_empty() {
+            return Ok(Arc::clone(&SYSTEM_ROOTS));
+        }
         let mut roots = RootCertStore::empty();
         for certificate in certificates(&self.trusted)? {
             roots.add(certificate).map_err(io::Error::other)?;
         }
-        Ok(roots)
+        Ok(Arc::new(roots))
     }
 }
 
@@ -206,19 +232,22 @@ pub fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-fn unreadable(path: &str) -> impl Fn(rustls::pki_types::pem::Error) -> io::Error {
+fn read(path: &str) -> io::Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| io::Error::other(format!("open {path}: {}", words(&error))))
+}
+
+fn unreadable<E: Display>(path: &str) -> impl Fn(E) -> io::Error {
     move |error| io::Error::other(format!("{path}: {error}"))
 }
 
 fn certificates(path: &str) -> io::Result<Vec<CertificateDer<'static>>> {
-    let all = CertificateDer::pem_file_iter(path).map_err(unreadable(path))?;
-    all.collect::<Result<_, _>>().map_err(unreadable(path))
+    CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>().map_err(unreadable(path))
 }
 
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 fn identity(certificate: &str, key: &str) -> io::Result<Identity> {
-    let private = PrivateKeyDer::from_pem_file(key).map_err(unreadable(key))?;
+    let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(unreadable(key))?;
     Ok((certificates(certificate)?, private))
 }
 

@@ -24,6 +24,7 @@ use detcd::storage::wal::WalSettings;
 use detcd::version::Version;
 use mio::Waker;
 
+use crate::admission::Lookup;
 use crate::clock::Clock;
 use crate::collector::Collector;
 use crate::discovery;
@@ -57,6 +58,8 @@ pub enum Message {
     Profile(u32, Result<Vec<u8>, String>),
     /// A host's address was looked up.
     Resolved(Call, io::Result<SocketAddr>),
+    /// Whether who called on a connection has one of its certificate's names.
+    LookedUp(u32, Result<(), String>),
     /// There is something to log.
     LogLine(LogLine),
     /// A signal arrived.
@@ -301,6 +304,16 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
     let watch = move || own.tell(Message::Profile(connection, profile::take(time)));
     if let Err(error) = Builder::new().name("profile".to_owned()).spawn(watch) {
         mailbox.tell(Message::Profile(connection, Err(format!("{error}\n"))));
+    }
+}
+
+/// Asks for a caller's names: `Message::LookedUp` follows. Each has a thread, so that names without
+/// an answer keep no other member out; only those with a trusted certificate get so far.
+pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
+    let own = mailbox.clone();
+    let ask = move || own.tell(Message::LookedUp(connection, lookup.run()));
+    if let Err(error) = Builder::new().name("caller".to_owned()).spawn(ask) {
+        mailbox.tell(Message::LookedUp(connection, Err(error.to_string())));
     }
 }
 

@@ -2,6 +2,7 @@
 //! place of real etcd and back.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
+mod certificates;
 mod conformance;
 mod discovery;
 mod grpc;

@@ -14,7 +14,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use scripts::peers;
 
 /// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Our own server.
 pub fn detcd() -> PathBuf {
@@ -24,6 +24,11 @@ pub fn detcd() -> PathBuf {
 /// Our own tool.
 pub fn detcdutl() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_detcdutl"))
+}
+
+/// A real etcd, if there is one, and our own server: for what must hold of both.
+pub fn both_servers(test: &str) -> impl Iterator<Item = PathBuf> {
+    peers::etcd(test).into_iter().chain([detcd()])
 }
 
 /// Calls a program. Ours are told which etcd to be like: the one that they are compared with.
@@ -48,6 +53,13 @@ impl Scratch {
 
     pub fn path(&self, name: &str) -> PathBuf {
         self.0.join(name)
+    }
+
+    /// Writes a file; returns its path.
+    pub fn write(&self, name: &str, content: impl AsRef<[u8]>) -> String {
+        let path = self.path(name);
+        std::fs::write(&path, content).expect("it is written");
+        path.to_string_lossy().into_owned()
     }
 }
 
@@ -74,15 +86,10 @@ impl Certificates {
         let params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("an address");
         let key = KeyPair::generate().expect("there is a key");
         let certificate = params.signed_by(&key, &issuer).expect("it is signed").pem();
-        let write = |name: &str, text: &str| {
-            let path = scratch.path(name);
-            std::fs::write(&path, text).expect("it is written");
-            path.to_string_lossy().into_owned()
-        };
         Certificates {
-            authority: write("ca.pem", &authority),
-            certificate: write("cert.pem", &certificate),
-            key: write("key.pem", &key.serialize_pem()),
+            authority: scratch.write("ca.pem", authority),
+            certificate: scratch.write("cert.pem", certificate),
+            key: scratch.write("key.pem", key.serialize_pem()),
         }
     }
 }
@@ -98,6 +105,7 @@ pub struct Cluster {
     pub is_discovered: bool,
     /// What every member is told besides.
     pub flags: Vec<String>,
+    pub environment: Vec<(&'static str, PathBuf)>,
 }
 
 pub fn free_port() -> u16 {
@@ -121,7 +129,15 @@ impl Cluster {
         let ports = names.iter().map(|_| (free_port(), free_port())).collect();
         let directory = scratch.0.clone();
         let (scheme, flags) = ("http", Vec::new());
-        Cluster { directory, names, ports, scheme, is_discovered: false, flags }
+        Cluster {
+            directory,
+            names,
+            ports,
+            scheme,
+            is_discovered: false,
+            flags,
+            environment: Vec::new(),
+        }
     }
 
     /// Members that talk to clients and to each other over TLS.
@@ -142,7 +158,7 @@ impl Cluster {
         Cluster { scheme: "https", flags, ..Cluster::new(scratch, names) }
     }
 
-    fn peer_url(&self, place: usize) -> String {
+    pub fn peer_url(&self, place: usize) -> String {
         format!("{}://127.0.0.1:{}", self.scheme, self.ports[place].1)
     }
 
@@ -177,19 +193,20 @@ impl Cluster {
     }
 
     pub fn start(&self, place: usize, program: &Path) -> Member {
-        let client_port = self.ports[place].0;
+        let (client_port, peer_port) = self.ports[place];
         let client_url = format!("{}://127.0.0.1:{client_port}", self.scheme);
         let log = self.directory.join(format!("{}.log", self.names[place]));
         let child = command(program)
             .args(self.identity(place))
-            .args(&self.flags)
             .arg(format!("--listen-client-urls={client_url}"))
             .arg(format!("--advertise-client-urls={client_url}"))
             .arg(format!("--listen-peer-urls={}", self.peer_url(place)))
+            .args(&self.flags)
+            .envs(self.environment.clone())
             .stderr(File::create(&log).expect("a log can be written"))
             .spawn()
             .expect("the program starts");
-        Member { child, client_port, client_url, log }
+        Member { child, client_port, peer_port, client_url, log }
     }
 }
 
@@ -202,6 +219,7 @@ pub struct Ended {
 pub struct Member {
     child: Child,
     pub client_port: u16,
+    pub peer_port: u16,
     client_url: String,
     log: PathBuf,
 }
@@ -209,6 +227,15 @@ pub struct Member {
 impl Member {
     pub fn client_url(&self) -> String {
         self.client_url.clone()
+    }
+
+    /// What it has logged so far.
+    pub fn log(&self) -> String {
+        std::fs::read_to_string(&self.log).expect("it has a log")
+    }
+
+    pub fn wait_until_it_says(&mut self, text: &str) {
+        self.wait_until(|member| member.log().contains(text));
     }
 
     pub fn wait_until_ready(&mut self) {
@@ -236,7 +263,7 @@ impl Member {
             assert!(began.elapsed() < PATIENCE, "it goes on");
             thread::sleep(Duration::from_millis(50));
         }
-        std::fs::read_to_string(&self.log).expect("it has a log")
+        self.log()
     }
 
     fn try_ask(&self, method: &str, path: &str, body: &str) -> Option<String> {
@@ -268,13 +295,7 @@ impl Member {
             .stdout(Stdio::piped())
             .spawn()
             .expect("etcdctl starts");
-        let output = BufReader::new(child.stdout.take().expect("it is piped"));
-        let (sender, lines) = channel();
-        thread::spawn(move || {
-            for line in output.lines().map_while(Result::ok) {
-                let _ = sender.send(line);
-            }
-        });
+        let lines = lines_of(&mut child);
         let mut input = child.stdin.take().expect("it is piped");
         writeln!(input, "watch {key}").expect("it listens");
         let began = Instant::now();
@@ -309,6 +330,16 @@ impl Drop for Member {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// The lines that a process prints, as they come.
+pub fn lines_of(child: &mut Child) -> Receiver<String> {
+    let output = BufReader::new(child.stdout.take().expect("it is piped"));
+    let (sender, lines) = channel();
+    thread::spawn(move || {
+        output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+    });
+    lines
 }
 
 /// A watch by `etcdctl`.

@@ -1,0 +1,212 @@
+//! Who is let in over TLS. Where a real etcd is asked too, it must decide alike.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+    date_time_ymd,
+};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use scripts::peers;
+
+use super::member::{Certificates, Cluster, Member, PATIENCE, Scratch, both_servers, detcd};
+
+const HERE: &str = "127.0.0.1";
+
+/// Somebody with a certificate. One without hosts can sign others.
+struct Holder {
+    issuer: Issuer<'static, KeyPair>,
+    /// Its own first, and the root last.
+    chain: Vec<Certificate>,
+}
+
+impl Holder {
+    /// Its common name is `number <serial>`.
+    fn new(serial: u64, hosts: Option<&[&str]>, signer: Option<&Holder>) -> Holder {
+        let names: Vec<String> = hosts.into_iter().flatten().map(|host| (*host).into()).collect();
+        let mut params = CertificateParams::new(names).expect("they are names");
+        params.serial_number = Some(serial.into());
+        params.distinguished_name.push(DnType::CommonName, format!("number {serial}"));
+        params.is_ca =
+            hosts.map_or(IsCa::Ca(BasicConstraints::Unconstrained), |_| IsCa::ExplicitNoCa);
+        let key = KeyPair::generate().expect("there is a key");
+        let own = match signer {
+            Some(signer) => params.signed_by(&key, &signer.issuer),
+            None => params.self_signed(&key),
+        };
+        let mut chain = vec![own.expect("it is signed")];
+        chain.extend(signer.into_iter().flat_map(|signer| signer.chain.clone()));
+        Holder { issuer: Issuer::new(params, key), chain }
+    }
+
+    fn root() -> Holder {
+        Holder::new(1, None, None)
+    }
+
+    fn sign(&self, serial: u64, hosts: &[&str]) -> Holder {
+        Holder::new(serial, Some(hosts), Some(self))
+    }
+
+    fn revoke(&self, serials: &[u64]) -> CertificateRevocationList {
+        let entry = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2021, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer).expect("it is signed")
+    }
+
+    /// Writes the files of a server under this authority.
+    fn equip(&self, scratch: &Scratch) -> Certificates {
+        let server = self.sign(2, &[HERE]);
+        Certificates {
+            authority: scratch.write("ca.pem", self.chain[0].pem()),
+            certificate: scratch.write("cert.pem", server.chain[0].pem()),
+            key: scratch.write("key.pem", server.issuer.key().serialize_pem()),
+        }
+    }
+
+    /// Whether it gets an answer at a port, from a server under its own root.
+    fn is_served(&self, port: u16) -> bool {
+        let mut chain: Vec<_> = self.chain.iter().map(|link| link.der().clone()).collect();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(chain.pop());
+        let key = PrivateKeyDer::Pkcs8(self.issuer.key().serialize_der().into());
+        #[allow(deprecated, reason = "it is the one that the server is built with")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config =
+            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let config = config.expect("it has them").with_root_certificates(roots);
+        let config = config.with_client_auth_cert(chain, key).expect("the key fits");
+        let tls = ClientConnection::new(Arc::new(config), HERE.try_into().expect("an address"));
+        let socket = TcpStream::connect((HERE, port)).expect("it listens");
+        socket.set_read_timeout(Some(PATIENCE)).expect("it is open");
+        let mut stream = StreamOwned::new(tls.expect("it begins"), socket);
+        let mut answer = [0; 12];
+        let asked = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
+        asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1 200"
+    }
+}
+
+/// A new member under an authority, which serves.
+fn serve(scratch: &Scratch, root: &Holder, program: &Path, flags: &[&str]) -> Member {
+    let mut cluster = Cluster::secure(scratch, &["n1"], &root.equip(scratch));
+    cluster.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    cluster.forget(0);
+    let mut member = cluster.start(0, program);
+    member.wait_until_it_says("serving client traffic securely");
+    member
+}
+
+#[test]
+fn who_shows_a_revoked_certificate_stays_out() {
+    let (scratch, root) = (Scratch::new("revoked"), Holder::root());
+    let below = |serial| Holder::new(serial, None, Some(&root)).sign(9, &[HERE]);
+    let callers = [root.sign(3, &[HERE]), root.sign(200, &[HERE]), below(5), below(6)];
+    for program in both_servers("who_shows_a_revoked_certificate_stays_out") {
+        let list = scratch.write("list", root.revoke(&[200, 6]).der());
+        let flags = [&*format!("--client-crl-file={list}"), &*format!("--peer-crl-file={list}")];
+        let mut member = serve(&scratch, &root, &program, &flags);
+        let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+        for port in [member.client_port, member.peer_port] {
+            assert_eq!(served(port), [true, false, true, false], "{program:?}");
+        }
+        member.wait_until_it_says("rejected connection on client endpoint");
+        scratch.write("list", "no list");
+        assert_eq!(served(member.client_port), [false; 4], "{program:?}");
+        // etcd reads this form only up to 3.5.
+        if program == detcd() {
+            scratch.write("list", root.revoke(&[3]).pem().expect("it is text"));
+            assert_eq!(served(member.client_port), [false, true, true, true]);
+        }
+    }
+}
+
+#[test]
+fn members_call_from_where_their_certificates_say() {
+    let (scratch, root) = (Scratch::new("addresses"), Holder::root());
+    // A wildcard is asked of no name server.
+    let hosts: [&[&str]; 5] =
+        [&[HERE], &[], &["127.0.0.9", "localhost"], &["127.0.0.9"], &["*.etcd.invalid"]];
+    let callers = hosts.map(|hosts| root.sign(3, hosts));
+    let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
+    let skip = format!("--{prefix}peer-skip-client-san-verification");
+    for program in both_servers("members_call_from_where_their_certificates_say") {
+        let mut member = serve(&scratch, &root, &program, &[]);
+        assert_eq!(served(member.peer_port), [true, true, true, false, false], "{program:?}");
+        assert_eq!(served(member.client_port), [true; 5], "{program:?}");
+        member.wait_until_it_says("rejected connection on peer endpoint");
+        member.wait_until_it_says("certificate is valid for 127.0.0.9, not 127.0.0.1");
+        member.wait_until_it_says("does not match any of DNSNames");
+        member.kill();
+        let member = serve(&scratch, &root, &program, &[&skip]);
+        assert_eq!(served(member.peer_port), [true; 5], "{program:?}");
+    }
+}
+
+#[test]
+fn only_allowed_names_are_let_in() {
+    let (scratch, root) = (Scratch::new("allowed"), Holder::root());
+    let callers = [root.sign(3, &[HERE]), root.sign(4, &[HERE, "app.test"])];
+    let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+    let flags = ["--peer-cert-allowed-cn=number 3", "--client-cert-allowed-hostname=app.test"];
+    for program in both_servers("only_allowed_names_are_let_in") {
+        let member = serve(&scratch, &root, &program, &flags);
+        assert_eq!(served(member.peer_port), [true, false], "{program:?}");
+        assert_eq!(served(member.client_port), [false, true], "{program:?}");
+    }
+}
+
+#[test]
+fn new_certificates_need_no_restart() {
+    let (scratch, roots) = (Scratch::new("reload"), [Holder::root(), Holder::root()]);
+    let member = serve(&scratch, &roots[0], &detcd(), &[]);
+    let served = || roots.each_ref().map(|root| root.sign(3, &[]).is_served(member.client_port));
+    assert_eq!(served(), [true, false]);
+    roots[1].equip(&scratch);
+    assert_eq!(served(), [false, true]);
+}
+
+#[test]
+fn a_file_that_is_not_there_ends_the_start() {
+    let scratch = Scratch::new("paths");
+    let files = Holder::root().equip(&scratch);
+    for program in both_servers("a_file_that_is_not_there_ends_the_start") {
+        for flag in
+            ["cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-trusted-ca-file"]
+        {
+            let mut cluster = Cluster::secure(&scratch, &["n1"], &files);
+            cluster.flags.push(format!("--{flag}=/no/file"));
+            cluster.forget(0);
+            let log = cluster.start(0, &program).wait_for_its_end();
+            assert!(log.contains("open /no/file: no such file or directory"), "{flag}: {log}");
+        }
+    }
+}
+
+#[test]
+fn without_a_named_authority_those_of_the_system_count() {
+    let scratch = Scratch::new("roots");
+    let files = Holder::root().equip(&scratch);
+    let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &files);
+    cluster.flags.retain(|flag| !flag.contains("trusted-ca-file"));
+    cluster.environment.push(("SSL_CERT_FILE", files.authority.into()));
+    // Neither serves without the other.
+    let mut members = cluster.start_all(&[&detcd(), &detcd()]);
+    members[0].wait_until_it_says("serving client traffic securely");
+}

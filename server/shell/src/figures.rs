@@ -6,6 +6,7 @@ use std::fs;
 use detcd::shell::usage::{cpu_time, resident_bytes};
 use detcd_wire::client::Figures;
 use detcd_wire::node::Page;
+use rustix::param::clock_ticks_per_second;
 use rustix::process::{Resource, getrlimit};
 
 /// What the process adds to the figures that somebody asked for.
@@ -46,5 +47,18 @@ fn metrics() -> String {
     if let Some(time) = cpu_time("self") {
         page.one("process_cpu_seconds_total", "counter", time.as_secs_f64());
     }
+    if let Some(seconds) = start_time() {
+        page.one("process_start_time_seconds", "gauge", seconds);
+    }
     page.0
+}
+
+/// When the process began, in seconds since 1970.
+fn start_time() -> Option<u64> {
+    let system = fs::read_to_string("/proc/stat").ok()?;
+    let boot: u64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
+    let own = fs::read_to_string("/proc/self/stat").ok()?;
+    // The name may have spaces; ticks since the boot are the 20th field behind it.
+    let ticks: u64 = own.rsplit(") ").next()?.split(' ').nth(19)?.parse().ok()?;
+    Some(boot + ticks / clock_ticks_per_second())
 }

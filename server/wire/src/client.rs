@@ -108,6 +108,11 @@ impl ClientConnection {
         }
     }
 
+    /// Whether the socket is to be closed at once.
+    pub fn is_given_up(&self) -> bool {
+        matches!(&self.speaks, Speaks::Grpc(grpc) if grpc.is_given_up())
+    }
+
     /// Calls that began, and those that ended, since this was last asked.
     pub fn take_calls(&mut self) -> (Vec<&'static str>, Vec<Handled>) {
         match &mut self.speaks {

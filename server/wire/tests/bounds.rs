@@ -51,6 +51,7 @@ impl Client {
             message_bytes: MESSAGE_MAX,
             streams: STREAMS_MAX,
             pings_apart_ns: 0,
+            keep_alive: None,
             has_traces: false,
         };
         let settings = ClientSettings { grpc, access: Arc::default() };

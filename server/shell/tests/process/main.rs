@@ -7,6 +7,7 @@ mod conformance;
 mod discovery;
 mod grpc;
 mod member;
+mod metrics;
 mod migrate;
 mod ports;
 mod tokens;

@@ -77,7 +77,14 @@ pub fn client(bytes: &[u8]) {
 fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
     let (compat, message_bytes, streams) = (CompatVersion::V3_6, 1000, 3);
     let has_traces = true;
-    let grpc = GrpcSettings { compat, message_bytes, streams, pings_apart_ns: 0, has_traces };
+    let grpc = GrpcSettings {
+        compat,
+        message_bytes,
+        streams,
+        pings_apart_ns: 0,
+        keep_alive: None,
+        has_traces,
+    };
     let settings = ClientSettings { grpc, access: Arc::default() };
     let mut connection = ClientConnection::new(1, settings, Offer::All, false);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());

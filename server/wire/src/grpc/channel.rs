@@ -268,6 +268,7 @@ mod tests {
                 message_bytes: 1 << 20,
                 streams: u32::MAX,
                 pings_apart_ns: 0,
+                keep_alive: None,
                 has_traces: false,
             };
             let server = GrpcConnection::new(1, settings, Credentials::None);

@@ -8,6 +8,7 @@ mod message;
 mod methods;
 mod opening;
 mod paths;
+mod silence;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,8 @@ use self::opening::{answer_type, first_fields};
 #[cfg(test)]
 pub(crate) use self::paths::PATHS;
 pub use self::paths::method_behind;
+pub use self::silence::KeepAlive;
+use self::silence::Silence;
 pub use self::status::Status;
 pub use self::trace::{Parent, Traced};
 use crate::client::OUTPUT_MAX;
@@ -69,7 +72,9 @@ pub struct GrpcSettings {
     pub streams: u32,
     /// Nanoseconds between two pings at least.
     pub pings_apart_ns: u64,
-    /// Calls are told to a collector of traces.
+    /// How long it may be silent, if there is a limit.
+    pub keep_alive: Option<KeepAlive>,
+    /// Calls are timed, for a collector of traces or for figures.
     pub has_traces: bool,
 }
 
@@ -82,7 +87,8 @@ impl GrpcSettings {
             message_bytes: config.max_request_bytes + OVERHEAD_BYTES,
             streams: flags.uint("max-concurrent-streams").min(STREAMS_MAX.into()) as u32,
             pings_apart_ns: flags.nanos("grpc-keepalive-min-time").unsigned_abs(),
-            has_traces: Tracing::of(flags).is_some(),
+            keep_alive: KeepAlive::of(flags),
+            has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",
         }
     }
 }
@@ -104,6 +110,7 @@ pub struct GrpcConnection {
     /// When the last ping was counted; nothing since an answer was sent.
     pinged_ns: Option<u64>,
     strikes: u32,
+    silence: Silence,
     /// Calls that began, and those that ended, since somebody took them.
     pub started: Vec<&'static str>,
     pub handled: Vec<Handled>,
@@ -125,6 +132,7 @@ impl GrpcConnection {
             events: Vec::new(),
             pinged_ns: None,
             strikes: 0,
+            silence: Silence::New,
             started: Vec::new(),
             handled: Vec::new(),
             traced: Vec::new(),
@@ -150,6 +158,7 @@ impl GrpcConnection {
     pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
         while self.http.output().len() <= OUTPUT_MAX && self.http.receive_one(bytes, &mut events) {
+            self.silence = Silence::HeardAt(now_ns);
             self.handle(&mut events, now_ns, inputs);
         }
         self.events = events;
@@ -171,13 +180,27 @@ impl GrpcConnection {
         }
     }
 
-    /// When `tick` is due: a client has said how long it waits.
+    /// When `tick` is due: a client has said how long it waits, or has long said nothing.
     pub fn next_deadline_ns(&self) -> Option<u64> {
-        self.calls.next_deadline_ns()
+        let silence = self.silence.due_ns(self.settings.keep_alive);
+        self.calls.next_deadline_ns().into_iter().chain(silence).min()
     }
 
-    /// Ends calls whose time is over.
+    /// Whether the client did not answer a ping: it will not read what waits for it either.
+    pub fn is_given_up(&self) -> bool {
+        self.silence == Silence::GivenUp
+    }
+
+    /// Ends calls whose time is over, and asks for a silent client.
     pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
+        if self.silence.due_ns(self.settings.keep_alive).is_some_and(|due_ns| due_ns <= now_ns) {
+            if let Silence::HeardAt(_) = self.silence {
+                self.http.send_ping();
+                self.silence = Silence::AskedAt(now_ns);
+            } else {
+                self.silence = Silence::GivenUp;
+            }
+        }
         while let Some((stream, call)) = self.calls.pop_late(now_ns) {
             inputs.extend(given_up(self.id(stream), &call));
             if self.http.has_unsent(stream) {

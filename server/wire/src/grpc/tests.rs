@@ -24,6 +24,7 @@ fn client() -> Client {
         message_bytes: 1000,
         streams: u32::MAX,
         pings_apart_ns: 5 * SECOND_NS,
+        keep_alive: None,
         has_traces: false,
     };
     let server = GrpcConnection::new(7, settings, Credentials::Certificate("host".to_owned()));
@@ -243,6 +244,21 @@ fn pings_that_come_too_early_end_the_connection() {
     assert!(pings(5 * SECOND_NS, 10), "as often as they may");
     assert!(pings(SECOND_NS, 2), "two are overlooked");
     assert!(!pings(SECOND_NS, 1));
+}
+
+#[test]
+fn a_silent_client_is_asked_and_given_up_unless_it_answers() {
+    let mut client = client();
+    client.server.settings.keep_alive = Some(KeepAlive { interval_ns: 100, timeout_ns: 10 });
+    let wait = |client: &mut Client| {
+        client.now_ns = client.server.next_deadline_ns().unwrap();
+        client.server.tick(client.now_ns, &mut client.inputs);
+        (client.now_ns, client.hear().concat(), client.server.is_given_up())
+    };
+    assert_eq!(wait(&mut client), (100, "Ping 8".to_owned(), false));
+    client.say(&frame(Kind::Ping, flag::ACK, 0, &[0; 8]));
+    assert_eq!(wait(&mut client), (200, "Ping 8".to_owned(), false));
+    assert_eq!(wait(&mut client), (210, String::new(), true));
 }
 
 /// Clients measure the way with a ping for each round trip while they are sent data.

@@ -196,6 +196,11 @@ impl Connection {
         }
     }
 
+    /// Asks whether the client is there.
+    pub fn send_ping(&mut self) {
+        write(&mut self.output, Kind::Ping, 0, 0, &[0; 8]);
+    }
+
     /// Ends the connection: the client broke a rule.
     pub fn fail(&mut self, code: ErrorCode, text: &[u8]) {
         self.is_over = true;

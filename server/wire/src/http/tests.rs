@@ -12,7 +12,14 @@ fn connection() -> HttpConnection {
     let compat = CompatVersion::V3_6;
     let (message_bytes, streams, pings_apart_ns) = (1000, 1, 0);
     let has_traces = false;
-    let grpc = GrpcSettings { compat, message_bytes, streams, pings_apart_ns, has_traces };
+    let grpc = GrpcSettings {
+        compat,
+        message_bytes,
+        streams,
+        pings_apart_ns,
+        keep_alive: None,
+        has_traces,
+    };
     let settings = ClientSettings { grpc, access: Arc::default() };
     HttpConnection::new(1, settings, Offer::All, false)
 }

@@ -131,7 +131,7 @@ impl Clients {
         }
     }
 
-    /// What is to be written to a client next.
+    /// What is to be written to a client next; nothing if it is given up.
     pub fn output(
         &mut self,
         number: u32,
@@ -139,7 +139,7 @@ impl Clients {
         inputs: &mut Vec<Input>,
         metrics: &mut Metrics,
     ) -> Option<&mut Vec<u8>> {
-        let client = self.clients.get_mut(&number)?;
+        let client = self.clients.get_mut(&number).filter(|client| !client.is_given_up())?;
         client.drained(now_ns, inputs);
         let client_address = self.addresses.get(&number).copied();
         note_calls(client, client_address, now_ns, metrics, &mut self.traced);
@@ -247,8 +247,8 @@ fn note_calls(
     let (started, handled) = client.take_calls();
     started.into_iter().for_each(|path| metrics.started(path));
     handled.into_iter().for_each(|call| metrics.handled(call));
-    let traced = client.take_traced().into_iter();
-    let ended =
-        |(handled, traced)| EndedCall { handled, traced, ended_ns: now_ns, client: address };
-    traces.extend(traced.map(ended));
+    for (handled, traced) in client.take_traced() {
+        metrics.took(handled.0, now_ns.saturating_sub(traced.began_ns));
+        traces.push(EndedCall { handled, traced, ended_ns: now_ns, client: address });
+    }
 }

@@ -14,12 +14,14 @@ use detcd::time::Monotonic;
 
 use crate::grpc::Handled;
 
-/// How long something took, by powers of two.
+/// The limits that Prometheus' libraries take when nothing is said.
+const USUAL_LIMITS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
+
+/// How long something took.
 #[derive(Clone, Debug)]
 pub struct Histogram {
-    /// The limit of the first bucket.
-    first: Duration,
-    buckets: Vec<u64>,
+    /// Limits, and how often it took no longer.
+    buckets: Vec<(Duration, u64)>,
     count: u64,
     sum: Duration,
 }
@@ -32,15 +34,20 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// With so many buckets.
+    /// With so many buckets, by powers of two.
     pub fn new(first: Duration, buckets: usize) -> Histogram {
-        Histogram { first, buckets: vec![0; buckets], count: 0, sum: Duration::ZERO }
+        Histogram::with_limits((0..buckets).map(|place| first * (1 << place)))
+    }
+
+    fn with_limits(limits: impl IntoIterator<Item = Duration>) -> Histogram {
+        let buckets = limits.into_iter().map(|limit| (limit, 0)).collect();
+        Histogram { buckets, count: 0, sum: Duration::ZERO }
     }
 
     /// It took so long once more.
     pub fn add(&mut self, took: Duration) {
-        for (place, bucket) in self.buckets.iter_mut().enumerate() {
-            *bucket += u64::from(took <= self.first * (1 << place));
+        for (limit, bucket) in &mut self.buckets {
+            *bucket += u64::from(took <= *limit);
         }
         self.count += 1;
         self.sum += took;
@@ -54,6 +61,8 @@ pub struct Metrics {
     started: BTreeMap<&'static str, u64>,
     /// Calls that ended, by method and code.
     calls: BTreeMap<Handled, u64>,
+    /// How long they took, by method, where they are timed.
+    handling: BTreeMap<&'static str, Histogram>,
     /// The log was written and synced.
     pub wal_fsync: Histogram,
     /// The database was.
@@ -73,6 +82,8 @@ pub struct Metrics {
 pub struct Traffic {
     pub received_bytes: u64,
     pub sent_bytes: u64,
+    /// Messages that were lost, and connections that broke.
+    pub sent_failures: u64,
 }
 
 /// Go's name of a code.
@@ -109,6 +120,12 @@ impl Metrics {
         *self.calls.entry(call).or_default() += 1;
     }
 
+    /// A call took so long.
+    pub fn took(&mut self, path: &'static str, nanos: u64) {
+        let empty = || Histogram::with_limits(USUAL_LIMITS_MS.map(Duration::from_millis));
+        self.handling.entry(path).or_insert_with(empty).add(Duration::from_nanos(nanos));
+    }
+
     /// The member knows this leader, or none.
     pub fn follows(&mut self, leader: u64) {
         if leader != 0 && leader != self.leader {
@@ -132,6 +149,13 @@ impl Metrics {
         page.one("etcd_network_client_grpc_received_bytes_total", "counter", self.received_bytes);
         page.one("etcd_network_client_grpc_sent_bytes_total", "counter", self.sent_bytes);
         self.calls(&mut page);
+        if config.flags.text("metrics") == "extensive" {
+            let name = "grpc_server_handling_seconds";
+            page.about(name, "histogram");
+            for (path, histogram) in &self.handling {
+                page.distribution(name, &method_labels(path), histogram);
+            }
+        }
         traffic(&mut page, peers);
         let name = "etcd_network_peer_round_trip_time_seconds";
         page.about(name, "histogram");
@@ -145,9 +169,12 @@ impl Metrics {
         let Some(view) = member.raft_view() else { return };
         let figures = member.figures(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
+        let is_learner =
+            member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
         for (name, value) in [
             ("etcd_server_has_leader", u64::from(view.leader.0 != 0)),
             ("etcd_server_is_leader", u64::from(is_leader)),
+            ("etcd_server_is_learner", u64::from(is_learner)),
             ("etcd_server_proposals_committed_total", view.commit),
             ("etcd_server_proposals_applied_total", member.applied()),
             ("etcd_server_proposals_pending", figures.proposals),
@@ -191,6 +218,11 @@ fn traffic(page: &mut Page, peers: &BTreeMap<MemberId, Traffic>) {
     for (peer, traffic) in peers {
         page.line(sent, &[("To", &peer.to_string())], traffic.sent_bytes);
     }
+    let failures = "etcd_network_peer_sent_failures_total";
+    page.about(failures, "counter");
+    for (peer, traffic) in peers {
+        page.line(failures, &[("To", &peer.to_string())], traffic.sent_failures);
+    }
     page.about(received, "counter");
     for (peer, traffic) in peers {
         page.line(received, &[("From", &peer.to_string())], traffic.received_bytes);
@@ -200,8 +232,9 @@ fn traffic(page: &mut Page, peers: &BTreeMap<MemberId, Traffic>) {
 fn method_labels(path: &str) -> [(&'static str, &str); 3] {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
     let kind = match method {
+        "Watch" if service == "grpc.health.v1.Health" => "server_stream",
         "Watch" | "LeaseKeepAlive" => "bidi_stream",
-        "Snapshot" | "Observe" => "server_stream",
+        "Snapshot" | "Observe" | "RangeStream" => "server_stream",
         _ => "unary",
     };
     [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)]
@@ -240,8 +273,9 @@ impl Page {
         let mut line = |limit: &str, count| {
             self.line(&bucket, &[labels, &[("le", limit)]].concat(), count);
         };
-        for (place, count) in histogram.buckets.iter().enumerate() {
-            line(&(histogram.first * (1 << place)).as_secs_f64().to_string(), *count);
+        for (limit, count) in &histogram.buckets {
+            // A limit is a label: `as_secs_f64` rounds twice, and it would not be etcd's.
+            line(&(limit.as_nanos() as f64 / 1e9).to_string(), *count);
         }
         line("+Inf", histogram.count);
         self.line(&format!("{name}_sum"), labels, histogram.sum.as_secs_f64());

@@ -227,7 +227,7 @@ impl Node {
         self.with_peers(now, |peers, around| peers.receive(around, connection, bytes));
     }
 
-    /// What is to be written to a connection next; nothing if there is no such connection.
+    /// What is to be written to a connection next; nothing if it is to be closed at once.
     pub fn output(&mut self, connection: u32, now: Now) -> Option<&mut Vec<u8>> {
         if self.clients.has(connection) {
             let (now_ns, inputs) = (now.monotonic.as_nanos(), &mut self.inputs);
@@ -307,7 +307,7 @@ impl Node {
 
     /// Tells the collector of calls that ended.
     fn trace(&mut self, now: Now) {
-        let Some(traces) = &mut self.traces else { return };
+        let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
         self.clients.traced.drain(..).for_each(|call| traces.add(call));
         self.orders.extend(traces.take_due(now).map(Order::Trace));
     }

@@ -230,7 +230,12 @@ impl PeerConnections {
                 }
             }
             PeerAction::Close(stream) => drop(self.forget(around, stream)),
-            PeerAction::Tell(input) => around.inputs.push(*input),
+            PeerAction::Tell(input) => {
+                if let Input::PeerUnreachable(to) | Input::MessageLost(to) = *input {
+                    self.traffic.entry(to).or_default().sent_failures += 1;
+                }
+                around.inputs.push(*input);
+            }
             PeerAction::LogLine(line) => around.orders.push(Order::LogLine(line)),
         }
     }

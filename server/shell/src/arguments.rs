@@ -80,10 +80,9 @@ pub fn from_file(config: Config, told: &mut Vec<LogLine>) -> Result<Config, Stri
 
 /// A server without what was asked for would be another one: it does not start.
 pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
-    if !lacks_ciphers(&config.flags) {
-        return Ok(());
-    }
+    let ciphers = config.flags.list("cipher-suites").join(",");
+    let lacking = lacks_ciphers(&config.flags).then_some(("any of these ciphers", &*ciphers));
+    let Some((part, given)) = lacking.or(config.missing_part()) else { return Ok(()) };
     let line = LogLine::new(Level::Fatal, "this part of etcd is not there yet");
-    let given = config.flags.list("cipher-suites").join(",");
-    Err(line.with("part", "any of these ciphers").with("given", given))
+    Err(line.with("part", part).with("given", given))
 }

@@ -109,16 +109,7 @@ pub struct Config {
     pub planted: Planted,
 }
 
-/// Flags of what is not there yet: they are taken, for etcd takes them, and change nothing.
-const IDLE_FLAGS: [&str; 3] =
-    ["experimental-warning-apply-duration", "unsafe-no-fsync", "warning-apply-duration"];
-
 impl Config {
-    /// The flags that were given and change nothing.
-    pub fn idle_flags(&self) -> impl Iterator<Item = &'static str> {
-        IDLE_FLAGS.into_iter().filter(|flag| self.flags.is_explicit(flag))
-    }
-
     /// The defects that are switched on, in a build that can have any.
     pub fn defect(&self) -> Planted {
         self.planted

@@ -10,6 +10,7 @@ mod member;
 mod metrics;
 mod migrate;
 mod ports;
+mod settings;
 mod tokens;
 mod traces;
 

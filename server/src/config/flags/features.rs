@@ -55,6 +55,12 @@ impl Features {
         *self.enabled.get(name).expect("a known gate")
     }
 
+    /// Those that are not as by default.
+    pub(super) fn switched(&self) -> Vec<&'static str> {
+        let switched = GATES.iter().filter(|gate| self.is_on(gate.name) != gate.default);
+        switched.map(|gate| gate.name).collect()
+    }
+
     /// Takes one value of `--feature-gates`; several add up.
     pub(super) fn set(&mut self, text: &str, compat: CompatVersion) -> Result<(), String> {
         let mut wanted = BTreeMap::new();

@@ -14,6 +14,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tracing;
+mod unserved;
 mod verify;
 
 use thiserror::Error;
@@ -172,6 +173,9 @@ fn invalid(name: &str, kind: Kind, text: &str, cause: &str) -> String {
 pub fn warnings(config: &Config) -> Vec<LogLine> {
     let warn = |text: &str| LogLine::new(Level::Warn, text);
     let mut lines = Vec::new();
+    if config.flags.is_explicit("max-snapshots") && config.compat > CompatVersion::V3_5 {
+        lines.push(warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."));
+    }
     if config.flags.list("listen-client-http-urls").is_empty() {
         lines.push(warn(
             "Running http and grpc server on single port. \

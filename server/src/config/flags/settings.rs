@@ -11,6 +11,8 @@ use crate::config::value::{Kind, Value, parse};
 pub struct Settings {
     values: BTreeMap<&'static str, Value>,
     explicit: BTreeSet<&'static str>,
+    /// The feature gates that are not as by default.
+    pub(super) switched: Vec<&'static str>,
 }
 
 /// The flag of this name, if this etcd has it.
@@ -34,7 +36,7 @@ impl Settings {
             };
             values.insert(flag.name, value);
         }
-        Settings { values, explicit: BTreeSet::new() }
+        Settings { values, ..Settings::default() }
     }
 
     /// Gives a flag a value; `None` notes only that it was given.
@@ -113,7 +115,7 @@ impl Settings {
 
     /// Which of a flag and its `experimental-` forerunner counts: the forerunner where it is all
     /// there is, or where it was given.
-    pub(super) fn heir(&self, name: &'static str) -> &'static str {
+    pub fn heir(&self, name: &'static str) -> &'static str {
         let is_it = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
         let forerunner = TABLE.iter().find(is_it).map_or(name, |flag| flag.name);
         let has_name = self.values.contains_key(name);

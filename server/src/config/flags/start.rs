@@ -186,6 +186,7 @@ pub(super) fn config(
     config.initial_corrupt_check = features.is_on("InitialCorruptCheck");
     config.compact_hash_check = features.is_on("CompactHashCheck");
     config.flags = settings;
+    config.flags.switched = features.switched();
     config
 }
 

@@ -1,0 +1,131 @@
+//! What a unit file, a configuration file and single flags make of the process.
+
+use std::io::{Read, Write};
+use std::os::unix::net::{UnixDatagram, UnixStream};
+
+use regex::Regex;
+
+use super::member::{Cluster, Member, PATIENCE, Scratch, both_servers, detcd, exchange, free_port};
+
+fn start(scratch: &Scratch, flags: &[&str]) -> Member {
+    let mut cluster = Cluster::new(scratch, &["n1"]);
+    cluster.flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    cluster.start(0, &detcd())
+}
+
+#[test]
+fn the_init_daemon_is_told_once_the_member_serves() {
+    let scratch = Scratch::new("notify");
+    let daemon = UnixDatagram::bind(scratch.path("daemon")).expect("there is room");
+    let mut cluster = Cluster::new(&scratch, &["n1", "n2"]);
+    cluster.environment.push(("NOTIFY_SOCKET", scratch.path("daemon")));
+    let mut first = cluster.start(0, &detcd());
+    first.wait_until_it_says("starting local member");
+    let mut told = [0; 64];
+    daemon.set_nonblocking(true).expect("it is open");
+    assert!(daemon.recv(&mut told).is_err(), "one of two does not serve");
+    let _second = cluster.start(1, &detcd());
+    first.wait_until_it_says("successfully notified init daemon");
+    let size = daemon.recv(&mut told).expect("it was told");
+    assert_eq!(&told[..size], b"READY=1");
+}
+
+#[test]
+fn a_log_for_people_has_columns() {
+    let scratch = Scratch::new("console");
+    let mut member = start(&scratch, &["--compat-version=3.7", "--log-format=console"]);
+    member.wait_until_ready();
+    let line = r#"(?m)^\d{4}-\S+\tinfo\tstarting an etcd server\t\{.*"name":"n1".*\}$"#;
+    assert!(Regex::new(line).expect("it is one").is_match(&member.log()), "{}", member.log());
+}
+
+#[test]
+fn a_configuration_file_counts_and_no_flag_beside_it() {
+    for program in both_servers("a_configuration_file_counts_and_no_flag_beside_it") {
+        let scratch = Scratch::new("yaml");
+        let (data, clients, peers) = (scratch.path("data"), free_port(), free_port());
+        let text = format!(
+            "# A member.
+name: 'from-the-file'
+data-dir: {data:?}
+wal-dir:
+listen-client-urls: http://127.0.0.1:{clients}
+listen-peer-urls: http://127.0.0.1:{peers}
+enable-grpc-gateway: true
+log-outputs: [stderr]
+proxy: 'off'
+peer-transport-security:
+  auto-tls: true
+self-signed-cert-validity: 1
+"
+        );
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags.push(format!("--config-file={}", scratch.write("etcd.yml", text)));
+        let mut member = cluster.start(0, &program);
+        member.client_port = clients;
+        member.wait_until_ready();
+        let members = member.post("/v3/cluster/member/list", "{}");
+        assert!(members.contains("from-the-file"), "{members}");
+        assert!(data.join("fixtures/peer/cert.pem").exists() && !scratch.path("n1").exists());
+    }
+}
+
+#[test]
+fn clients_come_through_a_file_also_where_one_was_left_behind() {
+    let scratch = Scratch::new("unix");
+    let path = scratch.write("socket", "");
+    let mut member = start(&scratch, &[&format!("--listen-client-urls=unix://{path}")]);
+    member.wait_until_it_says("serving client traffic");
+    let mut stream = UnixStream::connect(path).expect("it listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    stream.write_all(request).expect("it listens");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("it answers");
+    assert!(answer.contains("etcdserver"), "{answer}");
+}
+
+#[test]
+fn a_client_that_answers_no_ping_is_given_up() {
+    for program in both_servers("a_client_that_answers_no_ping_is_given_up") {
+        let scratch = Scratch::new("keep-alive");
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags =
+            ["interval", "timeout"].map(|name| format!("--grpc-keepalive-{name}=1s")).to_vec();
+        let mut member = cluster.start(0, &program);
+        member.wait_until_ready();
+        let greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        let told = exchange(member.client_port, greeting).expect("the server closes");
+        let ping = "\0\0\x08\x06\0\0\0\0\0";
+        assert!(told.contains(ping), "{program:?}: {told:?}");
+    }
+}
+
+#[test]
+fn parts_that_are_missing_are_refused_by_name() {
+    let scratch = Scratch::new("missing");
+    for (minor, flag, name) in [
+        ("3.5", "--enable-v2", "--enable-v2"),
+        ("3.5", "--experimental-enable-v2v3=a", "--experimental-enable-v2v3"),
+        ("3.5", "--proxy=readonly", "--proxy"),
+        ("3.5", "--experimental-stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
+        ("3.7", "--feature-gates=SetMemberLocalAddr=true", "SetMemberLocalAddr"),
+    ] {
+        let log = start(&scratch, &[&format!("--compat-version={minor}"), flag]).wait_for_its_end();
+        assert!(log.contains("not there yet") && log.contains(name), "{log}");
+    }
+}
+
+#[test]
+fn tuning_without_an_effect_is_said_in_the_log() {
+    let scratch = Scratch::new("idle");
+    let gates = "--feature-gates=PriorityRequest=true,SetMemberLocalAddr=false";
+    let flags = ["--compat-version=3.7", "--backend-batch-limit=5", "--max-snapshots=3", gates];
+    let mut member = start(&scratch, &flags);
+    member.wait_until_ready();
+    let log = member.log();
+    let idle = log.split(r#"no effect yet","flag":""#).skip(1);
+    let idle: Vec<&str> = idle.filter_map(|rest| rest.split('"').next()).collect();
+    assert_eq!(idle, ["backend-batch-limit", "PriorityRequest"]);
+    assert!(log.contains("--max-snapshots is deprecated"), "{log}");
+}

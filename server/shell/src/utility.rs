@@ -152,7 +152,7 @@ impl Arguments {
             Command::Snapshot(Snapshot::Restore(restore)) => restore.run(compat),
             Command::Defrag { data_dir } => {
                 telling(|lines| backup::defragment(&disk(), &place(&data_dir), lines))
-                    .map(|()| format!("Finished defragmenting etcd data[{data_dir}]"))
+                    .map(|()| String::new())
             }
             Command::Migrate { data_dir, target_version, force } => telling(|lines| {
                 let target = backup::target_version(&target_version)?;

@@ -8,13 +8,12 @@
 //! as anna /v3/kv/range {...}      the same, after `anna` has logged in with the password `word`
 //! within 5S /v3/kv/range {...}    the same, of a client that waits only so long
 //! GET /health                     any other request
-//! ctl get a -w json               what etcdctl prints
+//! ctl get a -w json               what etcdctl prints: see `ctl.rs`
 //! grpc te= /etcdserverpb.KV/Put {...}    a call over gRPC, with header fields of its own
 //! hear w 2                        a line about the stream `w`: see `grpc.rs`
 //! ```
 
 use std::path::Path;
-use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -23,6 +22,7 @@ use regex::Regex;
 use scripts::peers;
 use serde_json::Value;
 
+use super::ctl::printed;
 use super::grpc::Client;
 use super::member::{Cluster, Member, Scratch, detcd};
 
@@ -36,6 +36,11 @@ const VARYING: &[(&str, &str)] = &[
     (r"\b\d+%", "SHARE"),
     (r"(eHh4){20,}", "LONG"),
     (r"\b3\.[567]\.[1-9]\d*\b", "VERSION"),
+    // Leases whose numbers a server draws, and the keys that are named by them.
+    (r"lease [0-9a-f]{16} granted", "lease DRAWN granted"),
+    (r#""ID" ?: ?\d{10,}[,\n]"TTL""#, r#""ID":DRAWN,"TTL""#),
+    (r#""[Ll]ease" ?: ?\d{10,}"#, r#""lease":DRAWN"#),
+    (r"(drawn/|ZHJhd24v)[\w/+=]+", "DRAWN"),
     // How a program was called, and Go's allocator.
     (r#""cmdline":\[[^\]]*\]"#, r#""cmdline":WORDS"#),
     (r#""memstats":\{.*\},"raft.status""#, r#""raft.status""#),
@@ -160,13 +165,7 @@ struct Asker<'a> {
 impl Asker<'_> {
     fn ask(&mut self, line: &str) -> String {
         if let Some(arguments) = line.strip_prefix("ctl ") {
-            let output = Command::new(self.ctl)
-                .arg(format!("--endpoints={}", self.member.client_url()))
-                .args(arguments.split(' '))
-                .output()
-                .expect("etcdctl runs");
-            let said = [output.stdout, output.stderr].concat();
-            return format!("{}\n{}", output.status, String::from_utf8_lossy(&said));
+            return printed(self.ctl, &self.member.client_url(), arguments);
         }
         let line = &*encoded(line);
         if let Some(call) = line.strip_prefix("grpc ") {
@@ -297,7 +296,9 @@ macro_rules! files {
     };
 }
 
-files! { Way::Json, "conformance-": cluster contests grpc http keys leases streams transactions users }
+files! { Way::Json, "conformance-":
+    cluster contests etcdctl grpc http keys leases ranges streams transactions users
+}
 
 mod over_grpc {
     use super::{Way, compare};

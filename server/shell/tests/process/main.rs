@@ -4,15 +4,18 @@
 
 mod certificates;
 mod conformance;
+mod ctl;
 mod discovery;
 mod grpc;
 mod member;
+mod membership;
 mod metrics;
 mod migrate;
 mod ports;
 mod settings;
 mod tokens;
 mod traces;
+mod utility;
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -48,10 +48,11 @@ fn told(program: &Path) -> Vec<u8> {
     let address = listener.local_addr().expect("it has one");
     let collected = runtime.spawn(collect(listener));
     let mut cluster = Cluster::new(&scratch, &["n1"]);
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
     cluster.flags = vec![
-        "--enable-distributed-tracing".to_owned(),
-        format!("--distributed-tracing-address={address}"),
-        "--distributed-tracing-service-name=of-a-test".to_owned(),
+        format!("--{prefix}enable-distributed-tracing"),
+        format!("--{prefix}distributed-tracing-address={address}"),
+        format!("--{prefix}distributed-tracing-service-name=of-a-test"),
     ];
     let mut member = cluster.start(0, program);
     member.wait_until_ready();
@@ -74,6 +75,9 @@ fn a_collector_is_told_of_calls_whose_traces_somebody_wants_to_see() {
         let has = |part: &[u8]| told.windows(part.len()).any(|window| window == part);
         assert!(has(b"etcdserverpb.KV/Put") && !has(b"etcdserverpb.KV/Range"));
         assert!(has(&[b'z'; 16]) && has(&[b'{'; 8]) && has(b"of-a-test"));
-        assert!(has(b"net.sock.peer.addr") && has(b"net.sock.peer.port"), "{}", program.display());
+        // These are the names of 3.6; 3.7 does not have them.
+        if program == detcd() || peers::minor() != "3.7" {
+            assert!(has(b"net.sock.peer.addr") && has(b"net.sock.peer.port"), "{program:?}");
+        }
     }
 }

@@ -1,0 +1,37 @@
+//! What `etcdctl` prints. Behind its arguments may stand:
+//!
+//! ```text
+//! txn | input ;put a 1;;;         what it reads, with `;` for the end of a line
+//! watch a | head 3                so many lines of a command that does not end by itself
+//! ```
+
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::member::{PATIENCE, lines_of};
+
+/// How it ended, and what it said.
+pub fn printed(ctl: &Path, endpoints: &str, line: &str) -> String {
+    let (line, input) = line.split_once(" | input ").unwrap_or((line, ""));
+    let (arguments, head) = line.split_once(" | head ").unwrap_or((line, ""));
+    let mut child = Command::new(ctl)
+        .arg(format!("--endpoints={endpoints}"))
+        .args(arguments.split(' '))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("etcdctl runs");
+    let input = input.replace(';', "\n");
+    child.stdin.take().expect("it is piped").write_all(input.as_bytes()).expect("it reads");
+    let mut first = String::new();
+    if let Ok(count) = head.parse::<usize>() {
+        let lines = lines_of(&mut child);
+        first.extend((0..count).map(|_| lines.recv_timeout(PATIENCE).expect(line) + "\n"));
+        child.kill().expect("it was started here");
+    }
+    let output = child.wait_with_output().expect("it was started here");
+    let said = [output.stdout, output.stderr].concat();
+    format!("{}\n{first}{}", output.status, String::from_utf8_lossy(&said))
+}

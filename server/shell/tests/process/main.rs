@@ -2,14 +2,20 @@
 //! place of real etcd and back.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
+mod certificates;
 mod conformance;
+mod ctl;
 mod discovery;
 mod grpc;
 mod member;
+mod membership;
+mod metrics;
 mod migrate;
 mod ports;
+mod settings;
 mod tokens;
 mod traces;
+mod utility;
 
 use std::path::Path;
 use std::process::{Command, Output};

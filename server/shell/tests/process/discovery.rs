@@ -19,7 +19,9 @@ fn members_find_each_other_in_a_registry_and_whoever_comes_late_is_told_so() {
     let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
     let scratch = Scratch::new("discovery");
     let certificates = Certificates::new(&scratch);
-    let registry = Cluster::secure(&scratch, &["registry"], &certificates);
+    let mut registry = Cluster::secure(&scratch, &["registry"], &certificates);
+    // etcd waits two seconds for its login, which the usual cost can take on a busy machine.
+    registry.flags.push("--bcrypt-cost=4".to_owned());
     let mut member = registry.start(0, &detcd());
     let (ca, endpoints) = (&certificates.authority, member.client_url());
     let tls = [

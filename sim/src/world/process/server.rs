@@ -73,12 +73,9 @@ impl Server {
         &self,
         flags: Vec<(String, String)>,
     ) -> Result<Vec<(String, String)>, WorldError> {
-        let Some(minor) = self.minor else {
-            let is_told = flags.iter().any(|(name, _)| name == "compat-version");
-            let own = self.compat.filter(|_| !is_told);
-            let own = own.map(|minor| ("compat-version".to_owned(), format!("3.{minor}")));
-            return Ok(flags.into_iter().chain(own).collect());
-        };
+        let is_told = flags.iter().any(|(name, _)| name == "compat-version");
+        let own = self.compat.filter(|_| !is_told);
+        let Some(minor) = self.minor.or(own) else { return Ok(flags) };
         let mut translated = Vec::new();
         for (name, value) in flags {
             match name.as_str() {
@@ -91,6 +88,7 @@ impl Server {
                 _ => translated.push((name, value)),
             }
         }
+        translated.extend(own.map(|minor| ("compat-version".to_owned(), format!("3.{minor}"))));
         Ok(translated)
     }
 }
@@ -173,6 +171,16 @@ mod tests {
         let flag = |minor| vec![("compat-version".to_owned(), format!("3.{minor}"))];
         assert_eq!(server.translate(Vec::new()).unwrap(), flag(7));
         assert_eq!(server.translate(flag(5)).unwrap(), flag(5));
+    }
+
+    #[test]
+    fn a_detcd_beside_an_older_etcd_gets_the_older_names() {
+        let server = Server { program: PathBuf::new(), minor: None, compat: Some(5) };
+        let flag = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        assert_eq!(
+            server.translate(vec![flag("corrupt-check-time", "1s")]).unwrap(),
+            [flag("experimental-corrupt-check-time", "1s"), flag("compat-version", "3.5")]
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 # Finds or builds real etcd binaries to compare with.
 #
 #   scripts/peers.sh [--tools] [--no-build] MINOR...
-#       MINOR is 3.4, 3.5, 3.6, 3.7 or all (3.5 to 3.7)
+#       MINOR is 3.4, 3.5, 3.6, 3.7 or all (3.5 to 3.7), or one patch of 3.5 to 3.7, such as 3.7.2
 #
 # Prints one line per binary on standard output, `etcd-3.6=/path/to/etcd`, and with --tools also
 # `etcdctl-3.6=` and `etcdutl-3.6=`. Progress and complaints go to standard error. With --no-build
@@ -38,14 +38,14 @@ module() {
     esac
 }
 
-# is_minor BINARY_PATH MINOR: whether the binary runs and says that it is of the minor.
+# is_minor BINARY_PATH MINOR: whether the binary runs and says that it is of the minor, or patch.
 is_minor() {
     local said
     case $1 in
         */etcd) said=$("$1" --version 2>/dev/null) ;;
         *) said=$("$1" version 2>/dev/null) ;;
     esac
-    grep -qiE "version: ${2//./\\.}\." <<<"$said"
+    grep -qiE "version: ${2//./\\.}(\.|\$)" <<<"$said"
 }
 
 # found BINARY MINOR: the path of a binary that is already there.
@@ -140,7 +140,7 @@ for argument in "$@"; do
         --no-build) may_build=no ;;
         --tools) binaries=(etcd etcdctl etcdutl) ;;
         all) minors+=(3.5 3.6 3.7) ;;
-        3.4 | 3.5 | 3.6 | 3.7) minors+=("$argument") ;;
+        3.[4-7] | 3.[5-7].[0-9] | 3.[5-7].[0-9][0-9]) minors+=("$argument") ;;
         *) usage ;;
     esac
 done

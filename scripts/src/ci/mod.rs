@@ -61,6 +61,10 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.command("lint planted", lint(root).args(planted));
     if peers == Peers::Needed {
         stages.command("peers", &mut find_peers(root, scope));
+        if scope == Scope::Full {
+            let mut patch = Command::new(root.join("scripts/peers.sh"));
+            stages.command("older peer", patch.arg(scenarios::REVERSING));
+        }
         for name in ["walcheck", "boltcheck", "porcheck"] {
             let script = root.join("scripts").join(name).join("build.sh");
             stages.command(name, &mut Command::new(script));

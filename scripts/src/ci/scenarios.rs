@@ -33,7 +33,7 @@ const CRASHED_A_LITTLE: &[(&str, &[&str])] =
 
 /// What every version is asked, and the groups that a full run adds. Not among them: `clock`, for
 /// real processes read this machine's clocks; `crash`, whose members end at operations of disks
-/// that count them; `planted`, whose defects are ours.
+/// that count them; `planted`, whose defects are ours; `mixed`, which needs two servers.
 const ASKED: &[&str] = &["bootstrap"];
 const ASKED_IN_FULL: &[&str] = &[
     "bootstrap",
@@ -53,6 +53,9 @@ const ASKED_IN_FULL: &[&str] = &[
 const ASKED_FROM_3_6: &[&str] = &["operations"];
 /// What 3.6 is not asked either: members of it apply transactions that another refuses.
 const ASKED_FROM_3_7: &[&str] = &["auth"];
+
+/// An etcd that sends each batch of raft's messages in reverse, as 3.7.0 to 3.7.2 do.
+pub const REVERSING: &str = "3.7.2";
 
 /// Runs them simulated: their form, many seeds, and whether runs repeat.
 pub fn in_the_loop(root: &Path, scope: Scope, stages: &mut Stages) {
@@ -112,18 +115,24 @@ pub fn built(name: &str) -> PathBuf {
 
 /// Runs them with the real etcds of this machine.
 pub fn with_peers(root: &Path, scope: Scope, stages: &mut Stages) {
-    for minor in scope.minors() {
-        let name = format!("etcd {minor}");
-        let Some(etcd) = etcd(root, minor) else {
-            let why = format!("no etcd {minor} on this machine");
+    let reversing = (scope == Scope::Full).then_some(REVERSING);
+    for version in scope.minors().iter().copied().chain(reversing) {
+        let name = format!("etcd {version}");
+        let Some(etcd) = etcd(root, version) else {
+            let why = format!("no etcd {version} on this machine");
             stages.function(&name, || Ending::Failed(why));
             continue;
         };
         let etcd = format!("etcd={etcd}");
-        stages.command(&name, &mut with_servers(root, scope, &[&etcd], &asked(scope, minor)));
-        let exchanged = ["process/servers-exchanged"];
-        let mut run = with_servers(root, scope, &[&etcd, &detcd()], &exchanged);
-        stages.command(&format!("detcd for {minor}"), &mut run);
+        if version != REVERSING {
+            stages.command(&name, &mut with_servers(root, scope, &[&etcd], &asked(scope, version)));
+        }
+        // Two members are of the first server, and one is of the second. No run may be skipped.
+        let together = ["mixed", "process/servers-exchanged"];
+        let mut run = with_servers(root, scope, &[&etcd, &detcd()], &together);
+        stages.command(&format!("detcd in {version}"), run.arg("--strict"));
+        let mut run = with_servers(root, scope, &[&detcd(), &etcd], &["mixed"]);
+        stages.command(&format!("{version} in detcd"), run.arg("--strict"));
     }
 }
 
@@ -137,11 +146,11 @@ fn with_servers(root: &Path, scope: Scope, servers: &[&str], scenarios: &[&str])
 }
 
 /// The path of a server that `peers.sh` has found or built before.
-fn etcd(root: &Path, minor: &str) -> Option<String> {
+fn etcd(root: &Path, version: &str) -> Option<String> {
     let mut peers = Command::new(root.join("scripts/peers.sh"));
-    let output = peers.args(["--no-build", minor]).output().ok()?;
+    let output = peers.args(["--no-build", version]).output().ok()?;
     let lines = String::from_utf8(output.stdout).ok()?;
-    let prefix = format!("etcd-{minor}=");
+    let prefix = format!("etcd-{version}=");
     lines.lines().find_map(|line| line.strip_prefix(&prefix)).map(str::to_owned)
 }
 

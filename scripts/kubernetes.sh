@@ -1,33 +1,51 @@
 #!/usr/bin/env bash
-# A secret of Kubernetes, from its making to its return from a backup, with detcd in etcd's place: a
-# real kube-apiserver that encrypts secrets, a snapshot that is saved, moved and restored, and the
-# secret read back. Says each step, and fails at the first that is not as it must be.
+# A secret of Kubernetes, from its making to its return from a backup, as server/shell/kubernetes.md
+# tells it: a member as the unit file starts it, a real kube-apiserver that encrypts secrets, a
+# snapshot that is saved, moved and restored, and the mistakes that are made on the way. Says each
+# step, and fails at the first that is not as it must be.
 #
 #   scripts/kubernetes.sh [FOLDER-WITH-DETCD]      a release build when not said
+#   scripts/kubernetes.sh --etcd MINOR             a real etcd and etcdutl in their place
 #
-# Needs curl, openssl, python3, etcdctl (scripts/peers.sh --tools 3.6) and kube-apiserver: from
-# $KUBE_APISERVER, the cache, or built from Kubernetes' published modules, which takes a quarter of
-# an hour and 5 GB.
+# Needs curl, hexdump, openssl, python3, etcd's tools (scripts/peers.sh --tools 3.7, or MINOR) and
+# kube-apiserver: from $KUBE_APISERVER, the cache, or built from Kubernetes' published modules,
+# which takes a quarter of an hour and 5 GB.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+# real PROGRAM MINOR: where one of etcd's is.
+real() { scripts/peers.sh --tools --no-build "$2" | sed -n "s/^$1-$2=//p"; }
 
 if [ $# -eq 0 ]; then
     cargo build --quiet --release -p detcd-shell
     set -- "${CARGO_TARGET_DIR:-target}/release"
 fi
-programs=$(cd "$1" && pwd)
+if [ "$1" = --etcd ]; then
+    server=$(real etcd "${2:?which version of etcd}")
+    utl=$(real etcdutl "$2")
+    etcdctl=$(real etcdctl "$2")
+else
+    server=$1/detcd utl=$1/detcdutl
+    etcdctl=$(real etcdctl 3.7)
+fi
+kind=$(basename "$server")
 version=1.37.3
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-peers/kubernetes
 apiserver=${KUBE_APISERVER:-$cache/kube-apiserver}
-etcdctl=$(scripts/peers.sh --tools --no-build 3.6 | sed -n 's/^etcdctl-3.6=//p')
 work=$(mktemp -d)
-running=()
 
 say() { echo "== $*"; }
 
+fail() {
+    echo "$*" >&2
+    tail -n 5 "$work"/*.log >&2
+    exit 1
+}
+
+# An API server that has lost its store may take minutes to end in good order.
 finish() {
-    for pid in "${running[@]}"; do kill "$pid" 2>/dev/null || true; done
-    wait
+    for pid in $(jobs -p); do kill -KILL "$pid" 2>/dev/null || true; done
+    wait 2>/dev/null
     rm -rf "$work"
 }
 trap finish EXIT
@@ -79,27 +97,41 @@ within() {
     local limit=$((SECONDS + $1))
     shift
     until "$@" >/dev/null 2>&1; do
-        if [ "$SECONDS" -ge "$limit" ]; then
-            echo "not in time: $*" >&2
-            tail -n 5 "$work"/*.log >&2
-            exit 1
-        fi
+        [ "$SECONDS" -lt "$limit" ] || fail "not in time: $*"
         sleep 0.2
     done
 }
 
-# The flags of a member in "Kubernetes The Hard Way".
-member=(--name controller --initial-advertise-peer-urls "http://127.0.0.1:$peer"
-    --initial-cluster "controller=http://127.0.0.1:$peer" --initial-cluster-token etcd-cluster-0)
+# The unit's flags, with free ports. Of a flag that is given again, the last one counts.
+read -ra unit <<<"$(sed -n '/^ExecStart=/,/[^\\]$/p' server/shell/detcd.service | tr -d '\\\n' |
+    sed "s/^[^ ]*//; s/:2379 /:$client /g; s/:2380 /:$peer /g")"
 
-# start_detcd DIRECTORY
-start_detcd() {
-    "$programs/detcd" "${member[@]}" --listen-peer-urls "http://127.0.0.1:$peer" \
-        --listen-client-urls "$endpoint" --advertise-client-urls "$endpoint" \
-        --initial-cluster-state new --data-dir "$work/$1" 2>"$work/$1.log" &
-    detcd=$!
-    running+=("$detcd")
-    within 30 curl --fail --silent "$endpoint/health"
+# start_member DIRECTORY [FLAG...]: and waits as systemd does, until it says that it is ready.
+start_member() {
+    rm -f "$work/notify"
+    python3 -c 'import socket, sys
+s = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+s.bind(sys.argv[1])
+s.settimeout(60)
+sys.exit(b"READY=1" not in s.recv(4096))' "$work/notify" &
+    local listener=$!
+    within 30 test -S "$work/notify"
+    NOTIFY_SOCKET=$work/notify "$server" "${unit[@]}" --data-dir "$work/$1" "${@:2}" \
+        2>"$work/$1.log" &
+    member=$!
+    wait "$listener" || fail "$kind does not say that it is ready"
+}
+
+ctl() { "$etcdctl" --endpoints "$endpoint" --dial-timeout 30s --command-timeout 30s "$@"; }
+
+identity() { ctl endpoint status -w fields | grep -E '^"(Cluster|Member)ID"'; }
+
+# restore DIRECTORY TOKEN
+restore() {
+    "$utl" snapshot restore "$work/backups/snapshot.db" --data-dir "$work/$1" --name controller \
+        --initial-cluster "controller=http://127.0.0.1:$peer" --initial-cluster-token "$2" \
+        --initial-advertise-peer-urls "http://127.0.0.1:$peer" \
+        --bump-revision 1000000 --mark-compacted >"$work/restore.log" 2>&1 || fail "not restored"
 }
 
 openssl genrsa -out "$work/sa.key" 2048 2>/dev/null
@@ -124,7 +156,6 @@ start_apiserver() {
         --encryption-provider-config "$work/encryption.yaml" \
         >"$work/apiserver.log" 2>&1 &
     kube=$!
-    running+=("$kube")
     within 120 ask /readyz
 }
 
@@ -143,33 +174,78 @@ stop() {
 secrets=/api/v1/namespaces/default/secrets
 name=kubernetes-the-hard-way
 stored=/registry/secrets/default/$name
+warning="two clusters with one token"
 
-say "detcd, and an API server on top of it"
-start_detcd first
+# make_secret NAME
+make_secret() {
+    ask "$secrets" --header 'Content-Type: application/json' --output /dev/null --data \
+        "{\"metadata\":{\"name\":\"$1\"},\"stringData\":{\"mykey\":\"mydata\"}}" ||
+        fail "the secret $1 is refused"
+}
+
+say "$kind as the unit starts it, and an API server on top of it"
+start_member first
+identity | tee "$work/first.id"
 start_apiserver
 within 30 ask /api/v1/namespaces/default
 
-say "a secret is made; what detcd keeps of it is encrypted"
-ask "$secrets" --header 'Content-Type: application/json' --output "$work/made.json" --data \
-    "{\"metadata\":{\"name\":\"$name\"},\"stringData\":{\"mykey\":\"mydata\"}}"
-"$etcdctl" --endpoints "$endpoint" get "$stored" --print-value-only >"$work/value"
-head -c 23 "$work/value" | grep -q '^k8s:enc:aescbc:v1:key1' || { echo "it is not" >&2; exit 1; }
-if grep -q mydata "$work/value"; then echo "it can be read" >&2; exit 1; fi
+say "a secret is made; what $kind keeps of it is encrypted"
+make_secret "$name"
+ctl get "$stored" >"$work/value"
+hexdump -C "$work/value" | tee "$work/first.hex"
+grep -aq '^k8s:enc:aescbc:v1:key1:' "$work/value" || fail "it is not"
+if grep -aq mydata "$work/value"; then fail "it can be read"; fi
 
-say "a snapshot is saved, and looked at"
-"$etcdctl" --endpoints "$endpoint" snapshot save "$work/snapshot.db" >/dev/null 2>&1
-"$programs/detcdutl" snapshot status "$work/snapshot.db" -w table
+say "a snapshot is saved, looked at and moved; another secret comes too late for it"
+ctl snapshot save "$work/snapshot.db" 2>"$work/save.log" || fail "not saved"
+"$utl" snapshot status "$work/snapshot.db" -w table
+mkdir "$work/backups"
+mv "$work/snapshot.db" "$work/backups"
+make_secret too-late
 
-say "everything stops; the snapshot is restored into another directory"
+say "everything stops, and the data directory is lost"
 stop "$kube"
-stop "$detcd"
-"$programs/detcdutl" snapshot restore "$work/snapshot.db" --data-dir "$work/restored" \
-    "${member[@]}" --bump-revision 1000000 --mark-compacted 2>"$work/restore.log"
+stop "$member"
+rm -r "$work/first"
 
-say "detcd goes on from there, and the secret is read back"
-start_detcd restored
+say "the wrong state: without data, 'existing' finds nobody to join"
+code=0
+timeout 60 "$server" "${unit[@]}" --data-dir "$work/existing" --initial-cluster-state existing \
+    2>"$work/existing.log" || code=$?
+[ "$code" -eq 1 ] || fail "it ends with $code"
+tail -n 1 "$work/existing.log" | grep 'cannot fetch cluster info from peer urls' ||
+    fail "it ends for another reason"
+
+say "and 'new' begins an empty cluster that passes for the old one"
+start_member empty
+identity | diff "$work/first.id" - || fail "it is another"
+ctl get /registry --prefix -w fields | grep -x '"Count" : 0' || fail "it has keys"
+stop "$member"
+
+say "a reused token: the restored cluster passes for the old one too"
+restore reused etcd-cluster-0
+if [ "$kind" = detcd ]; then grep "$warning" "$work/restore.log" || fail "nobody warns"; fi
+start_member reused
+identity | diff "$work/first.id" - || fail "it is another"
+stop "$member"
+
+say "with a token of its own it is another, whatever token and state it is started with"
+restore restored etcd-cluster-1
+if grep "$warning" "$work/restore.log"; then fail "a warning for nothing"; fi
+start_member restored --initial-cluster-state existing
+stop "$member"
+start_member restored
+identity | tee "$work/restored.id"
+if grep -qxFf "$work/first.id" "$work/restored.id"; then fail "it is the same"; fi
+
+say "the secret is read back, byte for byte and through the API server; the later one is gone"
+ctl get "$stored" | hexdump -C | diff "$work/first.hex" - || fail "it has changed"
 start_apiserver
-ask "$secrets/$name" | grep -q '"mykey": "bXlkYXRh"' || { echo "it is gone" >&2; exit 1; }
+ask "$secrets/$name" | grep '"mykey": "bXlkYXRh"' || fail "it is gone"
+code=$(ask "$secrets/too-late" --output /dev/null --write-out '%{http_code}' || true)
+[ "$code" = 404 ] || fail "the later one is answered with $code"
+make_secret afterwards
 stop "$kube"
+stop "$member"
 
 say "done"

@@ -104,7 +104,8 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
         scenarios::planted(root, &mut stages);
         if peers == Peers::Needed {
             let kubernetes = root.join("scripts/kubernetes.sh");
-            stages.command("kubernetes", &mut Command::new(kubernetes));
+            stages.command("kubernetes", &mut Command::new(&kubernetes));
+            stages.command("kubernetes 3.7", Command::new(&kubernetes).args(["--etcd", "3.7"]));
             let mut libraries = Command::new(root.join("scripts/clients.sh"));
             stages.command("clients", libraries.args(options.clients));
         }

@@ -19,6 +19,9 @@ use crate::time::Now;
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
+/// How members tell each other what clients know as `ApiError::NotLearner`.
+const NOT_LEARNER: &str = "membership: can only promote a learner member";
+
 impl Server {
     /// Asks a peer; the answer comes as `Input::PeerCallDone` under the returned id.
     pub(super) fn call(&mut self, url: String, call: PeerCall, out: &mut Outputs) -> CallId {
@@ -235,6 +238,7 @@ impl Server {
         };
         let text = match error {
             ApiError::MemberNotFound => "membership: ID not found",
+            ApiError::NotLearner => NOT_LEARNER,
             other => other.text(),
         };
         refuse(id, status, text, out);
@@ -279,6 +283,9 @@ impl Server {
                 }))
             }
             Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
+            Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
+                Err(ApiError::NotLearner)
+            }
             Err(PeerCallError::Refused { body, .. }) => {
                 Err(ApiError::from_text(&body).unwrap_or(ApiError::Timeout))
             }

@@ -63,6 +63,10 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.command("lint planted", lint(root).args(planted));
     if peers == Peers::Needed {
         stages.command("peers", &mut find_peers(root, scope));
+        if scope == Scope::Full {
+            let mut patch = Command::new(root.join("scripts/peers.sh"));
+            stages.command("older peer", patch.arg(scenarios::REVERSING));
+        }
         for name in ["walcheck", "boltcheck", "porcheck"] {
             let script = root.join("scripts").join(name).join("build.sh");
             stages.command(name, &mut Command::new(script));
@@ -109,7 +113,8 @@ fn only_in_full(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
     scenarios::planted(root, stages);
     if peers == Peers::Needed {
         let kubernetes = root.join("scripts/kubernetes.sh");
-        stages.command("kubernetes", &mut Command::new(kubernetes));
+        stages.command("kubernetes", &mut Command::new(&kubernetes));
+        stages.command("kubernetes 3.7", Command::new(&kubernetes).args(["--etcd", "3.7"]));
         let mut libraries = Command::new(root.join("scripts/clients.sh"));
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
         stages.command("clients", libraries.args(languages.flat_map(|it| ["--without", it])));

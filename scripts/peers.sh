@@ -9,7 +9,7 @@
 # it only looks.
 #
 # Looked for in $DETCD_PEERS_DIR, then in the cache ($XDG_CACHE_HOME/detcd-peers), both laid out as
-# MINOR/etcd. What is missing is built from etcd's published Go modules at the newest patch of the
+# MINOR/etcd. What is missing is built from etcd's published Go modules at a fixed patch of the
 # minor, in a throw-away module, with the go command as this machine has it configured. 3.4 was not
 # published as a usable module: it is unpacked from Debian's package, if that is what Debian has.
 #
@@ -35,6 +35,17 @@ module() {
     case $1 in
         etcd) echo go.etcd.io/etcd/server/v3 ;;
         *) echo "go.etcd.io/etcd/$1/v3" ;;
+    esac
+}
+
+# patch_of MINOR: the patch that is built. Not the newest: a release of etcd's would change what an
+# old commit is compared with, and its modules do not all appear at once.
+patch_of() {
+    case $1 in
+        3.5) echo 3.5.37 ;;
+        3.6) echo 3.6.17 ;;
+        3.7) echo 3.7.4 ;;
+        *) echo "$1" ;;
     esac
 }
 
@@ -79,7 +90,7 @@ build() {
         cd "$work" &&
             export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -mod=mod" GOWORK=off &&
             go mod init peers.invalid/build &&
-            go get "$(module "$1")@v$2" &&
+            go get "$(module "$1")@v$(patch_of "$2")" &&
             nice go build -trimpath -ldflags='-s -w' -o "$work/out" "$(module "$1")" &&
             mv "$work/out" "$cache/$2/.$1.$$" &&
             mv "$cache/$2/.$1.$$" "$cache/$2/$1"

@@ -42,7 +42,7 @@ module() {
 # old commit is compared with, and its modules do not all appear at once.
 patch_of() {
     case $1 in
-        3.5) echo 3.5.37 ;;
+        3.5) echo 3.5.36 ;;
         3.6) echo 3.6.17 ;;
         3.7) echo 3.7.4 ;;
         *) echo "$1" ;;

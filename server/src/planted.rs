@@ -219,6 +219,8 @@ defects! {
     SnapNoDirsync "snap.no_dirsync";
     /// Of no entry: a member keeps its alarms when a snapshot brings others.
     SnapAlarmsKept "snap.alarms_kept";
+    /// The only voter sends entries of a term that is not durable yet.
+    RaftUnsavedTerm "raft.unsaved_term";
     /// Of no entry (etcd #22209): a range of keys only leaves out their leases.
     RangeKeysOnlyLease "range.keys_only_lease";
     /// Of no entry (etcd 3.7.0 to 3.7.2): a range that is told in pieces goes on at the wrong key.

@@ -137,7 +137,9 @@ pub(super) struct Consensus {
     commit_unsynced: Option<Monotonic>,
     /// When a write was last found durable: those that waited were begun then.
     synced_at: Monotonic,
-    /// What a leader with a stuck disk would have sent.
+    /// The write of a term that this member won before it was durable.
+    term_write: LogNumber,
+    /// What a leader would have sent but for its disk.
     stuck: Vec<(MemberId, RaftMessage)>,
     to_apply: VecDeque<Entry>,
     /// Nothing but the log tells what was committed.
@@ -212,6 +214,7 @@ impl Consensus {
             tick_waits_for: None,
             commit_unsynced: None,
             synced_at: now,
+            term_write: LogNumber(0),
             stuck: Vec::new(),
             to_apply: VecDeque::new(),
             syncs_commit: origin.syncs_commit,
@@ -276,6 +279,15 @@ impl Consensus {
     fn is_stuck(&self, now: Monotonic) -> bool {
         let oldest = self.outstanding.front();
         oldest.is_some_and(|write| now.since(write.since) > self.tick_interval)
+    }
+
+    /// Whether a leader's messages wait for its disk. The only voter wins a term before it is
+    /// durable, and would win it again after a crash: its learners could get two entries of the
+    /// same index and term (`findings/raft-term-led-twice.sh`).
+    fn holds_messages(&self, now: Monotonic) -> bool {
+        let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
+        let is_unsaved = oldest <= self.term_write && !self.defect.is(Defect::RaftUnsavedTerm);
+        is_unsaved || self.is_stuck(now)
     }
 
     /// Draws from here from now on.
@@ -455,7 +467,7 @@ impl Consensus {
             self.persisted(ready);
             self.finish_install();
         }
-        if !self.is_stuck(now) {
+        if !self.holds_messages(now) {
             let stuck = std::mem::take(&mut self.stuck);
             self.send(stuck, out);
         }
@@ -513,8 +525,12 @@ impl Consensus {
                     changes.read_states.push(ReadState { context, index: state.index });
                 }
             }
+            let ballot = self.ballot();
+            if self.is_leader() && self.term() > ballot.0 {
+                self.term_write = LogNumber(self.next_number);
+            }
             let mut immediate = ready.take_messages();
-            if self.is_stuck(now) {
+            if self.holds_messages(now) {
                 self.stuck.extend(addressed(&mut immediate));
             } else {
                 self.send(addressed(&mut immediate), out);
@@ -527,7 +543,6 @@ impl Consensus {
                 self.send(addressed(&mut persisted), out);
             }
             let hard_state = ready.hs().map(to_hard_state);
-            let ballot = self.ballot();
             if let Some(state) = ready.hs() {
                 let state = state.clone();
                 self.node.mut_store().set_hard_state(state);
@@ -558,10 +573,7 @@ impl Consensus {
                 self.stage(number, write, held, now, out);
             }
             self.spare = persisted;
-            if is_nothing {
-                continue;
-            }
-            if self.defect.is(Defect::WalApplyBeforeFsync) {
+            if !is_nothing && self.defect.is(Defect::WalApplyBeforeFsync) {
                 self.node.on_persist_ready(number);
             }
         }

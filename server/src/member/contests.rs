@@ -4,10 +4,9 @@
 //! Whoever contends has a key under a common prefix, bound to a lease, and waits until all older
 //! ones are gone. The member learns of that from its own state, which has everything that is older
 //! than the key; before it tells somebody who has waited, it asks the leader whether that state is
-//! still true.
+//! still true. Leases are their clients' to renew, also while they wait.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -22,16 +21,13 @@ use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::{v3electionpb, v3lockpb};
 use crate::state::Command;
-use crate::time::{Monotonic, Now};
+use crate::time::Now;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
 use pb::response_op::Response as OpResponse;
 
 /// The lease of who brings none.
 const TTL_SECONDS: i64 = 60;
-
-/// Who waits keeps its lease alive this often in its lifetime.
-const RENEWALS: u64 = 3;
 
 /// What is contended for.
 #[derive(Clone, Debug)]
@@ -54,7 +50,6 @@ struct Contest {
     header: Option<pb::ResponseHeader>,
     /// The youngest of the older keys: it waits for the end of that one.
     behind: Option<Bytes>,
-    renew_at: Monotonic,
     /// The key was there before, and may be waited with by another request.
     is_shared: bool,
     /// The client has gone while its key was on its way.
@@ -78,6 +73,8 @@ pub(super) enum Errand {
     /// The key of who contends was there before, with another value.
     Update(RequestId),
     Unlock(RequestId),
+    /// The lease of a leader that names none, and what is proclaimed once it is there.
+    GrantToProclaim(RequestId, Box<(Command, Credentials)>),
     Proclaim(RequestId),
     Resign(RequestId),
 }
@@ -87,6 +84,7 @@ impl Errand {
         match self {
             Errand::Grant(id) | Errand::Enter(id) | Errand::Update(id) => *id,
             Errand::Unlock(id) | Errand::Proclaim(id) | Errand::Resign(id) => *id,
+            Errand::GrantToProclaim(id, _) => *id,
         }
     }
 
@@ -172,7 +170,8 @@ impl Server {
     ) {
         let is_without = lease == 0;
         let lease = if is_without { self.ids.next_lease_id() } else { lease };
-        let key = [&keys_of(&name).0, format!("{lease:x}").as_bytes()].concat().into();
+        let hex = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
         let contest = Contest {
             credentials: credentials.clone(),
             prize,
@@ -182,7 +181,6 @@ impl Server {
             created: 0,
             header: None,
             behind: None,
-            renew_at: now.monotonic,
             is_shared: false,
             is_left: false,
         };
@@ -233,6 +231,10 @@ impl Server {
         };
         match (errand, response) {
             (Errand::Grant(_), _) => self.enter(client, now, out),
+            (Errand::GrantToProclaim(_, next), _) => {
+                let (command, credentials) = *next;
+                self.run_errand_as(Errand::Proclaim(client), command, &credentials, now, out);
+            }
             (Errand::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
             (Errand::Update(_), Response::Txn(txn)) if txn.succeeded => {
                 self.look(client, now, out);
@@ -411,22 +413,6 @@ impl Server {
         }
     }
 
-    /// Keeps the leases of those who wait alive, as a client's session does.
-    pub(super) fn contest_timers(&mut self, now: Now, out: &mut Outputs) {
-        let mut due = Vec::new();
-        let is_due = |own: &&mut Contest| own.created > 0 && own.renew_at <= now.monotonic;
-        for contest in self.contests.all.values_mut().filter(is_due) {
-            let granted = self.state.lessor.stored(contest.lease);
-            let seconds = granted.map_or(TTL_SECONDS, |(ttl, _)| ttl).unsigned_abs();
-            let pause = Duration::from_secs(seconds) / RENEWALS as u32;
-            contest.renew_at = now.monotonic.after(pause.max(Duration::from_secs(1)));
-            due.push(contest.lease);
-        }
-        for lease in due {
-            self.renew(lease, now, out);
-        }
-    }
-
     /// The member stops.
     pub(super) fn contests_fail(&mut self, error: ApiError, out: &mut Outputs) {
         self.contests.waiting.clear();
@@ -467,7 +453,17 @@ impl Server {
         let Some(v3electionpb::LeaderKey { key, rev, lease, .. }) = leader else {
             return self.lose(client, ApiError::ElectionLeaderMissing, out);
         };
+        if key.is_empty() {
+            return self.lose(client, ApiError::EmptyKey, out);
+        }
         let (errand, command) = match value {
+            // Without a lease the office would outlast its holder for ever.
+            Some(value) if lease == 0 => {
+                let grant =
+                    pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: self.ids.next_lease_id() };
+                let next = Box::new((proclaim(key, rev, value, grant.id), credentials.clone()));
+                (Errand::GrantToProclaim(client, next), Command::LeaseGrant(grant))
+            }
             Some(value) => (Errand::Proclaim(client), proclaim(key, rev, value, lease)),
             None => (Errand::Resign(client), leave(key, rev)),
         };

@@ -36,8 +36,6 @@ enum Asker {
     Client(RequestId, Caller),
     /// A follower.
     Peer(CallId),
-    /// Nobody: this member keeps a lease alive by itself.
-    Nobody,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,11 +130,6 @@ impl Server {
         } else {
             self.lease_task(Asker::Stream(stream), Question::Renew, lease, now, out);
         }
-    }
-
-    /// Renews a lease of somebody who waits for something else.
-    pub(super) fn renew(&mut self, lease: LeaseId, now: Now, out: &mut Outputs) {
-        self.lease_task(Asker::Nobody, Question::Renew, lease, now, out);
     }
 
     pub(super) fn keep_alive_close(&mut self, stream: StreamId) {
@@ -253,8 +246,6 @@ impl Server {
         let Some(leader) = self.consensus.leader() else {
             return pause;
         };
-        let leader = self.state.membership.get(leader).and_then(|leader| leader.peer_urls.first());
-        let Some(url) = leader.cloned() else { return pause };
         let call = match task.question {
             Question::Renew => {
                 PeerCall::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: task.lease })
@@ -263,7 +254,7 @@ impl Server {
                 PeerCall::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: task.lease, keys })
             }
         };
-        Stage::Calling(self.call(url, call, out))
+        self.call_member(leader, call, out).map_or(pause, Stage::Calling)
     }
 
     /// Whether a lease that is known is renewed without waiting for what is committed.
@@ -380,7 +371,6 @@ impl Server {
     fn lease_finish(&mut self, id: u64, answer: Answer, now: Now, out: &mut Outputs) {
         let Some(task) = self.leases.tasks.remove(&id) else { return };
         match task.asker {
-            Asker::Nobody => {}
             Asker::Stream(stream) => self.keep_alive_answer(stream, &task, answer, now, out),
             Asker::Client(request, caller) => {
                 let result = match answer {

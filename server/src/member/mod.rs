@@ -14,6 +14,7 @@ mod apply;
 mod arrivals;
 pub mod bootstrap;
 mod callers;
+mod calls;
 mod compactor;
 mod consensus;
 mod contests;

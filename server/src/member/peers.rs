@@ -1,8 +1,6 @@
 //! What passes between members beside raft messages: dials, calls and their answers
 //! (contract-cluster.md, sections 5.1 to 5.3).
 
-use std::time::Duration;
-
 use super::dial::{Local, check_dial, refusal_line, refused_line};
 use super::io::{
     DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange, PeerHeader,
@@ -23,19 +21,6 @@ const REMOVED: &str = "the member has been permanently removed from the cluster"
 const NOT_LEARNER: &str = "membership: can only promote a learner member";
 
 impl Server {
-    /// Asks a peer; the answer comes as `Input::PeerCallDone` under the returned id.
-    pub(super) fn call(&mut self, url: String, call: PeerCall, out: &mut Outputs) -> CallId {
-        let id = CallId(self.next_call);
-        self.next_call += 1;
-        let dial = Duration::from_millis(1_000 + self.config.election_timeout_ms);
-        let timeout = match call {
-            PeerCall::Promote(_) | PeerCall::HashKv { .. } => self.request_timeout(),
-            _ => dial,
-        };
-        out.push(Output::PeerCall { id, url, call, timeout });
-        id
-    }
-
     pub(super) fn peer_dial(&mut self, id: CallId, header: &PeerHeader, out: &mut Outputs) {
         let local = Local {
             identity: self.identity,
@@ -251,6 +236,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
+        let Some(id) = self.call_ended(id, &result, out) else { return };
         if let Some(request) = self.forwarded.remove(&id) {
             let result = self.promote_answer(result);
             return self.reply(request, result, out);

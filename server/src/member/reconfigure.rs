@@ -91,10 +91,9 @@ impl Server {
         if self.consensus.is_leader() {
             return self.promote(member, ProposalWaiter::Client(id), now, out);
         }
-        let leader = self.consensus.leader().and_then(|leader| self.state.membership.get(leader));
-        let url = leader.and_then(|leader| leader.peer_urls.first()).cloned();
-        let url = url.ok_or(ApiError::NoLeader)?;
-        let call = self.call(url, super::io::PeerCall::Promote(member), out);
+        let leader = self.consensus.leader().ok_or(ApiError::NoLeader)?;
+        let call = self.call_member(leader, super::io::PeerCall::Promote(member), out);
+        let call = call.ok_or(ApiError::NoLeader)?;
         self.places.enter(Some(id), Place::Call(call));
         self.forwarded.insert(call, id);
         Ok(())

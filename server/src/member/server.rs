@@ -13,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
 use super::arrivals::Arrivals;
+use super::calls::Calls;
 use super::consensus::{Changes, Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
 use super::contests::{Contests, Errand};
 use super::database_tasks::DatabaseTasks;
@@ -117,7 +118,7 @@ pub(super) struct Server {
     pub proposals: Proposals<ProposalWaiter>,
     pub reads: Reads<Reader>,
     pub work: PendingWork,
-    pub next_call: u64,
+    pub calls: Calls,
     /// Where clients' requests wait.
     pub places: Places,
     pub streams: BTreeMap<StreamId, OpenStream>,
@@ -293,7 +294,7 @@ impl Server {
             proposals: Proposals::new(config.request_timeout()),
             reads: Reads::new(config.request_timeout(), config.defect()),
             work: PendingWork::default(),
-            next_call: start.next_call.0,
+            calls: Calls::new(start.next_call),
             places: Places::default(),
             streams: BTreeMap::new(),
             leases: LeaseTasks::default(),
@@ -525,7 +526,6 @@ impl Server {
         self.publish_timer(now, out);
         self.version_timer(now, out);
         self.lease_timers(now, out);
-        self.contest_timers(now, out);
         self.transfer_timers(now, out);
         self.stream_timers(now, out);
         self.snapshot_timers(now, out);

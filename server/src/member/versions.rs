@@ -76,14 +76,11 @@ impl Server {
         out: &mut Outputs,
     ) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
         let others = self.state.membership.members().filter(|member| member.id != self.id());
-        let others: Vec<(MemberId, Option<String>)> =
-            others.map(|member| (member.id, member.peer_urls.first().cloned())).collect();
+        let others: Vec<MemberId> = others.map(|member| member.id).collect();
         let (mut asked, mut unreachable) = (BTreeMap::new(), Vec::new());
-        for (peer, url) in others {
-            match url {
-                Some(url) => {
-                    asked.insert(self.call(url, PeerCall::Version, out), peer);
-                }
+        for peer in others {
+            match self.call_member(peer, PeerCall::Version, out) {
+                Some(call) => _ = asked.insert(call, peer),
                 None => unreachable.push(peer),
             }
         }

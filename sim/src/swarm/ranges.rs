@@ -39,8 +39,6 @@ const RANGES: &[(&str, Range)] = &[
     ("reconfigure.flags", Range::Some),
     ("slow-link.clients", OneOf(&["25%", "100%"])),
     ("lease.ttl", OneOf(&["1s..2s", "2s..5s", "2s..10s", "5s..30s"])),
-    // There is a subject for smaller clusters.
-    ("membership.min-voters", Left),
     ("mixed.avoid", Left),
     ("mixed.compactions", OneOf(&["0%", "0.5%", "3%"])),
     ("mixed.deletes", OneOf(&["0%", "10%", "40%"])),

@@ -100,16 +100,14 @@ fn who_asks_again_and_gives_up_does_not_take_from_who_has_it() {
 }
 
 #[test]
-fn who_waits_keeps_its_lease_and_who_loses_it_is_told() {
+fn who_lets_its_lease_end_while_it_waits_is_told() {
     let mut cluster = Cluster::ready(3);
     grant(&mut cluster, 1, 600);
     grant(&mut cluster, 2, 5);
     cluster.ask(0, lock(1)).expect("nobody has it");
     let waiting = cluster.request(1, lock(2));
     cluster.run(20 * SECOND);
-    assert_eq!(value(cluster.ask(0, get("l/2")).expect("a read")).as_deref(), Some(""));
-    // Its own key goes, and only then the one before it.
-    cluster.ask(0, unlock("l/2")).expect("somebody's mistake");
+    assert_eq!(value(cluster.ask(0, get("l/2")).expect("a read")), None);
     cluster.ask(0, unlock("l/1")).expect("unlocked");
     cluster.run(SECOND);
     assert_eq!(cluster.replies.remove(&waiting), Some(Err(ApiError::MutexSessionExpired)));
@@ -152,4 +150,17 @@ fn who_leads_is_told_to_those_who_observe() {
         other => panic!("{other:?}"),
     });
     assert_eq!(told.collect::<Vec<_>>(), ["one", "more", "again", "two"]);
+}
+
+#[test]
+fn who_proclaims_without_a_lease_gets_one_that_ends() {
+    let mut cluster = Cluster::ready(1);
+    grant(&mut cluster, 1, 600);
+    let Ok(Response::Campaign(won)) = cluster.ask(0, campaign(1, "one")) else { panic!("lost") };
+    let leader = won.leader.map(|leader| v3electionpb::LeaderKey { lease: 0, ..leader });
+    let said = v3electionpb::ProclaimRequest { leader, value: "two".into() };
+    cluster.ask(0, Request::Proclaim(said)).expect("it leads");
+    assert_eq!(value(cluster.ask(0, get("e/1")).expect("a read")).as_deref(), Some("two"));
+    cluster.run(62 * SECOND);
+    assert_eq!(value(cluster.ask(0, get("e/1")).expect("a read")), None);
 }

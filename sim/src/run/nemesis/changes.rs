@@ -16,6 +16,9 @@ use crate::seed::{Draw, Stream};
 /// A version that members can be made to speak.
 const DOWNGRADE: &str = "3.6";
 
+/// Fewer voters than this are not left on purpose.
+const VOTERS_MIN: usize = 3;
+
 /// Draws a change of the configuration.
 pub fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Duration) -> Parts {
     let now = Duration::ZERO;
@@ -43,7 +46,7 @@ pub fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: 
             parts.extend([(late, join(view, place)), (lasts, promote)]);
             parts
         }
-        ("shrink", _) if Some(view.voters as u64) > settings.number("min-voters") => {
+        ("shrink", _) if view.voters > VOTERS_MIN => {
             let Some(place) = leaver(settings, view, stream) else { return Vec::new() };
             let member = view.names[place].clone();
             vec![

@@ -421,7 +421,6 @@ pub const KINDS: &[Entry] = &[
         "members are replaced, added, removed; first those whose disks lost what they promised",
         &[
             parameter("change", CHANGES, "replace,grow,shrink,learner", "what; one is drawn"),
-            parameter("min-voters", Kind::Count, "3", "so many voters are left by `shrink`"),
             TARGETS,
             EVERY,
             FOR,

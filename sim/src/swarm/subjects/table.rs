@@ -266,16 +266,31 @@ pub const SUBJECTS: &[Subject] = &[
     // raft asks nobody where there is one voter, and who is removed stays for a second: with short
     // timeouts it is replaced before it goes.
     Subject {
-        name: "from one member and back",
+        name: "down to one voter",
         turns: 2,
-        sizes: &[1, 2, 3],
+        sizes: &[3],
         without: LOSSES,
-        flags: "heartbeat-interval=40 election-timeout={400|1000} snapshot-count={50|10000}",
+        flags: "heartbeat-interval={40|80} election-timeout={400|1000} snapshot-count={50|10000}",
         lines: &[
-            "option client-timeout={100ms|2s}",
-            "workload register clients=8 rate=100/s keys=2",
-            "nemesis membership change=shrink,{grow|learner} min-voters=1 targets={leader|one} \
-             every=1s..3s for=1s..3s",
+            "workload register clients=12 rate=100/s keys=4",
+            "run 2s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 6s",
+            "let late = follower",
+            "kill late",
+            "member-remove late via=leader timeout=60s",
+            "let old = leader",
+            "let heir = follower",
+            "member-add late learner via=leader timeout=60s",
+            "start late wipe state=existing",
+            "expect late ready within=60s",
+            "wait 6s",
+            "member-remove old via=heir timeout=60s",
+            "{wait 3s|wait 200ms\ndisk heir hang\nwait 3s\npower-loss heir\nheal\nstart heir}",
+            "kill old",
+            "nemesis {power-loss|kill|pause} targets=one every=1s..3s for=100ms..2s",
+            "run 10s",
         ],
     },
     Subject {

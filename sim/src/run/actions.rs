@@ -2,14 +2,14 @@
 //! one by one, the world is told, the incident is recorded, and what was done comes back as an
 //! action that names everything, for the plan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use detsim_reports::record::Incident;
 
 use super::active_faults::ActiveFault;
-use super::member::{Excuse, expand, launch};
+use super::member::{Excuse, Member, expand, launch};
 use super::runner::{Runner, Stop};
-use crate::fault::{End, LinkQuality, MessageClass, NetworkFault};
+use crate::fault::{End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Direction, Sides, StartAction, Target, Targets};
 use crate::language::value::Settings;
@@ -25,13 +25,9 @@ pub enum Source {
     Fault,
 }
 
-/// Faults that last until they are healed.
+/// What faults are measured against; those that last are in `ActiveFaults`.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
-    /// Links that are cut, by direction.
-    pub cuts: Vec<(End, End, MessageClass)>,
-    /// Links whose quality is not the default, by direction.
-    pub bad_links: BTreeSet<(End, End)>,
     /// Links whose ends are nearer or farther than others when nothing is wrong.
     pub usual: BTreeMap<(End, End), LinkQuality>,
     /// There was a fault.
@@ -105,7 +101,6 @@ impl Runner<'_> {
             Action::Cut(sides, class) => self
                 .links(sides, |runner, from, to| {
                     runner.world.network(&NetworkFault::Cut { from, to, class: *class })?;
-                    runner.faults.cuts.push((from, to, *class));
                     runner.begin_subject_fault(ActiveFault::Cut(*class), Subject::Link(from, to));
                     Ok(())
                 })?
@@ -113,7 +108,6 @@ impl Runner<'_> {
             Action::Heal(Some(sides)) => self
                 .links(sides, |runner, from, to| {
                     runner.world.network(&NetworkFault::Heal { from, to })?;
-                    runner.faults.cuts.retain(|cut| (cut.0, cut.1) != (from, to));
                     let is_cut = |it| matches!(it, ActiveFault::Cut(_));
                     runner.active_faults.end(Subject::Link(from, to), is_cut);
                     Ok(())
@@ -147,10 +141,8 @@ impl Runner<'_> {
                     runner.world.network(&NetworkFault::Quality { from, to, quality })?;
                     let link = Subject::Link(from, to);
                     if is_bad {
-                        runner.faults.bad_links.insert((from, to));
                         runner.begin_subject_fault(ActiveFault::Quality, link);
                     } else {
-                        runner.faults.bad_links.remove(&(from, to));
                         runner.active_faults.end(link, |it| it == ActiveFault::Quality);
                     }
                     Ok(())
@@ -199,7 +191,6 @@ impl Runner<'_> {
                 let step = *step;
                 self.each(targets, Source::Statement, move |runner, place| {
                     runner.world.processor(place, step)?;
-                    runner.members[place].is_slow = !step.is_zero();
                     match step.is_zero() {
                         true => runner.end_member_fault(ActiveFault::Processor, place),
                         false => runner.begin_member_fault(ActiveFault::Processor, place),
@@ -231,17 +222,9 @@ impl Runner<'_> {
     }
 
     pub(super) fn note_healed(&mut self) {
-        let is_bad = !self.faults.bad_links.is_empty() || !self.faults.cuts.is_empty();
-        let is_hurt = self.members.iter().any(|member| {
-            member.is_paused
-                || member.has_disk_fault
-                || member.has_drift
-                || member.is_slow
-                || member.fails_to_write
-                || member.trap.is_some()
-                || member.is_downed
-        });
-        self.history.healed = (self.faults.any && !is_bad && !is_hurt).then(|| self.world.now());
+        let is_to_return = |member: &Member| member.is_downed || member.fails_to_write;
+        let is_hurt = self.active_faults.need_healing() || self.members.iter().any(is_to_return);
+        self.history.healed = (self.faults.any && !is_hurt).then(|| self.world.now());
     }
 
     fn concerned(&self, done: &Action) -> Vec<usize> {
@@ -388,14 +371,14 @@ impl Runner<'_> {
             member.excuse = Excuse::None;
         }
         // What failed a process has ended it; what has not failed yet does so for the next.
-        let fails = member.fails_to_write || member.is_read_only || member.is_full;
+        let fails =
+            member.fails_to_write || self.active_faults.has_any(place, ActiveFault::refuses_writes);
         if std::mem::take(&mut member.fails_to_read) || fails {
             member.excuse = Excuse::DiskFailed;
         }
         member.is_up = true;
         member.is_blank = false;
         member.started = now;
-        member.is_paused = false;
         member.is_stopping = false;
         member.is_downed = false;
         member.restart = None;
@@ -472,7 +455,6 @@ impl Runner<'_> {
     pub(super) fn went_down(&mut self, place: usize) {
         let member = &mut self.members[place];
         member.is_up = false;
-        member.is_paused = false;
         member.is_stopping = false;
         member.is_downed = self.in_fault;
         self.active_faults.ended(place);
@@ -487,7 +469,7 @@ impl Runner<'_> {
         let mut together = Vec::new();
         let named = self.each(targets, source, |runner, place| {
             let member = &runner.members[place];
-            let matters = member.is_up || member.is_read_only;
+            let matters = member.is_up || runner.active_faults.has(place, ActiveFault::ReadOnly);
             together.extend(matters.then_some(place));
             Ok(matters)
         })?;
@@ -497,8 +479,6 @@ impl Runner<'_> {
                 if self.members[place].is_up {
                     self.went_down(place);
                 }
-                let member = &mut self.members[place];
-                member.has_disk_fault &= !std::mem::take(&mut member.is_read_only);
                 self.end_member_fault(ActiveFault::ReadOnly, place);
                 self.note_lost_power(place);
             }
@@ -507,21 +487,19 @@ impl Runner<'_> {
     }
 
     fn act_pause(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.members[place].is_up || self.members[place].is_paused {
+        if !self.is_awake(place) {
             return Ok(false);
         }
         self.world.pause(place)?;
-        self.members[place].is_paused = true;
         self.begin_member_fault(ActiveFault::Pause, place);
         Ok(true)
     }
 
     pub(super) fn act_resume(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.members[place].is_up || !self.members[place].is_paused {
+        if !self.members[place].is_up || !self.is_paused(place) {
             return Ok(false);
         }
         self.world.resume(place)?;
-        self.members[place].is_paused = false;
         self.end_member_fault(ActiveFault::Pause, place);
         Ok(true)
     }

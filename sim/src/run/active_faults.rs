@@ -93,7 +93,7 @@ impl ActiveFault {
     }
 
     /// What it may do.
-    const fn deeds(self) -> &'static [FaultEffect] {
+    const fn effects(self) -> &'static [FaultEffect] {
         match self {
             ActiveFault::Cut(MessageClass::All) => {
                 &[FaultEffect::MessageHeld, FaultEffect::ConnectUnanswered, FaultEffect::ByteHeld]
@@ -135,25 +135,49 @@ impl ActiveFault {
         )
     }
 
+    /// A disk hangs, is slow, is full, cannot be written, or lies.
+    pub const fn impairs_disk(self) -> bool {
+        use ActiveFault::{Full, Hang, OperationTime, ReadOnly};
+        matches!(self, Hang | OperationTime | Full | ReadOnly) || self.is_lie()
+    }
+
+    /// Syncs make nothing durable.
+    pub const fn is_lie(self) -> bool {
+        matches!(self, ActiveFault::SyncsLie | ActiveFault::NamesLie)
+    }
+
+    /// A disk takes no writes.
+    pub const fn refuses_writes(self) -> bool {
+        matches!(self, ActiveFault::Full | ActiveFault::ReadOnly)
+    }
+
+    /// Clocks drift or stand still.
+    pub const fn is_drift(self) -> bool {
+        matches!(self, ActiveFault::Rate(_) | ActiveFault::WallRate)
+    }
+
+    /// A link is cut or bad.
+    pub const fn impairs_link(self) -> bool {
+        matches!(self, ActiveFault::Cut(_) | ActiveFault::Quality)
+    }
+
     /// Ends with `recover`.
     const fn ends_with_recovery(self) -> bool {
-        matches!(
-            self,
-            ActiveFault::Hang
-                | ActiveFault::OperationTime
-                | ActiveFault::Full
-                | ActiveFault::ReadOnly
-                | ActiveFault::Error(_)
-                | ActiveFault::SyncsLie
-                | ActiveFault::NamesLie
-        )
+        self.impairs_disk() || matches!(self, ActiveFault::Error(_))
+    }
+
+    /// While it lasts, a cluster owes no recovery.
+    const fn needs_healing(self) -> bool {
+        let is_of_process =
+            matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::Trap);
+        is_of_process || self.impairs_link() || self.impairs_disk() || self.is_drift()
     }
 }
 
 #[derive(Debug)]
 struct Lasting {
     id: u32,
-    trouble: ActiveFault,
+    what: ActiveFault,
     /// With whom it began.
     begun: Vec<Subject>,
     /// With whom it lasts, and what faults had done to it before.
@@ -175,15 +199,44 @@ pub struct ActiveFaults {
 }
 
 impl ActiveFaults {
+    /// With whom something of a kind is wrong.
+    fn subjects(&self, is_it: impl Fn(ActiveFault) -> bool) -> impl Iterator<Item = Subject> {
+        let lasting = self.lasting.iter().filter(move |it| is_it(it.what));
+        lasting.flat_map(|it| &it.left).map(|(subject, _)| *subject)
+    }
+
+    /// Whether something of a kind is wrong with a member.
+    pub fn has_any(&self, place: usize, is_it: impl Fn(ActiveFault) -> bool) -> bool {
+        self.subjects(is_it).any(|subject| subject == Subject::Member(place))
+    }
+
+    /// Whether this is.
+    pub fn has(&self, place: usize, what: ActiveFault) -> bool {
+        self.has_any(place, |it| it == what)
+    }
+
+    /// The links that are cut or bad, by direction.
+    pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
+        self.subjects(ActiveFault::impairs_link).filter_map(|subject| match subject {
+            Subject::Link(from, to) => Some((from, to)),
+            Subject::Member(_) => None,
+        })
+    }
+
+    /// Whether anything lasts that a cluster need not recover under.
+    pub fn need_healing(&self) -> bool {
+        self.subjects(ActiveFault::needs_healing).next().is_some()
+    }
+
     /// Something is wrong from now on, or for a moment. What one incident does to several is one
     /// fault.
-    pub fn begin(&mut self, trouble: ActiveFault, subject: Subject, before: EffectCounts) {
+    pub fn begin(&mut self, what: ActiveFault, subject: Subject, before: EffectCounts) {
         self.end(subject, |other| match other {
             // What is cut is cut once.
             ActiveFault::Cut(_) | ActiveFault::Jump(_) | ActiveFault::Damage => false,
-            other => other == trouble,
+            other => other == what,
         });
-        let is_it = |it: &&mut Lasting| it.is_new && it.trouble == trouble;
+        let is_it = |it: &&mut Lasting| it.is_new && it.what == what;
         match self.lasting.iter_mut().find(is_it) {
             Some(lasting) => {
                 lasting.begun.push(subject);
@@ -194,7 +247,7 @@ impl ActiveFaults {
                 self.faults += 1;
                 self.lasting.push(Lasting {
                     id,
-                    trouble,
+                    what,
                     begun: vec![subject],
                     left: vec![(subject, before)],
                     over: Vec::new(),
@@ -207,14 +260,14 @@ impl ActiveFaults {
 
     /// What was wrong with it in some way is wrong no longer.
     pub fn end(&mut self, subject: Subject, is_it: impl Fn(ActiveFault) -> bool) {
-        self.end_where(|trouble, it| it == subject && is_it(trouble));
+        self.end_where(|what, it| it == subject && is_it(what));
     }
 
     /// The same of all with which something is wrong.
     pub fn end_where(&mut self, is_it: impl Fn(ActiveFault, Subject) -> bool) {
         for lasting in &mut self.lasting {
-            let trouble = lasting.trouble;
-            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| is_it(trouble, *it)));
+            let what = lasting.what;
+            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| is_it(what, *it)));
         }
     }
 
@@ -262,7 +315,7 @@ impl ActiveFaults {
     /// What a disk's fault begins and ends.
     pub fn disk(&mut self, place: usize, fault: &DiskFault, before: EffectCounts) {
         let subject = Subject::Member(place);
-        let trouble = match fault {
+        let what = match fault {
             DiskFault::Hang => ActiveFault::Hang,
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) => ActiveFault::OperationTime,
             DiskFault::Full => ActiveFault::Full,
@@ -282,18 +335,17 @@ impl ActiveFaults {
             DiskFault::Remember => ActiveFault::Operation,
             DiskFault::Recover => return self.end(subject, ActiveFault::ends_with_recovery),
         };
-        self.begin(trouble, subject, before);
+        self.begin(what, subject, before);
     }
 
     /// What a clock's fault begins and ends.
     pub fn clock(&mut self, place: usize, fault: ClockFault, before: EffectCounts) {
         let subject = Subject::Member(place);
-        let is_rate = |it| matches!(it, ActiveFault::Rate(_) | ActiveFault::WallRate);
         match fault {
             ClockFault::JumpWall { by_ms } => self.jump(subject, by_ms, before),
-            ClockFault::Drift { ppm: 0 } => self.end(subject, is_rate),
+            ClockFault::Drift { ppm: 0 } => self.end(subject, ActiveFault::is_drift),
             ClockFault::Drift { ppm } => {
-                self.end(subject, is_rate);
+                self.end(subject, ActiveFault::is_drift);
                 self.begin(ActiveFault::Rate(ppm), subject, before);
             }
             ClockFault::Freeze => self.clock(place, ClockFault::Drift { ppm: -1_000_000 }, before),
@@ -308,7 +360,7 @@ impl ActiveFaults {
     fn jump(&mut self, subject: Subject, by_ms: i64, before: EffectCounts) {
         let jumps =
             self.lasting.iter().filter(|it| it.left.iter().any(|(left, _)| *left == subject));
-        let jumps = jumps.filter_map(|it| match it.trouble {
+        let jumps = jumps.filter_map(|it| match it.what {
             ActiveFault::Jump(by_ms) => Some((it.id, by_ms)),
             _ => None,
         });
@@ -330,7 +382,7 @@ impl ActiveFaults {
         let mut marks = std::mem::take(&mut self.marks);
         let mut begun = Vec::new();
         self.lasting.retain_mut(|lasting| {
-            if lasting.trouble.is_momentary() {
+            if lasting.what.is_momentary() {
                 lasting.over.append(&mut lasting.left);
             }
             let felt_until = lasting.felt_until(world);
@@ -373,7 +425,7 @@ impl Lasting {
     /// Until when those feel it for whom it has ended: a disk's work that was begun under it takes
     /// as long as it would have then.
     fn felt_until(&self, world: &dyn World) -> Option<Time> {
-        let is_disk = matches!(self.trouble, ActiveFault::OperationTime | ActiveFault::Hang);
+        let is_disk = matches!(self.what, ActiveFault::OperationTime | ActiveFault::Hang);
         let busy = self.over.iter().filter(|_| is_disk).filter_map(|(subject, _)| match subject {
             Subject::Member(place) => world.disk_busy_until(*place),
             Subject::Link(..) => None,
@@ -384,15 +436,15 @@ impl Lasting {
     /// Adds what it did to those for whom it has ended.
     fn count(&mut self, world: &dyn World) {
         for (subject, before) in std::mem::take(&mut self.over) {
-            if let ActiveFault::Jump(by_ms) = self.trouble {
+            if let ActiveFault::Jump(by_ms) = self.what {
                 let name = FaultEffect::WallClockError.name().to_owned();
                 *self.effect.entry(name).or_default() += by_ms.unsigned_abs() * 1_000;
             }
             let now = world.effect_counts(subject);
-            for deed in self.trouble.deeds() {
-                let many = now.since(&before, *deed);
+            for effect_kind in self.what.effects() {
+                let many = now.since(&before, *effect_kind);
                 if many > 0 {
-                    *self.effect.entry(deed.name().to_owned()).or_default() += many;
+                    *self.effect.entry(effect_kind.name().to_owned()).or_default() += many;
                 }
             }
         }
@@ -406,11 +458,11 @@ impl Lasting {
                 Subject::Link(from, to) => links.push((link_end(*from), link_end(*to))),
             }
         }
-        let rate_ppm = match self.trouble {
+        let rate_ppm = match self.what {
             ActiveFault::Rate(ppm) => Some(ppm),
             _ => None,
         };
-        Fault { id: self.id, kind: self.trouble.kind(), members, links, rate_ppm }
+        Fault { id: self.id, kind: self.what.kind(), members, links, rate_ppm }
     }
 }
 
@@ -422,20 +474,44 @@ const fn link_end(end: End) -> LinkEnd {
 }
 
 impl Runner<'_> {
+    /// A member's process is frozen.
+    pub(super) fn is_paused(&self, place: usize) -> bool {
+        self.active_faults.has(place, ActiveFault::Pause)
+    }
+
+    /// It runs, and is not.
+    pub(super) fn is_awake(&self, place: usize) -> bool {
+        self.members[place].is_up && !self.is_paused(place)
+    }
+
+    /// It runs, and nothing is wrong with it.
+    pub(super) fn is_healthy(&self, place: usize) -> bool {
+        self.is_awake(place)
+            && !self.members[place].is_stopping
+            && !self.active_faults.has_any(place, ActiveFault::impairs_disk)
+    }
+
+    /// It can be counted on: it runs, keeps what it has promised, and is no longer joining.
+    pub(super) fn is_reliable(&self, place: usize) -> bool {
+        let member = &self.members[place];
+        let is_new = member.is_joining || member.has_new_identity;
+        self.is_healthy(place) && !member.is_lost() && !is_new
+    }
+
     /// Something is wrong with a member from now on, or for a moment.
-    pub(super) fn begin_member_fault(&mut self, trouble: ActiveFault, place: usize) {
-        self.begin_subject_fault(trouble, Subject::Member(place));
+    pub(super) fn begin_member_fault(&mut self, what: ActiveFault, place: usize) {
+        self.begin_subject_fault(what, Subject::Member(place));
     }
 
     /// Something is wrong from now on, or for a moment.
-    pub(super) fn begin_subject_fault(&mut self, trouble: ActiveFault, subject: Subject) {
+    pub(super) fn begin_subject_fault(&mut self, what: ActiveFault, subject: Subject) {
         let before = self.world.effect_counts(subject);
-        self.active_faults.begin(trouble, subject, before);
+        self.active_faults.begin(what, subject, before);
     }
 
     /// It is wrong no longer.
-    pub(super) fn end_member_fault(&mut self, trouble: ActiveFault, place: usize) {
-        self.active_faults.end(Subject::Member(place), |it| it == trouble);
+    pub(super) fn end_member_fault(&mut self, what: ActiveFault, place: usize) {
+        self.active_faults.end(Subject::Member(place), |it| it == what);
     }
 }
 

@@ -134,7 +134,7 @@ impl Runner<'_> {
             (None, Request::MoveLeader { .. }) => self.leader(),
             (None, _) => Some(self.any_ready()),
         };
-        let can = |place: &usize| self.members[*place].is_up && !self.members[*place].is_paused;
+        let can = |place: &usize| self.is_awake(*place);
         Ok(via.filter(can))
     }
 
@@ -174,15 +174,16 @@ impl Runner<'_> {
         self.asked.values().any(|asked| asked.operation.request.reconfigures().is_some())
     }
 
+    fn voters(&self) -> impl Iterator<Item = usize> {
+        (0..self.members.len()).filter(|place| self.members[*place].role == Role::Voter)
+    }
+
     /// Whether those who stay are a quorum of themselves, and what was lost a minority.
     fn can_lose(&self, place: usize) -> bool {
-        let stay = || {
-            let all = self.members.iter().enumerate();
-            all.filter(|(other, it)| *other != place && it.role == Role::Voter).map(|(_, it)| it)
-        };
+        let stay = || self.voters().filter(|other| *other != place);
         let voters = stay().count();
-        let healthy = stay().filter(|it| it.is_reliable()).count();
-        let lost = stay().filter(|it| it.is_lost()).count();
+        let healthy = stay().filter(|it| self.is_reliable(*it)).count();
+        let lost = stay().filter(|it| self.members[*it].is_lost()).count();
         // One of two cannot do without the other until it knows that the removal is committed.
         voters > 1 && healthy > voters / 2 && lost * 2 < voters
     }
@@ -191,8 +192,8 @@ impl Runner<'_> {
     /// has never run cannot be waited for: with another behind it, the list that it is to join with
     /// is no longer true.
     fn can_grow(&self) -> bool {
-        let voters = || self.members.iter().filter(|it| it.role == Role::Voter);
-        let reliable = voters().filter(|it| it.is_reliable()).count();
+        let voters = || self.voters().map(|place| &self.members[place]);
+        let reliable = self.voters().filter(|it| self.is_reliable(*it)).count();
         let all_come_back = !voters().any(|it| it.is_lost() || it.has_new_identity);
         all_come_back || reliable * 2 > voters().count() + 1
     }

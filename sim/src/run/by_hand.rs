@@ -124,9 +124,8 @@ impl Runner<'_> {
 
     /// The first member that serves, or else the first that runs.
     pub(super) fn any_ready(&mut self) -> usize {
-        let up: Vec<usize> = (0..self.members.len())
-            .filter(|place| self.members[*place].is_up && !self.members[*place].is_paused)
-            .collect();
+        let up: Vec<usize> =
+            (0..self.members.len()).filter(|place| self.is_awake(*place)).collect();
         let ready = up.iter().copied().find(|place| self.world.status(*place).ready);
         ready.or(up.first().copied()).unwrap_or(0)
     }
@@ -190,9 +189,7 @@ impl Runner<'_> {
     ) -> Result<Result<OpId, Ended>, Stop> {
         let until = self.world.now().after(timeout);
         let serves = self.pass_until(until, &mut |runner| {
-            !runner.members[via].is_up
-                || runner.members[via].is_paused
-                || runner.world.status(via).ready
+            !runner.members[via].is_up || runner.is_paused(via) || runner.world.status(via).ready
         })?;
         if !serves || !self.members[via].is_up {
             let state = if self.members[via].is_up { "does not serve" } else { "does not run" };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Body, Call, Calm, Outcome, Put, Range, Reply, Severity, Time};
 
+use super::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use crate::check::is_for_want_of_space;
@@ -160,7 +161,8 @@ impl Runner<'_> {
         let voters: Vec<usize> = cluster.iter().copied().filter(is_voter).collect();
         let fine = |place: &usize| {
             let member = &self.members[*place];
-            member.is_healthy() && !member.has_drift && member.is_intact
+            let drifts = self.active_faults.has_any(*place, ActiveFault::is_drift);
+            self.is_healthy(*place) && !drifts && member.is_intact
         };
         let fine: Vec<usize> = voters.iter().copied().filter(fine).collect();
         let talking = self.largest_talking(&fine);
@@ -234,7 +236,7 @@ impl Runner<'_> {
         }
         for &place in cluster {
             let member = &self.members[place];
-            if member.role != Role::Voter || !member.is_healthy() {
+            if member.role != Role::Voter || !self.is_healthy(place) {
                 continue;
             }
             while self.members[place].role == Role::Voter {
@@ -259,7 +261,7 @@ impl Runner<'_> {
     fn hashes(&mut self, cluster: &[usize]) -> Result<(), Stop> {
         let runs = |place: &usize| {
             let member = &self.members[*place];
-            member.is_healthy() && member.is_inside()
+            self.is_healthy(*place) && member.is_inside()
         };
         let running: Vec<usize> = cluster.iter().copied().filter(runs).collect();
         let Some(&first) = running.first() else { return Ok(()) };
@@ -275,7 +277,7 @@ impl Runner<'_> {
         let mut applied = None;
         for &place in cluster {
             let member = &self.members[place];
-            if !member.is_up || member.is_paused || !member.is_inside() {
+            if !self.is_awake(place) || !member.is_inside() {
                 continue;
             }
             let status = self.world.status(place);

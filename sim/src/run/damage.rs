@@ -101,42 +101,25 @@ impl Runner<'_> {
         self.world.clock(place, fault)?;
         let before = self.world.effect_counts(Subject::Member(place));
         self.active_faults.clock(place, fault, before);
-        match fault {
-            ClockFault::JumpWall { .. } => {}
-            ClockFault::Drift { ppm } => self.members[place].has_drift = ppm != 0,
-            ClockFault::DriftWall { .. } | ClockFault::Freeze | ClockFault::FreezeWall => {
-                self.members[place].has_drift = true;
-            }
-        }
         Ok(())
     }
 
     pub(super) fn act_disk(&mut self, place: usize, fault: &DiskFault) -> Result<(), WorldError> {
         let before = self.world.effect_counts(Subject::Member(place));
         self.world.disk(place, fault)?;
-        self.active_faults.disk(place, fault, before);
         let member = &mut self.members[place];
         match fault {
-            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {
-                member.has_disk_fault = true;
-            }
-            DiskFault::SyncsLie | DiskFault::NamesLie => {
-                member.has_disk_fault = true;
-                member.loses_synced_on_power_loss = true;
-                member.is_lying = true;
-            }
-            DiskFault::LostWrite | DiskFault::MisdirectedWrite => {
-                member.loses_synced_on_power_loss = true
-            }
+            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
+            DiskFault::SyncsLie
+            | DiskFault::NamesLie
+            | DiskFault::LostWrite
+            | DiskFault::MisdirectedWrite => member.loses_synced_on_power_loss = true,
             DiskFault::ReadError => member.fails_to_read = true,
             DiskFault::Remember => member.is_remembered = true,
             DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::TearLogTail => {
                 member.is_intact = false;
             }
             DiskFault::Full | DiskFault::ReadOnly => {
-                member.has_disk_fault = true;
-                member.is_read_only |= *fault == DiskFault::ReadOnly;
-                member.is_full |= *fault == DiskFault::Full;
                 member.excuse = Excuse::DiskFailed;
             }
             // What could not be synced may be read again, and is gone with the power.
@@ -161,8 +144,9 @@ impl Runner<'_> {
                     member.damaged = self.world.now();
                 }
             }
-            DiskFault::Recover => member.disk_recovered(),
+            DiskFault::Recover => member.disk_recovers(&self.active_faults, place),
         }
+        self.active_faults.disk(place, fault, before);
         Ok(())
     }
 
@@ -200,29 +184,26 @@ impl Runner<'_> {
     /// Every fault ends: links, frozen processes, disks, clocks; members that a fault took down
     /// come back.
     pub(super) fn heal_all(&mut self) -> Result<(), Stop> {
-        if !self.faults.bad_links.is_empty() || !self.faults.cuts.is_empty() {
+        if self.active_faults.impaired_links().next().is_some() {
             self.world.network(&NetworkFault::HealAll)?;
             for (&(from, to), quality) in &self.faults.usual {
                 let quality = quality.clone();
                 self.world.network(&NetworkFault::Quality { from, to, quality })?;
             }
         }
-        self.faults.cuts.clear();
-        self.faults.bad_links.clear();
-        self.active_faults
-            .end_where(|trouble, _| matches!(trouble, ActiveFault::Cut(_) | ActiveFault::Quality));
+        self.active_faults.end_where(|what, _| what.impairs_link());
         for place in 0..self.members.len() {
             let member = &mut self.members[place];
             member.is_remembered = false;
-            if member.has_disk_fault || member.fails_to_read || member.fails_to_write {
+            let is_impaired = self.active_faults.has_any(place, ActiveFault::impairs_disk);
+            if is_impaired || member.fails_to_read || member.fails_to_write {
                 self.act_disk(place, &DiskFault::Recover)?;
             }
-            if self.members[place].has_drift {
+            if self.active_faults.has_any(place, ActiveFault::is_drift) {
                 self.act_clock(place, ClockFault::Drift { ppm: 0 })?;
             }
-            if self.members[place].is_slow {
+            if self.active_faults.has(place, ActiveFault::Processor) {
                 self.world.processor(place, Duration::ZERO)?;
-                self.members[place].is_slow = false;
                 self.end_member_fault(ActiveFault::Processor, place);
             }
             self.act_trap(place, None)?;
@@ -276,7 +257,7 @@ impl Runner<'_> {
         for place in 0..self.members.len() {
             let member = &self.members[place];
             let is_damaged = matches!(member.excuse, Excuse::LogDamaged | Excuse::FilesDamaged);
-            if !member.is_up || member.is_paused || !is_damaged {
+            if !self.is_awake(place) || !is_damaged {
                 continue;
             }
             if member.started > member.damaged && self.world.status(place).ready {

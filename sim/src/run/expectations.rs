@@ -160,7 +160,7 @@ impl Runner<'_> {
                 format!("leader {}", self.members[leader].name)
             });
             words.push(match (member.is_up, member.exit.filter(|_| !member.is_up)) {
-                (true, _) if member.is_paused => format!("{name} paused"),
+                (true, _) if self.is_paused(place) => format!("{name} paused"),
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),
                 (true, _) => format!(
                     "{name} {leader} term {} applied {} revision {}",
@@ -216,7 +216,7 @@ impl Runner<'_> {
     pub(super) fn agreed_leader(&mut self, places: &[usize]) -> Option<usize> {
         let mut leader = None;
         for &place in places {
-            if !self.members[place].is_up || self.members[place].is_paused {
+            if !self.is_awake(place) {
                 continue;
             }
             let status = self.world.status(place);
@@ -226,7 +226,7 @@ impl Runner<'_> {
             }
         }
         let leader = leader.filter(|leader| places.contains(leader))?;
-        let knows = self.members[leader].is_up && !self.members[leader].is_paused;
+        let knows = self.is_awake(leader);
         (knows && self.world.status(leader).leader == Some(leader)).then_some(leader)
     }
 

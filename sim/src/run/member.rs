@@ -3,6 +3,7 @@
 
 use detsim_reports::record::Time;
 
+use super::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{DiskFault, Trap};
 use crate::language::ast::Flag;
 use crate::world::{Launch, World};
@@ -46,24 +47,12 @@ pub struct Member {
     pub launch: Option<Launch>,
     /// Its process runs, as far as events have told.
     pub is_up: bool,
-    /// Its process is frozen.
-    pub is_paused: bool,
     /// It was asked to stop.
     pub is_stopping: bool,
     /// To be started with this as soon as its process has ended.
     pub restart: Option<Launch>,
     /// A fault took it down, and healing brings it back.
     pub is_downed: bool,
-    /// Its disk hangs, is slow, is full or cannot be written.
-    pub has_disk_fault: bool,
-    /// It is so because its disk is mounted read-only.
-    pub is_read_only: bool,
-    /// There is no space on its disk.
-    pub is_full: bool,
-    /// Its clocks drift or stand still.
-    pub has_drift: bool,
-    /// Its processor is slow.
-    pub is_slow: bool,
     /// The moment to come at which it is to be killed.
     pub trap: Option<Trap>,
     /// Its next read fails.
@@ -74,8 +63,6 @@ pub struct Member {
     pub is_intact: bool,
     /// The next power loss takes some of that away.
     pub loses_synced_on_power_loss: bool,
-    /// It is so because its disk lies, until that recovers.
-    pub is_lying: bool,
     /// An earlier content of its disk is kept, to be put back.
     pub is_remembered: bool,
     /// When its process was started last.
@@ -113,21 +100,14 @@ impl Member {
             flags,
             launch: None,
             is_up: false,
-            is_paused: false,
             is_stopping: false,
             restart: None,
             is_downed: false,
-            has_disk_fault: false,
-            is_read_only: false,
-            is_full: false,
-            has_drift: false,
-            is_slow: false,
             trap: None,
             fails_to_read: false,
             fails_to_write: false,
             is_intact: true,
             loses_synced_on_power_loss: false,
-            is_lying: false,
             is_remembered: false,
             started: Time::ZERO,
             damaged: Time::ZERO,
@@ -144,11 +124,6 @@ impl Member {
         }
     }
 
-    /// It runs, and nothing is wrong with it.
-    pub fn is_healthy(&self) -> bool {
-        self.is_up && !self.is_paused && !self.is_stopping && !self.has_disk_fault
-    }
-
     /// It ended by itself after its removal was asked for: nothing is left to stop or to kill.
     pub fn has_left(&self) -> bool {
         !self.is_up && self.is_leaving && self.exit.is_some()
@@ -157,11 +132,6 @@ impl Member {
     /// It has lost what it promised, or will with its power, and counts as failed for good.
     pub fn is_lost(&self) -> bool {
         !self.is_intact || self.loses_synced_on_power_loss
-    }
-
-    /// It can be counted on: it runs, keeps what it has promised, and is no longer joining.
-    pub fn is_reliable(&self) -> bool {
-        self.is_healthy() && !self.is_lost() && !self.is_joining && !self.has_new_identity
     }
 
     /// A fault in time may do this to its disk: what is damaged for good is damaged once, and a
@@ -188,20 +158,19 @@ impl Member {
     }
 
     /// Its disk does again what it should, and nothing that was to fail has failed.
-    pub fn disk_recovered(&mut self) {
-        if self.has_disk_fault && self.is_up && self.excuse == Excuse::DiskFailed {
-            self.excuse = if self.is_full { Excuse::DiskWasFull } else { Excuse::None };
+    pub fn disk_recovers(&mut self, faults: &ActiveFaults, place: usize) {
+        let was_impaired = faults.has_any(place, ActiveFault::impairs_disk);
+        if was_impaired && self.is_up && self.excuse == Excuse::DiskFailed {
+            let was_full = faults.has(place, ActiveFault::Full);
+            self.excuse = if was_full { Excuse::DiskWasFull } else { Excuse::None };
         }
-        self.has_disk_fault = false;
-        self.is_read_only = false;
-        self.is_full = false;
         self.fails_to_read = false;
         if std::mem::take(&mut self.fails_to_write) && self.is_up {
             self.excuse = Excuse::None;
             self.loses_synced_on_power_loss = false;
         }
         // What was promised falsely is made good.
-        if std::mem::take(&mut self.is_lying) {
+        if faults.has_any(place, ActiveFault::is_lie) {
             self.loses_synced_on_power_loss = false;
         }
     }

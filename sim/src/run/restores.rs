@@ -275,8 +275,8 @@ impl Runner<'_> {
         urls.sort_unstable();
         let host =
             |url: &&str| (0..self.members.len()).find(|it| self.world.peer_url(*it) == **url);
-        let others = urls.iter().filter_map(host).filter(|other| *other != place);
-        let answers = others.map(|other| &self.members[other]).find(|it| it.is_up && !it.is_paused);
+        let mut others = urls.iter().filter_map(host).filter(|other| *other != place);
+        let answers = others.find(|other| self.is_awake(*other)).map(|other| &self.members[other]);
         answers.map_or(self.members[place].next_era(), |other| other.era)
     }
 }

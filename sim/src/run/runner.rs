@@ -9,7 +9,7 @@ use detsim_reports::record::{
 };
 
 use super::actions::{Faults, Source};
-use super::active_faults::ActiveFaults;
+use super::active_faults::{ActiveFault, ActiveFaults};
 use super::asked::Asked;
 use super::kept::{KEPT_MAX_GB, Kept};
 use super::member::{Excuse, Member, Role};
@@ -467,7 +467,6 @@ impl<'w> Runner<'w> {
         member.is_blank |= found_nobody;
         let was_asked = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
-        member.is_paused = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
         if !was_asked {
             if member.excuse == Excuse::DiskWasFull {
@@ -494,7 +493,7 @@ impl<'w> Runner<'w> {
             member.exit = Some(self.history.exits.len());
             member.is_downed |= member.excuse == Excuse::DiskFailed;
             // Space, or leave to write, is asked for first: the error may be still to come.
-            member.fails_to_write &= member.is_read_only || member.is_full;
+            member.fails_to_write &= self.active_faults.has_any(place, ActiveFault::refuses_writes);
             self.active_faults.failed(place);
             self.history.exits.push(ProcessExit {
                 at,

@@ -21,7 +21,7 @@ impl Runner<'_> {
     pub(super) fn leader_among(&mut self, places: &[usize]) -> Option<usize> {
         let mut found: Option<(u64, usize)> = None;
         for &place in places {
-            if !self.members[place].is_up || self.members[place].is_paused {
+            if !self.is_awake(place) {
                 continue;
             }
             let status = self.world.status(place);

@@ -196,16 +196,15 @@ impl Runner<'_> {
         let places = |test: &dyn Fn(&Member) -> bool| -> Vec<usize> {
             (0..self.members.len()).filter(|place| test(&self.members[*place])).collect()
         };
-        let is_clients = |from: &End, to: &End| [from, to].contains(&&End::Clients);
-        let cuts = || self.faults.cuts.iter().map(|(from, to, _)| (from, to));
-        let bad = || self.faults.bad_links.iter().map(|(from, to)| (from, to));
+        let is_clients = |(from, to): (End, End)| [from, to].contains(&End::Clients);
+        let inside = places(&Member::is_inside);
         View {
             names: self.members.iter().map(|member| member.name.clone()).collect(),
-            members: places(&|member| member.is_inside()).len(),
-            healthy: places(&|member| member.is_inside() && member.is_healthy()),
+            members: inside.len(),
+            healthy: inside.into_iter().filter(|place| self.is_healthy(*place)).collect(),
             leader,
-            has_cuts: cuts().chain(bad()).any(|(from, to)| !is_clients(from, to)),
-            has_client_cuts: cuts().chain(bad()).any(|(from, to)| is_clients(from, to)),
+            has_cuts: !self.active_faults.impaired_links().all(is_clients),
+            has_client_cuts: self.active_faults.impaired_links().any(is_clients),
             voters: places(&|member| member.role == Role::Voter).len(),
             lost: places(&|member| {
                 member.role == Role::Voter && (member.is_lost() || member.is_remembered)

@@ -22,6 +22,9 @@ pub struct Night {
     pub number: u64,
     /// Digest of the program.
     pub binary: String,
+    /// The commit of the checkout in which it ran; empty outside of one.
+    #[serde(default)]
+    pub commit: String,
     /// The first seed; no other night has run it.
     pub first_seed: u64,
     /// How many seeds were run.
@@ -33,8 +36,28 @@ pub struct Night {
     /// A planted defect that was found first, to test the tester; empty if none was looked for.
     #[serde(default)]
     pub found_defect: String,
+    /// It was looked for in vain, which fails the night.
+    #[serde(default)]
+    pub is_blind: bool,
     /// What was not done, and why.
     pub remarks: Vec<String>,
+}
+
+/// What is said of a night that is blind.
+const BLIND: &str = "the harness does not find the defect that is planted for it";
+
+impl Night {
+    /// What was tested.
+    fn build(&self) -> String {
+        match &*self.commit {
+            "" => format!("binary {}", self.binary),
+            commit => format!("commit {commit}, binary {}", self.binary),
+        }
+    }
+}
+
+fn is_blind(nights: &[Night]) -> bool {
+    nights.last().is_some_and(|night| night.is_blind)
 }
 
 /// Runs of a night that failed alike.
@@ -164,6 +187,7 @@ impl State {
 pub fn heading(nights: &[Night]) -> String {
     let number = nights.last().map_or(0, |night| night.number);
     match standings(nights).iter().filter(|it| it.state.is_news()).count() {
+        0 if is_blind(nights) => format!("Night {number}: {BLIND}"),
         0 => format!("Night {number}: nothing new"),
         1 => format!("Night {number}: 1 new failure"),
         many => format!("Night {number}: {many} new failures"),
@@ -176,12 +200,12 @@ pub fn markdown(nights: &[Night]) -> String {
     let standings = standings(nights);
     let last = tonight.first_seed + tonight.seeds.max(1) - 1;
     let mut text = format!(
-        "# {}\n\n{} seeds from {} to {last}, {} s of processor time, binary {}\n",
+        "# {}\n\n{} seeds from {} to {last}, {} s of processor time, {}\n",
         heading(nights),
         tonight.seeds,
         tonight.first_seed,
         seconds(tonight.cpu_ns, 0),
-        tonight.binary
+        tonight.build()
     );
     if !tonight.found_defect.is_empty() {
         let _ = writeln!(
@@ -252,22 +276,25 @@ pub fn junit(nights: &[Night]) -> String {
         };
         junit::Case { name: it.signature, state, text: &it.failure.command }
     });
+    let blind =
+        junit::Case { name: "planted defect", state: junit::State::Failed(BLIND), text: "" };
+    let cases = cases.chain(is_blind(nights).then_some(blind));
     junit::suite("detsim nightly", &format!("{seeds} seeds"), &cases.collect::<Vec<_>>())
 }
 
 /// The last night's failures as GitHub shows them beside a run: a line for each.
 pub fn annotations(nights: &[Night]) -> String {
     let tonight = nights.last().map_or(0, |night| night.number);
-    let escaped = |text: &str| {
-        text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A").replace(',', "%2C")
-    };
+    let escaped = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let mut text = String::new();
     for it in standings(nights).iter().filter(|it| it.last == tonight) {
         let kind = if it.state.is_news() { "error" } else { "warning" };
-        let title = escaped(&format!("{} ({})", it.signature, it.state.told())).replace(':', "%3A");
+        let title = escaped(&format!("{} ({})", it.signature, it.state.told()));
+        let title = title.replace(':', "%3A").replace(',', "%2C");
         let told = escaped(&format!("{}\n{}", it.failure.explanation, it.failure.command));
         let _ = writeln!(text, "::{kind} title={title}::{told}");
     }
+    text.extend(is_blind(nights).then(|| format!("::error::{BLIND}\n")));
     text
 }
 
@@ -325,7 +352,7 @@ fn line(name: &str, nights: &[Night], figure: impl Fn(&Night) -> f64) -> Line {
     let last = nights.len().saturating_sub(1).max(1) as f64;
     let points = nights.iter().enumerate().map(|(place, night)| {
         let value = figure(night);
-        let told = format!("night {}, binary {}: {value:.2}", night.number, night.binary);
+        let told = format!("night {}, {}: {value:.2}", night.number, night.build());
         Point { at: (place as f64 / last, value), told }
     });
     Line { name: name.to_owned(), points: points.collect() }
@@ -354,7 +381,7 @@ fn trend<'a>(label: &'a str, nights: &[Night], mut lines: Vec<Line>) -> Plot<'a>
 /// The nights as tables for a page, the newest first.
 pub fn section(nights: &[Night]) -> String {
     let mut text = "<section>\n<h2>Nights</h2>\n<table><thead><tr><th class=\"n\">night\
-                    <th>binary<th class=\"n\">seeds<th class=\"n\">cpu s a seed\
+                    <th>build<th class=\"n\">seeds<th class=\"n\">cpu s a seed\
                     <th>failures (seeds)</tr></thead><tbody>\n"
         .to_owned();
     for night in nights.iter().rev() {
@@ -364,7 +391,7 @@ pub fn section(nights: &[Night]) -> String {
             text,
             "<tr><td class=\"n\">{}<td>{}<td class=\"n\">{}<td class=\"n\">{}<td>{}</tr>",
             night.number,
-            escape(&night.binary),
+            escape(&night.build()),
             grouped(night.seeds),
             seconds(night.cpu_ns / night.seeds.max(1), 2),
             escape(&failures.join(", "))
@@ -373,6 +400,10 @@ pub fn section(nights: &[Night]) -> String {
     text.push_str("</tbody></table>\n");
     failures_by_night(&mut text, nights);
     trends(&mut text, nights);
+    if let Some(tonight) = nights.last().filter(|night| !night.remarks.is_empty()) {
+        text.push_str("<h2>Not checked</h2>\n");
+        text.extend(tonight.remarks.iter().map(|it| format!("<p>{}</p>\n", escape(it))));
+    }
     text.push_str("</section>\n");
     text
 }
@@ -401,6 +432,24 @@ mod tests {
             ..Night::default()
         };
         failed.iter().enumerate().map(night).collect()
+    }
+
+    #[test]
+    fn a_night_that_misses_its_planted_defect_is_red_in_every_report() {
+        let mut nights = nights(&[&[]]);
+        nights[0].is_blind = true;
+        for report in [heading, junit, annotations] {
+            assert!(report(&nights).contains(BLIND));
+        }
+        assert!(junit(&nights).contains("failures=\"1\""));
+    }
+
+    #[test]
+    fn the_page_names_commits_and_what_was_not_checked() {
+        let mut nights = nights(&[&[]]);
+        (nights[0].commit, nights[0].remarks) = ("abc123".to_owned(), vec!["a <plan>".to_owned()]);
+        let page = section(&nights);
+        assert!(page.contains("commit abc123") && page.contains("<p>a &lt;plan&gt;</p>"), "{page}");
     }
 
     #[test]

@@ -13,17 +13,20 @@ spec:
   completions: 8
   parallelism: 8
   completionMode: Indexed
-  # A part with findings ends with another code than 0, which no second attempt changes.
-  backoffLimit: 0
+  # A part with findings ends with another code than 0, which no second attempt changes, and
+  # which is not to end the other parts.
+  backoffLimitPerIndex: 0
   template:
     spec:
       restartPolicy: Never
       containers:
         - name: detsim
           image: detsim:latest
+          imagePullPolicy: IfNotPresent
           command: ["sh", "-c"]
           args:
-            - exec detsim sweep --seeds 1..100000 --shard auto/8 --out /sweeps/$JOB_COMPLETION_INDEX
+            - exec detsim sweep --seeds 1..100000 --shard auto/8 --jobs 2
+              --out /sweeps/$JOB_COMPLETION_INDEX
           resources:
             requests: { cpu: "2", memory: 2Gi }
           volumeMounts:

@@ -14,6 +14,7 @@ jobs:
     needs: build
     runs-on: ubuntu-latest
     strategy:
+      fail-fast: false
       matrix:
         part: [1, 2, 3, 4, 5, 6, 7, 8]
     steps:
@@ -26,6 +27,7 @@ jobs:
         with: { name: "part-${{ matrix.part }}", path: part }
   all:
     needs: part
+    if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
     steps:
       - uses: actions/download-artifact@v4

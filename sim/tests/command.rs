@@ -249,3 +249,41 @@ fn a_size_tells_how_long_nobody_writes() {
     assert!(told.contains("\nTake election timeout 500ms, "), "{told}");
     assert!(place.0.join("detsim-out/size/1/index.html").exists());
 }
+
+#[test]
+fn a_size_with_which_no_member_starts_says_so() {
+    let output =
+        Place::new("no-size").run(&["size", "--seeds", "1..1", "--election-timeout", "60s"]);
+    assert!(text(&output.stderr).contains("8 of the runs measured nothing"));
+    assert!(!output.status.success());
+}
+
+#[test]
+fn parts_that_are_missing_or_were_cut_short_fail_their_merge() {
+    let place = Place::new("merge");
+    for (part, out) in [("1/2", "one"), ("2/2", "two")] {
+        place.run(&["sweep", "--seeds", "1..2", "--faults", "1s", "--shard", part, "--out", out]);
+    }
+    let merge = |parts: &[&str]| {
+        let output = place.run(&[&["merge", "--junit", "all.xml"], parts].concat());
+        (output.status.code(), std::fs::read_to_string(place.0.join("all.xml")).unwrap())
+    };
+    assert_eq!(merge(&["one", "two"]).0, Some(0));
+    let (code, cases) = merge(&["one"]);
+    assert!(code == Some(5) && cases.contains("part 2/2 is missing"), "{cases}");
+    let file = place.0.join("two/sweep.jsonl");
+    let lines = std::fs::read(&file).unwrap();
+    std::fs::write(file, &lines[..lines.len() - 100]).unwrap();
+    let (code, cases) = merge(&["one", "two"]);
+    assert!(code == Some(5) && cases.contains("two was cut short"), "{cases}");
+}
+
+#[test]
+fn a_query_counts_all_failures_though_few_have_records() {
+    let place = Place::new("query");
+    let fails = "cluster n1\nstart all\nexpect all ready\nget k; expect value=v\n";
+    std::fs::write(place.0.join("fails.scenario"), fails).unwrap();
+    place.run(&["run", "fails.scenario", "--seeds", "1..14", "--shrink", "0s", "--out", "runs"]);
+    let told = text(&place.run(&["query", "n1 leads", "runs"]).stdout);
+    assert!(told.contains(" 14 of 14 preceded"), "{told}");
+}

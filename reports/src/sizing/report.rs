@@ -232,8 +232,8 @@ impl Report {
         let best = quiet.filter_map(|place| Some((outage(place)?, place))).min();
         let Some((outage, best)) = best else {
             return Some(
-                "With each of these settings, leaders were elected for nothing: try longer \
-                 election timeouts."
+                "With each of these settings, leaders were elected for nothing, or nobody wrote \
+                 again: try longer election timeouts."
                     .to_owned(),
             );
         };

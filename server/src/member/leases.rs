@@ -537,7 +537,7 @@ impl Server {
                 Asker::Client(request, _) => self.reply(request, Err(error), out),
                 Asker::Peer(call) => refuse(call, 400, error.text(), out),
                 // The stream has ended.
-                Asker::Stream(_) | Asker::Nobody => {}
+                Asker::Stream(_) => {}
             }
         }
         self.leases.queues.clear();

@@ -1,6 +1,5 @@
 //! `detsim nightly`: a sweep of seeds that no night has run, compared with all nights before.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,13 +7,14 @@ use clap::Args;
 use detsim_reports::nights::{self, Failure, Night, State};
 use detsim_reports::outline::Outline;
 use detsim_reports::record::Verdict;
-use detsim_reports::summary;
+use detsim_reports::{command, summary};
 
 use super::archive::Archive;
 use super::campaign::simulate;
+use super::folder::Folder;
 use super::library::{Library, Loaded, read, shown};
 use super::sweep::{self, Sweep};
-use super::{HARNESS, Usage, binary, planted, time};
+use super::{HARNESS, Usage, binary, output, planted, time};
 use crate::run::{HOLDS_DEFECTS, planned_seed};
 
 /// A defect that a harness in order finds at once.
@@ -47,13 +47,15 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let mut night = Night {
         number: nights.last().map_or(1, |night| night.number + 1),
         binary: binary::digest().to_owned(),
+        commit: commit(),
         first_seed,
         ..Night::default()
     };
     let is_blind = !finds_a_defect(&mut night)?;
-    night.failures = known(&archive, &nights)?;
+    night.is_blind = is_blind;
     let sweep = Sweep::from(first_seed, command.budget, command.jobs, command.out.clone());
-    let (keeper, interrupt) = sweep::carry_out(&sweep)?;
+    let (mut keeper, interrupt) = sweep::carry_out(&sweep)?;
+    known(&archive, &nights, &mut keeper.folder, &mut night)?;
     for swept in &keeper.runs {
         archive.keep_seed(swept)?;
         night.cpu_ns += swept.outline.cpu_ns;
@@ -72,7 +74,7 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
         .put("night.json", nights::json(&nights))
         .and_then(|_| keeper.folder.put("night.xml", nights::junit(&nights)))
         .and_then(|_| keeper.folder.put("night.md", &told));
-    let kept = kept.map_err(|error| Usage(format!("the night cannot be written: {error}")))?;
+    let kept = kept.map_err(unwritten)?;
     let standings = nights::standings(&nights);
     let new = standings.iter().filter(|it| it.state.is_news());
     let code = new.map(|it| it.failure.verdict).max().map_or(0, Verdict::exit_code);
@@ -103,24 +105,49 @@ fn finds_a_defect(night: &mut Night) -> Result<bool, Usage> {
     Ok(is_found)
 }
 
-/// What earlier nights found, is not known to be gone, and fails again.
-fn known(archive: &Archive, nights: &[Night]) -> Result<BTreeMap<String, Failure>, Usage> {
-    let mut failures = BTreeMap::new();
+/// The commit of the checkout around, if there is one.
+fn commit() -> String {
+    let told = std::process::Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
+    told.map(|told| String::from_utf8_lossy(&told.stdout).trim().to_owned()).unwrap_or_default()
+}
+
+/// Adds what earlier nights found, is not known to be gone, and fails again. It is shown by its
+/// plan: to this build, the seed that found it may mean something else.
+fn known(
+    archive: &Archive,
+    nights: &[Night],
+    folder: &mut Folder,
+    night: &mut Night,
+) -> Result<(), Usage> {
     for standing in nights::standings(nights) {
         let plan = match standing.state {
             State::Resolved => None,
             _ => archive.plan(standing.signature)?,
         };
         let Some(plan) = plan else { continue };
-        let script = read(standing.signature, &plan)?;
+        let signature = standing.signature;
+        let Ok(script) = read(signature, &plan) else {
+            night.remarks.push(format!("the plan of {signature}: this build cannot read it"));
+            continue;
+        };
         let seed = planned_seed(&script).unwrap_or(1);
-        let record = simulate(&Loaded::new(standing.signature, script), seed);
-        if Outline::of(&record).failure() == standing.signature {
-            let again = Failure { runs: 0, ..standing.failure.clone() };
-            failures.insert(standing.signature.to_owned(), again);
+        let record = simulate(&Loaded::new(signature, script), seed);
+        let mut outline = Outline::of(&record);
+        if outline.failure() != signature {
+            continue;
         }
+        let name = folder.name(&record);
+        let file = shown(&folder.path().join(format!("{name}.plan")));
+        outline.command = command::line([&*output::program(), "replay", &file]);
+        folder.keep(&name, &record, &mut outline).map_err(unwritten)?;
+        let again = Failure { runs: 0, command: outline.command, ..standing.failure.clone() };
+        night.failures.insert(signature.to_owned(), again);
     }
-    Ok(failures)
+    Ok(())
+}
+
+fn unwritten(error: std::io::Error) -> Usage {
+    Usage(format!("the night cannot be written: {error}"))
 }
 
 /// Adds what the sweep found, and keeps a script that shows each.
@@ -146,4 +173,31 @@ fn found(archive: &Archive, keeper: &sweep::Keeper, night: &mut Night) -> Result
         night.failures.insert(group.name.to_owned(), failure);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_failures_are_shown_by_their_plans_and_an_outdated_one_stops_nothing() {
+        let place = std::env::temp_dir().join(format!("detsim-known-{}", std::process::id()));
+        let archive = Archive::open(&place.join("archive")).unwrap();
+        let mut before = Night { number: 1, ..Night::default() };
+        let fails = "cluster n1\nstart all\nexpect all ready\nget k; expect value=v\n";
+        for (signature, plan) in [("a/outdated", "no statement"), ("expect/answer", fails)] {
+            archive.keep_plan(signature, plan).unwrap();
+            let [explanation, needs, command] = Default::default();
+            let failure = Failure { verdict: Verdict::Unmet, runs: 1, explanation, needs, command };
+            before.failures.insert(signature.to_owned(), failure);
+        }
+        let mut folder = Folder::open(Some(&place.join("out")), "sweep").unwrap();
+        let mut night = Night::default();
+        known(&archive, &[before], &mut folder, &mut night).unwrap();
+        assert_eq!(night.remarks, ["the plan of a/outdated: this build cannot read it"]);
+        assert!(night.failures["expect/answer"].command.contains("out/expect/answer-1.plan"));
+        assert!(folder.read("expect/answer-1.plan").is_some());
+        drop(archive);
+        std::fs::remove_dir_all(&place).unwrap();
+    }
 }

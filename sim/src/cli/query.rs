@@ -8,16 +8,18 @@ use clap::Args;
 use detsim_reports::record::{Finding, RunRecord};
 use detsim_reports::story::{first_finding, moments};
 
+use super::campaign::simulate;
 use super::explain::read_record;
-use super::library::shown;
+use super::library::{Library, shown};
 use super::{Usage, time};
+use crate::run::planned_seed;
 
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Query {
     /// Part of a line: `kill`, `cut n1`, `n2 leads`, `put k`. Case does not matter.
     text: String,
-    /// Folders of runs or sweeps, or records. Records are kept of the first runs that fail alike.
+    /// Folders of runs or sweeps, or records. A run of which only the plan was kept is replayed.
     #[arg(required = true)]
     runs: Vec<PathBuf>,
     /// At most so long before the failure.
@@ -38,7 +40,8 @@ struct Answer {
 /// Looks, and tells.
 pub fn query(command: &Query) -> Result<u8, Usage> {
     let mut answers: BTreeMap<String, Answer> = BTreeMap::new();
-    for (path, run) in records(&command.runs)? {
+    for found in records(&command.runs)? {
+        let (path, run) = found?;
         let Some(finding) = first_finding(&run) else { continue };
         let signature = finding.signature();
         if command.failure.as_ref().is_some_and(|wanted| !signature.contains(wanted)) {
@@ -76,24 +79,33 @@ fn before(run: &RunRecord, finding: &Finding, command: &Query) -> Option<u64> {
     (u128::from(since) <= command.within.as_nanos()).then_some(since)
 }
 
-/// The records that are named, and those in the folders that are.
-fn records(named: &[PathBuf]) -> Result<Vec<(PathBuf, RunRecord)>, Usage> {
-    let mut found = Vec::new();
-    for path in named {
-        if !path.is_dir() {
-            found.push((path.clone(), read_record(path)?));
-            continue;
-        }
-        let mut files = Vec::new();
+/// The records that are named, and the runs in the folders that are, one at a time.
+fn records(
+    named: &[PathBuf],
+) -> Result<impl Iterator<Item = Result<(PathBuf, RunRecord), Usage>>, Usage> {
+    let (folders, records): (Vec<_>, Vec<_>) = named.iter().partition(|path| path.is_dir());
+    let mut files = Vec::new();
+    for path in folders {
         collect(path, &mut files)
             .map_err(|error| Usage(format!("{} cannot be read: {error}", shown(path))))?;
-        files.sort();
-        // Other files of a sweep are JSON too.
-        let records =
-            files.into_iter().filter_map(|file| Some((file.clone(), read_record(&file).ok()?)));
-        found.extend(records);
     }
-    Ok(found)
+    files.sort();
+    let found = files.into_iter().filter_map(|file| {
+        let record = match file.extension()?.to_str()? {
+            // Other files of a sweep are JSON too.
+            "json" => Ok(read_record(&file).ok()?),
+            "plan" if !file.with_extension("json").exists() => replay(&file),
+            _ => return None,
+        };
+        Some(record.map(|record| (file, record)))
+    });
+    Ok(records.into_iter().map(|path| Ok((path.clone(), read_record(path)?))).chain(found))
+}
+
+/// Records are kept only of the first runs that fail alike.
+fn replay(plan: &Path) -> Result<RunRecord, Usage> {
+    let plan = Library::find().one(&plan.to_string_lossy())?;
+    Ok(simulate(&plan, planned_seed(&plan.script).unwrap_or(1)))
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
@@ -101,7 +113,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
         let path = entry?.path();
         if path.is_dir() {
             collect(&path, files)?;
-        } else if path.extension().is_some_and(|extension| extension == "json") {
+        } else {
             files.push(path);
         }
     }

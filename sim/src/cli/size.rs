@@ -2,11 +2,13 @@
 //! and how long nobody writes after something broke. The same scenarios with real processes tell
 //! how far the simulation is off.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_reports::outline::Outline;
 use detsim_reports::record::Verdict;
 use detsim_reports::sizing::Figures;
 use detsim_reports::sizing::report::{Fault, Report, Run, Setting};
@@ -34,7 +36,7 @@ pub struct Size {
     /// Round trips between zones: `a-b=2ms,a-c=12ms`. Where nothing is said, hosts are in one data
     /// centre.
     #[arg(long, value_name = "ZONES=TIME", value_delimiter = ',', value_parser = distance)]
-    rtt: Vec<(String, String, Duration)>,
+    rtt: Vec<(String, Duration)>,
     /// How long a sync of a disk takes: `2ms`, or anything in `1ms..8ms`; between 0.3 and 1.5 ms
     /// when nothing is said.
     #[arg(long, value_name = "TIME", value_parser = span)]
@@ -97,22 +99,18 @@ fn zone(text: &str) -> Result<(String, usize), String> {
     Ok((name.to_owned(), many))
 }
 
-fn distance(text: &str) -> Result<(String, String, Duration), String> {
-    let read = text.split_once('=').and_then(|(zones, takes)| {
-        let (one, other) = zones.split_once('-')?;
-        Some((one.to_owned(), other.to_owned(), time(takes).ok()?))
-    });
+fn distance(text: &str) -> Result<(String, Duration), String> {
+    let read = text.split_once('=').filter(|(zones, _)| zones.contains('-'));
+    let read = read.and_then(|(zones, takes)| Some((zones.to_owned(), time(takes).ok()?)));
     read.ok_or_else(|| format!("expected `a-b=2ms`, found `{text}`"))
 }
 
-/// What breaks, as it is told and as a script says it; `ZONE` stands for the members of the largest
-/// zone. After the first, settings are judged.
-const FAULTS: [(&str, &str); 5] = [
+/// What breaks, as it is told and as a script says it. After the first, settings are judged.
+const FAULTS: [(&str, &str); 4] = [
     ("the leader's process ends", "kill leader"),
     ("the leader's host loses power", "power-loss leader"),
     ("the leader is restarted", "restart leader"),
     ("a follower's process ends", "kill follower"),
-    ("a whole zone loses power", "power-loss ZONE"),
 ];
 
 /// A cluster as the command line describes it.
@@ -120,6 +118,8 @@ struct Plan<'a> {
     command: &'a Size,
     /// Members by zone.
     members: Vec<(&'a str, Vec<String>)>,
+    /// Round trips between zones.
+    distances: Vec<(&'a str, &'a str, Duration)>,
 }
 
 impl Plan<'_> {
@@ -133,12 +133,19 @@ impl Plan<'_> {
             let names = numbers.by_ref().take(*many).map(|number| format!("n{number}"));
             members.push((zone, names.collect()));
         }
-        for zone in command.rtt.iter().flat_map(|(one, other, _)| [one, other]) {
-            if !members.iter().any(|(known, _)| known == zone) {
+        let is_zone = |name: &str| members.iter().any(|(known, _)| *known == name);
+        let mut distances = Vec::new();
+        for (zones, takes) in &command.rtt {
+            // Names of zones have hyphens of their own.
+            let pairs = zones.match_indices('-').map(|(at, _)| (&zones[..at], &zones[at + 1..]));
+            let best = pairs.max_by_key(|(one, other)| (is_zone(one), is_zone(other)));
+            let (one, other) = best.expect("`distance` has seen a hyphen");
+            if let Some(zone) = [one, other].into_iter().find(|zone| !is_zone(zone)) {
                 return Err(Usage(format!("--rtt: there is no zone `{zone}`")));
             }
+            distances.push((one, other, *takes));
         }
-        Ok(Plan { command, members })
+        Ok(Plan { command, members, distances })
     }
 
     fn names(&self, of: &str) -> String {
@@ -146,21 +153,19 @@ impl Plan<'_> {
         zone.map_or_else(String::new, |(_, names)| names.join(" "))
     }
 
-    /// What can break so that a majority is left, with its script.
+    /// What breaks, with its script. Each of several zones does, also one that has the majority:
+    /// that nobody ever writes again is worth a row.
     fn faults(&self) -> Vec<(Fault, String)> {
         let all: usize = self.members.iter().map(|(_, names)| names.len()).sum();
-        let largest = self.members.iter().max_by_key(|(_, names)| names.len());
-        let (zone, most) = largest.map_or(("", 0), |(zone, names)| (*zone, names.len()));
-        let is_survived = |fault: &&(&str, &str)| {
-            let gone = if fault.1.contains("ZONE") { most } else { 1 };
-            // Of one member, only a restart ends.
-            all - gone > all / 2 || fault.1 == "restart leader"
-        };
-        let faults = FAULTS.iter().filter(is_survived).map(|(told, said)| {
-            let fault = Fault { told: (*told).to_owned(), is_absence: false };
-            (fault, said.replace("ZONE", &self.names(zone)))
-        });
-        let mut faults: Vec<(Fault, String)> = faults.collect();
+        // Fewer than three members outlast only a restart.
+        let of_members = FAULTS.iter().filter(|(_, said)| all > 2 || *said == "restart leader");
+        let of_members = of_members.map(|(told, said)| ((*told).to_owned(), (*said).to_owned()));
+        let of_zones =
+            self.members.iter().filter(|_| self.members.len() > 1).map(|(zone, names)| {
+                (format!("zone {zone} loses power"), format!("power-loss {}", names.join(" ")))
+            });
+        let outage = |(told, said)| (Fault { told, is_absence: false }, said);
+        let mut faults: Vec<(Fault, String)> = of_members.chain(of_zones).map(outage).collect();
         if all > 2 {
             let away = show_duration(self.command.absence);
             let told = format!("a follower that was away for {away}");
@@ -195,7 +200,7 @@ impl Plan<'_> {
     /// The fault comes at another moment between two heartbeats for each seed.
     fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> String {
         let Setting { election, heartbeat } = setting;
-        let Size { clients, rate, watchers, sync, tail, rtt, .. } = self.command;
+        let Size { clients, rate, watchers, sync, tail, .. } = self.command;
         let names: Vec<&str> =
             self.members.iter().flat_map(|(_, names)| names).map(String::as_str).collect();
         let mut text = format!(
@@ -209,7 +214,7 @@ impl Plan<'_> {
         if !tail.is_empty() && names.len() > 1 {
             let _ = writeln!(text, "link all | all{tail} usual");
         }
-        for (one, other, takes) in rtt {
+        for (one, other, takes) in &self.distances {
             let (one, other) = (self.names(one), self.names(other));
             let way = show_duration(*takes / 2);
             let _ = writeln!(text, "link {one} | {other} latency={way}{tail} usual");
@@ -266,24 +271,38 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
     let goal = Goal { runs: Some(jobs.len() as u64), time: None, least: 0 };
     let work = |(setting, fault, seed, scenario): &(usize, usize, u64, Loaded)| {
         let (record, _) = run_one(&Job { scenario, seed: *seed }, &choice, Keep::Nothing);
-        // Nobody cuts the power of a real process.
-        let is_done = record.verdict != Verdict::Skipped;
-        let figures = is_done.then(|| Figures::of(&record))?;
-        Some(Run { setting: *setting, fault: *fault, seed: *seed, figures })
+        let (setting, fault, seed) = (*setting, *fault, *seed);
+        match record.verdict {
+            Verdict::Passed => {
+                Ok(Some(Run { setting, fault, seed, figures: Figures::of(&record) }))
+            }
+            // Nobody cuts the power of a real process.
+            Verdict::Skipped => Ok(None),
+            _ => Err((setting, Box::new(Outline::of(&record)))),
+        }
     };
+    let mut failed = BTreeMap::new();
     let mut report = Report { settings, faults, runs: Vec::new(), calm: CALM };
     let jobs = jobs.iter();
     progress::follow((threads, None), goal, &interrupt, jobs, work, &mut |done, progress| {
-        progress.done(false);
-        report.runs.extend(done);
+        progress.done(done.is_err());
+        match done {
+            Ok(run) => report.runs.extend(run),
+            Err((setting, run)) => failed.entry(setting).or_insert((0, run)).0 += 1,
+        }
     });
     print!("{}", report.text());
+    for (setting, (many, run)) in &failed {
+        let (setting, why) = (report.settings[*setting].told(), &run.explanation);
+        eprintln!("{setting}: {many} of the runs measured nothing, the first for this: {why}");
+    }
     if let Some(file) = &command.csv {
         write(file, report.csv())
             .map_err(|error| Usage(format!("--csv: {}: {error}", file.display())))?;
     }
     folder.put_page(|command| report.page(command))?;
-    Ok(interrupt.code(0))
+    let worst = failed.values().map(|(_, run)| run.verdict).max();
+    Ok(interrupt.code(worst.map_or(0, Verdict::exit_code)))
 }
 
 #[cfg(test)]
@@ -303,11 +322,12 @@ mod tests {
     }
 
     #[test]
-    fn every_scenario_is_legal_and_leaves_a_majority() {
+    fn every_scenario_is_legal_and_each_zone_fails() {
         for (words, faults) in [
-            ("", 6),
-            ("--zones a=2,b=2,c=1 --rtt a-b=2ms,a-c=12ms --sync 3ms", 6),
-            ("--zones a=2,b=1 --sync 1ms..8ms --tail 5%", 5),
+            ("", 8),
+            ("--zones a=2,b=2,c=1 --rtt a-b=2ms,a-c=12ms --sync 3ms", 8),
+            ("--zones a=2,b=1 --sync 1ms..8ms --tail 5%", 7),
+            ("--zones us=1,us-east=1,us-west=1 --rtt us-east-us-west=60ms,us-us-east=2ms", 8),
             ("--zones a=1 --tail 5% --watchers 0", 1),
         ] {
             let command = command(words);

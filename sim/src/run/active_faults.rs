@@ -217,7 +217,12 @@ impl ActiveFaults {
 
     /// The links that are cut or bad, by direction.
     pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
-        self.subjects(ActiveFault::impairs_link).filter_map(|subject| match subject {
+        self.links(ActiveFault::impairs_link)
+    }
+
+    /// Those with which something of a kind is wrong.
+    pub fn links(&self, is_it: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
+        self.subjects(is_it).filter_map(|subject| match subject {
             Subject::Link(from, to) => Some((from, to)),
             Subject::Member(_) => None,
         })

@@ -179,13 +179,9 @@ impl Runner<'_> {
 
     /// The largest set, built greedily from each member, in which everybody hears everybody.
     fn largest_talking(&self, among: &[usize]) -> Vec<usize> {
-        let silent: BTreeSet<(End, End)> = self
-            .faults
-            .cuts
-            .iter()
-            .filter(|(.., class)| *class != MessageClass::Snapshots)
-            .map(|(from, to, _)| (*from, *to))
-            .collect();
+        let silences =
+            |it| matches!(it, ActiveFault::Cut(class) if class != MessageClass::Snapshots);
+        let silent: BTreeSet<(End, End)> = self.active_faults.links(silences).collect();
         let hear = |one: usize, other: usize| {
             !silent.contains(&(End::Member(one), End::Member(other)))
                 && !silent.contains(&(End::Member(other), End::Member(one)))

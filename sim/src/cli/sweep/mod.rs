@@ -172,11 +172,19 @@ pub fn carry_out(command: &Sweep) -> Result<(Keeper, Interrupt), Usage> {
         }
     };
     let interrupt = Interrupt::catch()?;
-    let mut keeper = Keeper { state, folder, runs, complaint: None };
+    let mut keeper = Keeper { state, folder, runs, complaint: None, gaps: Vec::new() };
     keeper.run(command, &habits, &interrupt);
+    let is_finished = !interrupt.has_come();
     if !command.report.json {
         let runs = keeper.runs.iter_mut().map(|run| &mut run.outline).collect();
         command.afterwards.shrink(runs, &keeper.folder, pool::threads(command.jobs), &interrupt);
+    }
+    // Whoever merges is to know what was made small.
+    let mut small = keeper.runs.iter().filter(|run| run.outline.small.is_some());
+    let kept = small.try_for_each(|run| keeper.state.add(run));
+    if let Err(error) = kept.and_then(|()| if is_finished { keeper.state.finish() } else { Ok(()) })
+    {
+        keeper.complaint = Some(format!("{}: {error}", shown(keeper.state.path())));
     }
     Ok((keeper, interrupt))
 }
@@ -252,17 +260,25 @@ pub struct Keeper {
     /// The seeds that are done.
     pub runs: Vec<Swept>,
     complaint: Option<String>,
+    /// What is missing of the sweeps that were merged.
+    gaps: Vec<String>,
 }
 
 impl Keeper {
     /// What several sweeps did of the same kind, each seed once, in a folder of its own.
     pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<Keeper, Usage> {
-        let (state, runs, missing) = State::merge(folders, &folder)?;
-        let complaint = (!missing.is_empty()).then(|| {
-            let missing: Vec<String> = missing.iter().map(Shard::to_string).collect();
-            format!("this is not all: part {} is missing", missing.join(", "))
-        });
-        Ok(Keeper { state, folder, runs, complaint })
+        let (state, runs, gaps) = State::merge(folders, &folder)?;
+        Ok(Keeper { state, folder, runs, complaint: None, gaps })
+    }
+
+    /// What is missing, as a run that the harness could not do.
+    fn gap(&self) -> Option<Outline> {
+        (!self.gaps.is_empty()).then(|| Outline {
+            verdict: Verdict::Harness,
+            explanation: format!("not all was run: {}", self.gaps.join(", ")),
+            command: String::new(),
+            ..Outline::of(&RunRecord::of("merge", 0))
+        })
     }
 
     fn run(&mut self, command: &Sweep, habits: &Habits, interrupt: &Interrupt) {
@@ -333,16 +349,23 @@ impl Keeper {
     }
 
     /// Says what came of it, on a page with this title and more sections; the exit code, which is
-    /// another than it was to be only where reports are missing.
+    /// another than it was to be only where reports or parts are missing.
     pub fn conclude(mut self, command: &Report, (title, last): (&str, &str), code: u8) -> u8 {
         let goals = goals::GOALS.iter().map(|it| Aim { name: it.name, meaning: it.meaning });
         let aims = Aims { goals: goals.collect(), asked: requests::table() };
         let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
         let page = self.folder.path().join("index.html");
         let json = report::json(&self.runs, &aims);
-        let written = folder::write(&page, report::page(title, &self.runs, &aims, last))
+        let (mut title, mut code, mut cases) = (title.to_owned(), code, outlines.clone());
+        if let Some(gap) = self.gap() {
+            eprintln!("{}", gap.explanation);
+            title = format!("{title}, {}", gap.explanation);
+            code = if code == 0 { gap.verdict.exit_code() } else { code };
+            cases.push(gap);
+        }
+        let written = folder::write(&page, report::page(&title, &self.runs, &aims, last))
             .and_then(|()| folder::write(&self.folder.path().join("sweep.json"), &json))
-            .and_then(|()| command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &outlines)));
+            .and_then(|()| command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &cases)));
         if let Err(error) = written {
             self.complaint = Some(format!("{}: {error}", shown(self.folder.path())));
         }

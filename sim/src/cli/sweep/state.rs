@@ -1,5 +1,6 @@
 //! The file of a sweep: a line of JSON for what was asked, then one for each seed that is done,
 //! appended as it ends. What is there can be taken up again, also after a crash in mid-line.
+//! Of two lines for one seed the later counts. A last line says that the sweep came to its end.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -17,7 +18,9 @@ use super::super::{Usage, binary};
 /// The file's name in the sweep's folder.
 pub const NAME: &str = "sweep.jsonl";
 /// Of the file's form.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// The last line of a sweep that was neither interrupted nor killed.
+const FINISHED: &str = "{\"finished\":true}\n";
 
 /// What was asked, as far as it decides what a seed means.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +80,7 @@ impl State {
     /// Goes on where a sweep of the same kind ended; tells what it has done.
     pub fn resume(folder: &Path, head: &Head) -> Result<(State, Vec<Swept>), Usage> {
         let path = folder.join(NAME);
-        let Done { head: then, runs: done, end } =
+        let Done { head: then, runs: done, end, .. } =
             read(&path).map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
         let other = format!("it was begun as part {}, not {}", then.shard, head.shard);
         let other = (then.shard != head.shard).then_some(other);
@@ -94,13 +97,13 @@ impl State {
         Ok((State { file, path }, done))
     }
 
-    /// Begins with what several sweeps did, if they are of the same kind; tells what, and which
-    /// parts are missing.
+    /// Begins with what several sweeps did, if they are of the same kind; tells what, and in words
+    /// what is missing.
     pub fn merge(
         folders: &[PathBuf],
         into: &Folder,
-    ) -> Result<(State, Vec<Swept>, Vec<Shard>), Usage> {
-        let mut parts: Vec<Shard> = Vec::new();
+    ) -> Result<(State, Vec<Swept>, Vec<String>), Usage> {
+        let (mut parts, mut gaps) = (Vec::new(), Vec::new());
         let mut head: Option<Head> = None;
         let mut runs: BTreeMap<u64, Swept> = BTreeMap::new();
         for folder in folders {
@@ -111,6 +114,7 @@ impl State {
             }
             let done = read(&path)?;
             parts.push(done.head.shard);
+            gaps.extend((!done.is_finished).then(|| format!("{} was cut short", shown(folder))));
             let first = head.get_or_insert_with(|| done.head.clone());
             if let Some(difference) = done.head.difference(first) {
                 let path = shown(&path);
@@ -125,7 +129,16 @@ impl State {
         for run in &runs {
             state.add(run).map_err(|error| broken(&state.path, &error))?;
         }
-        Ok((state, runs, Shard::missing(&parts)))
+        gaps.extend(Shard::missing(&parts).iter().map(|part| format!("part {part} is missing")));
+        if gaps.is_empty() {
+            state.finish().map_err(|error| broken(&state.path, &error))?;
+        }
+        Ok((state, runs, gaps))
+    }
+
+    /// All seeds are done, or the budget is spent.
+    pub fn finish(&mut self) -> io::Result<()> {
+        self.file.write_all(FINISHED.as_bytes())
     }
 
     /// A seed is done.
@@ -143,8 +156,9 @@ impl State {
 struct Done {
     head: Head,
     runs: Vec<Swept>,
-    /// Where its last whole line ends.
+    /// Where the last whole line about a seed ends.
     end: usize,
+    is_finished: bool,
 }
 
 fn read(path: &Path) -> Result<Done, Usage> {
@@ -153,14 +167,19 @@ fn read(path: &Path) -> Result<Done, Usage> {
     let first = lines.next().unwrap_or_default();
     let head = serde_json::from_str(first)
         .map_err(|error| Usage(format!("{} is no sweep's file: {error}", shown(path))))?;
-    let (mut runs, mut end) = (Vec::new(), first.len());
+    let (mut runs, mut end) = (BTreeMap::new(), first.len());
     for line in lines {
         // A line that is torn ends what can be relied on.
-        let Ok(swept) = serde_json::from_str(line) else { break };
-        runs.push(swept);
+        let Ok(swept) = serde_json::from_str::<Swept>(line) else { break };
+        runs.insert(swept.outline.seed, swept);
         end += line.len();
     }
-    Ok(Done { head, runs, end })
+    Ok(Done {
+        head,
+        runs: runs.into_values().collect(),
+        end,
+        is_finished: text[end..] == *FINISHED,
+    })
 }
 
 fn line(of: &impl Serialize) -> io::Result<String> {
@@ -226,6 +245,7 @@ mod tests {
         for (folder, part) in [(&one, &done[1..]), (&other, &done[..2])] {
             let mut state = begin(folder);
             part.iter().for_each(|swept| state.add(swept).unwrap());
+            state.finish().unwrap();
         }
         let into = Folder::open(Some(&all), "sweep").unwrap();
         let (_, merged, missing) = State::merge(&[one.clone(), other.clone()], &into).unwrap();
@@ -239,6 +259,19 @@ mod tests {
         for folder in [one, other, all, strange] {
             std::fs::remove_dir_all(&folder).unwrap();
         }
+    }
+
+    #[test]
+    fn a_sweep_that_goes_on_is_unfinished_and_its_later_lines_count() {
+        let folder = folder("later");
+        let (mut state, mut run) = (begin(&folder), swept(1));
+        state.add(&run).and_then(|()| state.finish()).unwrap();
+        assert!(read(state.path()).unwrap().is_finished);
+        run.outline.explanation = "later".to_owned();
+        State::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
+        let done = read(state.path()).unwrap();
+        assert_eq!((done.runs, done.is_finished), (vec![run], false));
+        std::fs::remove_dir_all(&folder).unwrap();
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! Invariants: messages of a member that does not lead leave only after every write staged before
 //! them is durable; an entry is handed to apply only when it is committed and durable here; a
-//! member that does not lead does not tick while a write is outstanding, and a leader whose oldest
-//! outstanding write is older than a heartbeat neither ticks nor sends (etcd's loop does both by
+//! member that does not lead does not tick while a write is outstanding, and a leader whose sync
+//! has taken longer than a heartbeat by now neither ticks nor sends (etcd's loop does both by
 //! blocking). raft-rs is used as published; its one source of entropy, the election timeout, is
 //! overwritten from the member's own stream after every reset.
 //! Long because what touches raft-rs stands together; snapshots have a file of their own.
@@ -276,9 +276,16 @@ impl Consensus {
         }
     }
 
+    /// How long the disk has been at its oldest write. One that came while another was under way
+    /// began after it.
+    fn syncing_for(&self, now: Monotonic) -> Duration {
+        let began = self.outstanding.front().map(|write| write.since.max(self.synced_at));
+        began.map_or(Duration::ZERO, |began| now.since(began))
+    }
+
+    /// Between two slow syncs a leader is heard, as etcd's is.
     fn is_stuck(&self, now: Monotonic) -> bool {
-        let oldest = self.outstanding.front();
-        oldest.is_some_and(|write| now.since(write.since) > self.tick_interval)
+        self.syncing_for(now) > self.tick_interval
     }
 
     /// Whether a leader's messages wait for its disk. The only voter wins a term before it is
@@ -460,7 +467,7 @@ impl Consensus {
         let mut released = durable.into_held();
         while self.behind.front().is_some_and(|behind| behind.number <= number) {
             let behind = self.behind.pop_front().expect("checked above");
-            ready = Some(behind.ready);
+            ready = ready.max(Some(behind.ready));
             released.extend(behind.messages);
         }
         if let Some(ready) = ready {
@@ -478,18 +485,16 @@ impl Consensus {
         }
     }
 
-    /// Tells of a write that took long. One that came while another was under way began after it.
+    /// Tells of a write that took long.
     fn note_sync(&mut self, now: Monotonic, out: &mut Outputs) {
-        if let Some(oldest) = self.outstanding.front() {
-            let took = now.since(oldest.since.max(self.synced_at));
-            if took > SYNC_WARNING {
-                let nanos = |span: Duration| quote::duration(span.as_nanos() as i64);
-                out.push(Output::LogLine(
-                    LogLine::new(Level::Warn, "slow fdatasync")
-                        .with("took", nanos(took))
-                        .with("expected-duration", nanos(SYNC_WARNING)),
-                ));
-            }
+        let took = self.syncing_for(now);
+        if took > SYNC_WARNING {
+            let nanos = |span: Duration| quote::duration(span.as_nanos() as i64);
+            out.push(Output::LogLine(
+                LogLine::new(Level::Warn, "slow fdatasync")
+                    .with("took", nanos(took))
+                    .with("expected-duration", nanos(SYNC_WARNING)),
+            ));
         }
         self.synced_at = now;
     }

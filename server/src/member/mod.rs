@@ -72,7 +72,7 @@ use crate::proto::etcdserverpb::AlarmMember;
 use crate::report::{Level, LogLine, Stop};
 use crate::state::State;
 use crate::storage::database::DatabaseSize;
-use crate::storage::log::{HardState, LogDurable, LogEntry, LogImage, LogNumber, LogWrite, Staged};
+use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now};
 use bootstrap::{Action, Bootstrap, Decision, Event};
@@ -106,9 +106,11 @@ enum Phase {
     Booting(Box<Bootstrap>),
     /// The log's first records are on their way to the disk.
     Creating(Box<Start>),
-    /// What the database holds is compared with what others hold; what was staged meanwhile has
-    /// become durable.
-    Checking(Box<Start>, Box<InitialCheck>, Vec<LogDurable>),
+    /// The removals of `--force-new-cluster` are. Raft takes all that it starts with for durable,
+    /// and a database that had them first would be ahead of its log.
+    Forcing(Box<Start>),
+    /// What the database holds is compared with what others hold.
+    Checking(Box<Start>, Box<InitialCheck>),
     Running(Box<Server>),
     Stopped,
 }
@@ -181,7 +183,7 @@ impl Member {
                 let result = Box::new(Err(ApiError::NoLeader.into()));
                 out.push(Output::Reply { id, result });
             }
-            Input::LogDurable(durable) => self.created(durable, now, out),
+            Input::LogDurable(_) => self.written(now, out),
             Input::PeerCallDone { id, result } if matches!(self.phase, Phase::Checking(..)) => {
                 self.check_answered(id, &result, now, out);
             }
@@ -215,7 +217,7 @@ impl Member {
             Phase::Booting(bootstrap) => bootstrap.next_deadline(),
             Phase::Running(running) if running.is_gathering => Some(Monotonic::ZERO),
             Phase::Running(running) => Some(running.wake_at),
-            Phase::Creating(_) | Phase::Checking(..) | Phase::Stopped => None,
+            Phase::Creating(_) | Phase::Forcing(_) | Phase::Checking(..) | Phase::Stopped => None,
         }
     }
 
@@ -300,15 +302,12 @@ impl Member {
         self.phase = Phase::Creating(Box::new(start));
     }
 
-    /// The log is there: raft may start.
-    fn created(&mut self, durable: LogDurable, now: Now, out: &mut Outputs) {
-        if let Phase::Checking(_, _, written) = &mut self.phase {
-            return written.push(durable);
-        }
-        if matches!(self.phase, Phase::Creating(_))
-            && let Phase::Creating(start) = std::mem::replace(&mut self.phase, Phase::Stopped)
-        {
-            self.run(*start, now, out);
+    /// The log holds what raft is to start with.
+    fn written(&mut self, now: Now, out: &mut Outputs) {
+        match std::mem::replace(&mut self.phase, Phase::Stopped) {
+            Phase::Creating(start) => self.run(*start, now, out),
+            Phase::Forcing(start) => self.check(*start, now, out),
+            other => self.phase = other,
         }
     }
 
@@ -371,15 +370,18 @@ impl Member {
             next_call,
             remotes: Vec::new(),
         };
-        if self.config.initial_corrupt_check {
-            return self.check(start, now, out);
+        match self.config.force_new_cluster {
+            true => self.phase = Phase::Forcing(Box::new(start)),
+            false => self.check(start, now, out),
         }
-        self.run(start, now, out);
     }
 
-    /// Compares what the database holds with what others hold. One that cannot be read is told of
-    /// when the member runs.
+    /// Compares what the database holds with what others hold, if that is wanted. One that cannot
+    /// be read is told of when the member runs.
     fn check(&mut self, start: Start, now: Now, out: &mut Outputs) {
+        if !self.config.initial_corrupt_check {
+            return self.run(start, now, out);
+        }
         let state = match start.recover(&self.config) {
             Ok(Some(found)) => found.state,
             Ok(None) => State::new(&self.config),
@@ -391,7 +393,7 @@ impl Member {
         let mut check =
             InitialCheck::new(identity, timeout, &store.view(), members, next_call, out);
         let progress = check.advance(out);
-        self.phase = Phase::Checking(Box::new(start), Box::new(check), Vec::new());
+        self.phase = Phase::Checking(Box::new(start), Box::new(check));
         self.checked(progress, now, out);
     }
 
@@ -402,7 +404,7 @@ impl Member {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Phase::Checking(_, check, _) = &mut self.phase else { return };
+        let Phase::Checking(_, check) = &mut self.phase else { return };
         let progress = check.answered(id, result, out);
         self.checked(progress, now, out);
     }
@@ -414,12 +416,9 @@ impl Member {
             Progress::Failed(stop) => self.stop(stop, out),
             Progress::Passed => {
                 let phase = std::mem::replace(&mut self.phase, Phase::Stopped);
-                let Phase::Checking(mut start, check, written) = phase else { return };
+                let Phase::Checking(mut start, check) = phase else { return };
                 start.next_call = check.next_call();
                 self.run(*start, now, out);
-                for durable in written {
-                    self.step(now, Input::LogDurable(durable), out);
-                }
             }
         }
     }

@@ -61,7 +61,7 @@ impl Recovered {
     }
 
     /// Raft's configuration where the database stands: that of the snapshot which the log follows,
-    /// with the changes that the database covers. The members tell which additions had an effect.
+    /// with the changes that the database covers. The members tell what additions came to.
     /// What the database says itself is not asked: after a restore that is the configuration of the
     /// cluster it was saved from, until the first change, and it has no checksum.
     pub(crate) fn conf_state(&self, snapshot: &SnapshotMark, entries: &[LogEntry]) -> ConfState {
@@ -71,16 +71,17 @@ impl Recovered {
         for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
             let (id, kind) = (change.node_id(), change.r#type());
             let is_removal = kind == ConfChangeType::ConfChangeRemoveNode;
-            let is_listed = self.state.membership.get(MemberId(id)).is_some();
-            if kind == ConfChangeType::ConfChangeUpdateNode || !(is_removal || is_listed) {
+            let listed = self.state.membership.get(MemberId(id));
+            if kind == ConfChangeType::ConfChangeUpdateNode || !(is_removal || listed.is_some()) {
                 continue;
             }
             state.voters.retain(|known| *known != id);
             state.learners.retain(|known| *known != id);
-            match kind {
-                ConfChangeType::ConfChangeAddNode => state.voters.push(id),
-                ConfChangeType::ConfChangeAddLearnerNode => state.learners.push(id),
-                _ => {}
+            // The entry may have been refused, beside another for the same member that was not.
+            match listed.filter(|_| !is_removal) {
+                Some(member) if member.is_learner => state.learners.push(id),
+                Some(_) => state.voters.push(id),
+                None => {}
             }
         }
         state

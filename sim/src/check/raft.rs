@@ -17,8 +17,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_reports::record::{
-    Applied, CheckReport, Command, History, Internals, RaftEvent, RaftFact, RaftRole, RaftState,
-    Time,
+    Applied, CheckReport, Command, History, Internals, MembershipChange, RaftEvent, RaftFact,
+    RaftRole, RaftState, Time,
 };
 
 use super::Checker;
@@ -290,25 +290,23 @@ impl Raft<'_> {
 
     /// A learner becomes a voter only when it is in sync, so at the very least it holds an entry.
     fn promotions(&mut self, internals: &Internals) {
-        let mut learners: BTreeSet<(u64, &str)> = BTreeSet::new();
+        let mut learners: BTreeSet<(u64, u64)> = BTreeSet::new();
         for entry in &internals.committed {
-            let Command::ConfChange { what, .. } = &entry.command else { continue };
-            if let Some(learner) = what.strip_prefix("add learner ") {
-                learners.insert((entry.cluster, learner));
-                continue;
-            }
-            let Some(voter) = what.strip_prefix("add ") else { continue };
-            if !learners.remove(&(entry.cluster, voter)) {
-                continue;
-            }
+            let Command::ConfChange { change: Some(change), .. } = &entry.command else { continue };
+            let voter = match change {
+                MembershipChange::Add(added) if added.is_learner => {
+                    learners.insert((entry.cluster, added.id));
+                    continue;
+                }
+                MembershipChange::Promote(id) if learners.remove(&(entry.cluster, *id)) => *id,
+                _ => continue,
+            };
             let held = internals.raft.iter().filter(|state| {
-                state.cluster == entry.cluster
-                    && state.at <= entry.at
-                    && format!("{:x}", state.identity) == voter
+                state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter
             });
             if held.map(|state| state.last_index).max().unwrap_or(0) == 0 {
                 let text = format!(
-                    "the learner {voter} is promoted at index {}, and had no entry until then",
+                    "the learner {voter:x} is promoted at index {}, and had no entry until then",
                     entry.index
                 );
                 self.violate("promoted-unready", Vec::new(), entry.at, text);

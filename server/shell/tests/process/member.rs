@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -108,9 +109,16 @@ pub struct Cluster {
     pub environment: Vec<(&'static str, PathBuf)>,
 }
 
+/// A port that no other test gets. It lies below those that the system gives to outgoing
+/// connections, which would take it before a member that starts late.
 pub fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("there is a free port");
-    listener.local_addr().expect("it is bound").port()
+    const FIRST: u32 = 30_000;
+    const PORTS: u32 = 2_700;
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let next = || std::process::id() * 701 + TAKEN.fetch_add(1, Ordering::Relaxed);
+    let mut ports = (0..PORTS).map(|_| (FIRST + next() % PORTS) as u16);
+    // Not tried by listening: a process that is being started would have that socket for a moment.
+    ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("one is free")
 }
 
 /// Says so much at a port of this machine, and hears what is said until the connection ends.

@@ -25,6 +25,8 @@ pub(super) fn addressed(
 ) -> impl Iterator<Item = (MemberId, RaftMessage)> {
     messages.drain(..).map(|mut message| {
         questions::unnumber(&mut message);
+        // etcd's messages have no such field: what is simulated without bytes must not profit.
+        message.commit_term = 0;
         (MemberId(message.to), RaftMessage(Box::new(message)))
     })
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use super::cluster::Cluster;
 use super::{get, put, value};
 use crate::api::{ApiError, Request, Response};
+use crate::member::Member;
+use crate::member::io::{Input, Output, Outputs};
 use crate::proto::etcdserverpb as pb;
 use crate::storage::schema::{DatabaseImage, bucket};
 
@@ -330,4 +332,20 @@ fn a_commit_index_that_was_lost_is_found_again() {
         assert!(cluster.host(0).member.applied() > index);
         cluster.kill(0);
     }
+}
+
+#[test]
+fn nothing_of_a_forced_cluster_reaches_the_database_before_the_log_has_it() {
+    let mut cluster = ready(3);
+    cluster.kill(0);
+    cluster.configs[0].force_new_cluster = true;
+    let host = cluster.host(0);
+    let disk = super::database::disk_image(host.log.as_ref(), host.database.as_ref());
+    let (config, mut out) = (cluster.configs[0].clone(), Outputs::new());
+    let mut member = Member::start(config, [1; 32], disk, cluster.time(), &mut out);
+    cluster.run(SECOND);
+    member.step(cluster.time(), Input::Deadline, &mut out);
+    let outputs: Vec<Output> = out.drain().collect();
+    assert!(outputs.iter().any(|output| matches!(output, Output::Log(_))));
+    assert!(!outputs.iter().any(|output| matches!(output, Output::Database(_))));
 }

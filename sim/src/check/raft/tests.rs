@@ -2,7 +2,7 @@
 
 mod facts;
 
-use detsim_reports::record::{Command, Committed, MemberName, VoteSent};
+use detsim_reports::record::{Command, Committed, MemberEntry, MemberName, VoteSent};
 
 use super::*;
 
@@ -144,19 +144,24 @@ fn a_leader_holds_what_was_committed_before() {
 
 #[test]
 fn a_learner_that_is_promoted_holds_something() {
-    let change = |index: u64, what: &str| {
-        committed(20, index, 2, Command::ConfChange { what: what.to_owned(), change: None })
+    let change = |index: u64, change| {
+        committed(20, index, 2, Command::ConfChange { what: String::new(), change: Some(change) })
     };
-    let promoted = |run: &mut Internals, who: &str| {
-        run.committed.push(change(1, &format!("add learner {who}")));
-        run.committed.push(change(2, &format!("add {who}")));
+    let add = |id, is_learner| {
+        MembershipChange::Add(MemberEntry { id, is_learner, ..MemberEntry::default() })
     };
-    assert_eq!(broken(|run| promoted(run, "b")), Vec::<String>::new());
-    assert_eq!(broken(|run| promoted(run, "c")), ["promoted-unready"]);
+    let promoted = |run: &mut Internals, who: u64| {
+        run.committed.push(change(1, add(who, true)));
+        run.committed.push(change(2, MembershipChange::Promote(who)));
+    };
+    assert_eq!(broken(|run| promoted(run, 0xb)), Vec::<String>::new());
+    assert_eq!(broken(|run| promoted(run, 0xc)), ["promoted-unready"]);
     let empty = broken(|run| {
         run.raft[1].last_index = 0;
-        promoted(run, "b");
+        promoted(run, 0xb);
     });
     assert_eq!(empty, ["promoted-unready"]);
-    assert_eq!(broken(|run| run.committed.push(change(1, "add c"))), Vec::<String>::new());
+    assert_eq!(broken(|run| run.committed.push(change(1, add(0xc, false)))), Vec::<String>::new());
+    let added_twice = || [change(1, add(0xc, true)), change(2, add(0xc, false))];
+    assert_eq!(broken(|run| run.committed.extend(added_twice())), Vec::<String>::new());
 }

@@ -40,6 +40,7 @@ fn a_sweep_that_is_resumed_does_what_is_left_and_comes_to_the_same() {
     };
     let lines = |out: &PathBuf| {
         let text = std::fs::read_to_string(out.join("sweep.jsonl")).expect("it is there");
+        let text = text.strip_suffix("{\"finished\":true}\n").expect("it came to its end");
         let lines = text.lines().skip(1).map(|line| {
             let mut swept: Swept = serde_json::from_str(line).expect("a whole line");
             swept.outline.cpu_ns = 0;

@@ -27,6 +27,10 @@ use crate::time::{Monotonic, Now};
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 const CALL_PAUSE: Duration = Duration::from_millis(50);
 
+/// Renewals that may wait on a stream: ten for each of a hundred thousand leases, since clients ask
+/// again for what is not answered soon.
+pub(super) const RENEWALS_MAX: usize = 1_000_000;
+
 /// Who asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Asker {
@@ -76,13 +80,26 @@ struct Task {
     led: bool,
 }
 
+/// A keep-alive stream.
+#[derive(Debug, Default)]
+struct Renewals {
+    /// The requests that have not begun.
+    queue: VecDeque<LeaseId>,
+    /// Bytes that the client takes. Nothing is renewed for who has no room for the answer.
+    room: i64,
+    /// A request is under way.
+    is_busy: bool,
+    /// A request is being begun: if it is answered at once, who began it also begins the next, or
+    /// the stack would grow with the queue.
+    is_beginning: bool,
+}
+
 /// Tasks under way, and the requests of keep-alive streams behind them.
 #[derive(Debug, Default)]
 pub(super) struct LeaseTasks {
     tasks: BTreeMap<u64, Task>,
     next: u64,
-    /// Per stream the requests after the one under way.
-    queues: BTreeMap<StreamId, VecDeque<LeaseId>>,
+    streams: BTreeMap<StreamId, Renewals>,
     next_scan: Monotonic,
     pub scan_is_confirming: bool,
     /// What a planted defect revoked while nobody confirmed that this member leads.
@@ -116,6 +133,11 @@ impl Server {
         self.lease_task(Asker::Client(id, caller), question, request.id, now, out);
     }
 
+    pub(super) fn keep_alive_open(&mut self, stream: StreamId, window_bytes: u64) {
+        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        self.leases.streams.insert(stream, Renewals { room, ..Renewals::default() });
+    }
+
     /// A client's renewal on a stream.
     pub(super) fn keep_alive(
         &mut self,
@@ -124,16 +146,49 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let is_busy = self.leases.tasks.values().any(|task| task.asker == Asker::Stream(stream));
-        if is_busy {
-            self.leases.queues.entry(stream).or_default().push_back(lease);
-        } else {
+        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        if renewals.queue.len() >= RENEWALS_MAX {
+            return self.keep_alive_fail(stream, ApiError::TooManyRequests, out);
+        }
+        renewals.queue.push_back(lease);
+        self.keep_alive_go_on(stream, now, out);
+    }
+
+    pub(super) fn keep_alive_window(
+        &mut self,
+        stream: StreamId,
+        bytes: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        renewals.room = renewals.room.saturating_add_unsigned(bytes);
+        self.keep_alive_go_on(stream, now, out);
+    }
+
+    /// Begins a stream's requests one after the other, until one has to wait.
+    fn keep_alive_go_on(&mut self, stream: StreamId, now: Now, out: &mut Outputs) {
+        while let Some(renewals) = self.leases.streams.get_mut(&stream)
+            && !renewals.is_busy
+            && !renewals.is_beginning
+            && renewals.room > 0
+            && let Some(lease) = renewals.queue.pop_front()
+        {
+            (renewals.is_busy, renewals.is_beginning) = (true, true);
             self.lease_task(Asker::Stream(stream), Question::Renew, lease, now, out);
+            if let Some(renewals) = self.leases.streams.get_mut(&stream) {
+                renewals.is_beginning = false;
+            }
         }
     }
 
+    pub(super) fn keep_alive_fail(&mut self, stream: StreamId, error: ApiError, out: &mut Outputs) {
+        self.stream_close(stream, out);
+        out.push(Output::StreamEnd { id: stream, result: Err(error.into()) });
+    }
+
     pub(super) fn keep_alive_close(&mut self, stream: StreamId) {
-        self.leases.queues.remove(&stream);
+        self.leases.streams.remove(&stream);
         self.leases.tasks.retain(|_, task| task.asker != Asker::Stream(stream));
     }
 
@@ -427,21 +482,17 @@ impl Server {
         let ttl = match answer {
             Answer::Renewed(ttl) => ttl,
             Answer::TimeToLive(_) => 0,
-            Answer::Failed(error) => {
-                self.streams.remove(&stream);
-                self.keep_alive_close(stream);
-                return out.push(Output::StreamEnd { id: stream, result: Err(error.into()) });
-            }
+            Answer::Failed(error) => return self.keep_alive_fail(stream, error, out),
         };
         let response =
             pb::LeaseKeepAliveResponse { header: Some(task.header), id: task.lease, ttl };
         let bytes = response.encoded_len() as u64;
         let item = Box::new(StreamItem::KeepAlive(response));
         out.push(Output::StreamItem { id: stream, item, bytes });
-        let next = self.leases.queues.get_mut(&stream).and_then(VecDeque::pop_front);
-        if let Some(lease) = next {
-            self.lease_task(Asker::Stream(stream), Question::Renew, lease, now, out);
-        }
+        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        renewals.room = renewals.room.saturating_sub_unsigned(bytes);
+        renewals.is_busy = false;
+        self.keep_alive_go_on(stream, now, out);
     }
 
     /// Entries were applied, or the leader changed: tasks may go on.
@@ -540,7 +591,7 @@ impl Server {
                 Asker::Stream(_) => {}
             }
         }
-        self.leases.queues.clear();
+        self.leases.streams.clear();
     }
 }
 

@@ -40,7 +40,7 @@ impl Server {
             StreamKind::Snapshot => self.export_open(id, window_bytes, out),
             StreamKind::Observe => self.observe_open(id, window_bytes),
             StreamKind::Range => self.range_open(id, window_bytes),
-            _ => {}
+            StreamKind::KeepAlive => self.keep_alive_open(id, window_bytes),
         }
         let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
         self.streams.insert(id, OpenStream { kind, require_leader, credentials });
@@ -97,10 +97,7 @@ impl Server {
             (StreamKind::KeepAlive, StreamMessage::KeepAlive(request)) => {
                 match self.may_keep_alive(&stream.credentials, request.id) {
                     Ok(()) => self.keep_alive(id, request.id, now, out),
-                    Err(error) => {
-                        self.stream_close(id, out);
-                        out.push(Output::StreamEnd { id, result: Err(error.into()) });
-                    }
+                    Err(error) => self.keep_alive_fail(id, error, out),
                 }
             }
             (StreamKind::Observe, StreamMessage::Observe(request)) => {
@@ -124,7 +121,8 @@ impl Server {
             Some(StreamKind::Snapshot) => self.export_window(id, bytes, out),
             Some(StreamKind::Observe) => self.observe_window(id, bytes, out),
             Some(StreamKind::Range) => self.range_window(id, bytes, out),
-            Some(StreamKind::KeepAlive) | None => {}
+            Some(StreamKind::KeepAlive) => self.keep_alive_window(id, bytes, now, out),
+            None => {}
         }
     }
 

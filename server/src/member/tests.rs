@@ -11,6 +11,7 @@ mod persistence;
 mod questions;
 mod quota;
 mod ranges;
+mod renewals;
 mod rows;
 mod snapshots;
 mod texts;

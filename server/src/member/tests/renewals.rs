@@ -1,0 +1,49 @@
+//! Keep-alive streams that are asked faster than they answer.
+
+use super::SECOND;
+use super::cluster::Cluster;
+use crate::api::{ApiError, Request};
+use crate::id::StreamId;
+use crate::member::io::{Input, StreamItem, StreamKind, StreamMessage};
+use crate::member::leases::RENEWALS_MAX;
+use crate::proto::etcdserverpb as pb;
+
+fn renew(cluster: &mut Cluster, id: StreamId, leases: usize) {
+    for lease in 1..=leases as i64 {
+        let message = Box::new(StreamMessage::KeepAlive(pb::LeaseKeepAliveRequest { id: lease }));
+        cluster.input(0, Input::StreamMessage { id, message });
+    }
+}
+
+#[test]
+fn many_renewals_behind_one_that_waits_are_answered_in_order() {
+    let mut cluster = Cluster::ready(1);
+    cluster.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 2 })).expect("a lease");
+    cluster.host_mut(0).is_hung = true;
+    cluster.run(3 * SECOND);
+    let id = cluster.open_with(0, StreamKind::KeepAlive, u64::MAX);
+    renew(&mut cluster, id, 100_000);
+    assert!(!cluster.items.contains_key(&id), "the first waits for the end of its lease");
+    cluster.host_mut(0).is_hung = false;
+    cluster.flush(0);
+    cluster.run(SECOND);
+    let answered = cluster.items[&id].iter().map(|item| match item {
+        StreamItem::KeepAlive(response) => response.id,
+        other => panic!("{other:?}"),
+    });
+    assert!(answered.eq(1..=100_000));
+}
+
+#[test]
+fn who_reads_no_answers_gets_no_more_and_may_not_ask_for_ever() {
+    let mut cluster = Cluster::ready(1);
+    let id = cluster.open_with(0, StreamKind::KeepAlive, 1);
+    renew(&mut cluster, id, 3);
+    assert_eq!(cluster.items[&id].len(), 1);
+    cluster.input(0, Input::StreamWindow { id, bytes: 200 });
+    assert_eq!(cluster.items[&id].len(), 3);
+    renew(&mut cluster, id, RENEWALS_MAX);
+    assert_eq!(cluster.ends.get(&id), None);
+    renew(&mut cluster, id, 200);
+    assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::TooManyRequests)));
+}

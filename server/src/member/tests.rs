@@ -7,6 +7,7 @@ mod downgrades;
 mod gathered;
 mod hostile;
 mod maintenance;
+mod nested;
 mod persistence;
 mod questions;
 mod quota;

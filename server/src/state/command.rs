@@ -7,6 +7,7 @@
 use prost::Message as _;
 use serde::Deserialize;
 
+use super::nested;
 use crate::api::{AuthRequest, check};
 use crate::auth::Caller;
 use crate::id::MemberId;
@@ -69,8 +70,8 @@ impl From<Unreadable> for Stop {
 impl Proposal {
     /// Reads the data of an entry.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
-        match pb::InternalRaftRequest::decode(data.clone()) {
-            Ok(mut request) if request.v2.is_none() => {
+        match pb::InternalRaftRequest::decode(data.clone()).ok().or_else(|| nested::decode(data)) {
+            Some(mut request) if request.v2.is_none() => {
                 let header = request.header.take().unwrap_or_default();
                 let id = if request.id == 0 { header.id } else { request.id };
                 if id == 0 {

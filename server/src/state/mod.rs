@@ -7,6 +7,7 @@
 mod alarms;
 mod command;
 mod load;
+mod nested;
 mod rights;
 
 pub(crate) use alarms::Alarms;

@@ -64,10 +64,10 @@ impl Version {
         Version::new(self.major, self.minor, 0)
     }
 
-    /// The same major version, one minor version on.
+    /// The same major version, one minor version on, if there is one: clients may name any.
     #[must_use]
     pub const fn next_minor(&self) -> Version {
-        Version::new(self.major, self.minor + 1, 0)
+        Version::new(self.major, self.minor.saturating_add(1), 0)
     }
 
     /// `X.Y`, as log lines print a cluster version.

@@ -32,10 +32,16 @@ impl Tokens {
         Tokens { lifetime, known: BTreeMap::new(), limit: KEPT_MIN }
     }
 
+    /// The token that the entry at an index gives. Each member makes it by itself, and those of
+    /// etcd name the last entry that they have applied: the one before.
+    pub fn text(word: &str, index: u64) -> String {
+        format!("{word}.{}", index.saturating_sub(1))
+    }
+
     /// The index at which a token was given, if it looks like one.
     pub fn index(token: &[u8]) -> Option<u64> {
         let (_, index) = std::str::from_utf8(token).ok()?.split_once('.')?;
-        index.parse().ok()
+        index.parse::<u64>().ok()?.checked_add(1)
     }
 
     /// A user has logged in.
@@ -108,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_token_says_where_it_was_given() {
-        assert_eq!(Tokens::index(b"word.17"), Some(17));
+        assert_eq!(Tokens::text("word", 18), "word.17");
+        assert_eq!(Tokens::index(b"word.17"), Some(18));
         assert_eq!(Tokens::index(b"word"), None);
         assert_eq!(Tokens::index(b"word.x"), None);
         assert_eq!(Tokens::index(b"\xff.1"), None);

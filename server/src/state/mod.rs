@@ -15,7 +15,7 @@ pub use command::{Command, Proposal, Unreadable};
 pub use load::Recovered;
 
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
-use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row};
+use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};
 use crate::config::{CompatVersion, Config};
 use crate::lease::{Keeping, Lessor, LessorConfig};
 use crate::membership::{Downgrade, Identity, MemberChange, Membership};
@@ -244,7 +244,7 @@ impl State {
         if let Err(error) = self.auth.may_log_in(&login.name) {
             return Applied::answer(Err(error));
         }
-        let (token, user) = (format!("{}.{}", login.simple_token, by.index), login.name);
+        let (token, user) = (Tokens::text(&login.simple_token, by.index), login.name);
         let response = pb::AuthenticateResponse { header: self.header(), token: token.clone() };
         let answer = Ok(Response::Auth(AuthResponse::Authenticate(response)));
         Applied::answer(answer).then(Consequence::LoggedIn { token, user })

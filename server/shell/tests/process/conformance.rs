@@ -28,7 +28,7 @@ use super::member::{Cluster, Member, Scratch, detcd};
 
 /// What differs from one process or machine to the next, and what stands for it.
 const VARYING: &[(&str, &str)] = &[
-    (r"\b[A-Za-z]{16}\.\d+\b", "TOKEN"),
+    (r"\b[A-Za-z]{16}\.(\d+)\b", "TOKEN.$1"),
     (r#""(dbSize|dbSizeInUse|DbSize|DbSizeInUse)" ?: ?"?\d+"?"#, r#""$1":SIZE"#),
     (r"\b\d+(\.\d+)?(ns|µs|ms|s)\b", "TIME"),
     (r#""TTL":"\d+","grantedTTL""#, r#""TTL":LEFT,"grantedTTL""#),

@@ -223,7 +223,10 @@ fn cluster(s: &Settings, derived: Derived) -> Config {
         pre_vote: s.is_on("pre-vote"),
         strict_reconfig_check: s.is_on("strict-reconfig-check"),
         auth_token: s.text("auth-token").to_owned(),
-        auth_token_ttl: Duration::from_secs(s.uint("auth-token-ttl")),
+        auth_token_ttl: match s.uint("auth-token-ttl") {
+            0 => Config::default().auth_token_ttl,
+            seconds => Duration::from_secs(seconds),
+        },
         bcrypt_cost: s.uint("bcrypt-cost"),
         unsafe_no_fsync: s.is_on("unsafe-no-fsync"),
         ..Config::default()

@@ -511,3 +511,8 @@ fn questionable_settings_are_warned_of() {
     let none = "name=a data-dir=d listen-client-http-urls=http://127.0.0.1:1";
     assert_eq!(messages(none), [] as [String; 0]);
 }
+
+#[test]
+fn tokens_without_a_lifetime_have_the_usual_one() {
+    assert_eq!(good("auth-token-ttl=0").auth_token_ttl, Duration::from_secs(300));
+}

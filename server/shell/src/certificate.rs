@@ -20,11 +20,12 @@ use x509_cert::serial_number::SerialNumber;
 /// The attribute `commonName` (RFC 4519, section 2.3).
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
 
-/// The common name of a certificate's subject; by it a client is known as a user.
+/// The common name of a certificate's subject; by it a client is known as a user. Of several it
+/// is the last, as for etcd.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let parts = certificate.tbs_certificate.subject.0.iter().flat_map(|part| part.0.iter());
-    let name = parts.into_iter().find(|part| part.oid == COMMON_NAME)?;
+    let name = parts.rev().find(|part| part.oid == COMMON_NAME)?;
     String::from_utf8(name.value.value().to_vec()).ok()
 }
 
@@ -140,5 +141,22 @@ impl ClientCertVerifier for Named {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.inner.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DnType, KeyPair};
+
+    use super::*;
+
+    #[test]
+    fn of_two_common_names_the_last_counts() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, "first");
+        // Under its own name it would replace the first.
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "last");
+        let signed = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        assert_eq!(common_name(signed.der()).as_deref(), Some("last"));
     }
 }

@@ -72,6 +72,9 @@ impl Call {
             }
         };
         let token = head.field("token").or_else(|| head.field("authorization"));
+        // A gateway shows its own certificate, which says nothing of whom it calls for.
+        let is_relayed = head.field("grpcgateway-accept").is_some();
+        let caller = if is_relayed { &Credentials::None } else { caller };
         let options = CallOptions {
             require_leader: head.field("hasleader").is_some_and(|value| &**value == b"true"),
             credentials: token.map_or_else(|| caller.clone(), bearer),

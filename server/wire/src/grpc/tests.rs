@@ -296,3 +296,17 @@ fn what_is_no_grpc_is_told_so() {
     let told = client.hear();
     assert!(told[0].contains("malformed grpc-timeout"), "{told:?}");
 }
+
+#[test]
+fn the_certificate_of_a_gateway_names_no_user() {
+    for (field, known) in [
+        ("accept", Credentials::Certificate("host".to_owned())),
+        ("grpcgateway-accept", Credentials::None),
+    ] {
+        let mut client = client();
+        client.begin(1, "/etcdserverpb.Watch/Watch", &[(field, "*/*")]);
+        let inputs = client.inputs();
+        let [Input::StreamOpen { options, .. }] = &inputs[..] else { panic!("{inputs:?}") };
+        assert_eq!(options.credentials, known);
+    }
+}

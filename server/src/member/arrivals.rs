@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::io::{CallOptions, Credentials, Input, Output, Outputs};
+use super::io::{CallOptions, Credentials, Input, Output, Outputs, PeerCall};
 use super::places::Place;
 use super::server::Server;
 use crate::api::ApiError;
@@ -62,6 +62,10 @@ impl Arrivals {
                 let index = given_at(options).filter(|index| *index > applied)?;
                 Some((index, now.after(self.patience)))
             }
+            Input::PeerCall { call: PeerCall::Promote(_, Some(token)), .. } => {
+                let index = Tokens::index(token).filter(|index| *index > applied)?;
+                Some((index, now.after(self.patience)))
+            }
             Input::StreamMessage { id, .. }
             | Input::StreamWindow { id, .. }
             | Input::StreamClose(id) => {
@@ -88,7 +92,10 @@ impl Server {
         let Some((index, until)) = self.arrivals.wait(&input, self.applied, now.monotonic) else {
             return Some(input);
         };
-        let is_first = matches!(input, Input::Request { .. } | Input::StreamOpen { .. });
+        let is_first = matches!(
+            input,
+            Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
+        );
         if is_first && self.arrivals.waiting.len() >= WAITING_MAX {
             return Some(input);
         }
@@ -113,6 +120,7 @@ impl Server {
                 Input::StreamOpen { id, .. } => {
                     out.push(Output::StreamEnd { id, result: Err(error.into()) });
                 }
+                Input::PeerCall { id, .. } => self.promote_refused(id, error, out),
                 _ => {}
             }
         }

@@ -38,7 +38,7 @@ impl Server {
         self.calls.next += 1;
         let dial = Duration::from_millis(1_000 + self.config.election_timeout_ms);
         let timeout = match call {
-            PeerCall::Promote(_) | PeerCall::HashKv { .. } => self.request_timeout(),
+            PeerCall::Promote(..) | PeerCall::HashKv { .. } => self.request_timeout(),
             _ => dial,
         };
         out.push(Output::PeerCall { id, url, call, timeout });

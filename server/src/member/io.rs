@@ -97,8 +97,8 @@ pub enum PeerCall {
     Version,
     /// `GET /downgrade/enabled`.
     DowngradeEnabled,
-    /// `POST /members/promote/<id>`.
-    Promote(MemberId),
+    /// `POST /members/promote/<id>`, with the token of the client that asked for it.
+    Promote(MemberId, Option<Bytes>),
     /// `POST /leases`: renew a lease at the leader.
     LeaseKeepAlive(pb::LeaseKeepAliveRequest),
     /// `POST /leases/internal`: ask the leader for a lease's remaining time.

@@ -3,7 +3,8 @@
 
 use super::dial::{Local, check_dial, refusal_line, refused_line};
 use super::io::{
-    DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange, PeerHeader,
+    Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange,
+    PeerHeader,
 };
 use super::server::{FastForward, ProposalWaiter, Server, WorkWaiter};
 use super::work::{Job, WorkResult};
@@ -147,16 +148,9 @@ impl Server {
                 let reader = super::server::Reader::DowngradeEnabled(id);
                 return self.register_read(reader, now, out);
             }
-            PeerCall::Promote(member) => {
-                let result = if self.consensus.is_leader() {
-                    self.promote(member, ProposalWaiter::PeerPromote(id), now, out)
-                } else {
-                    Err(ApiError::NotLeader)
-                };
-                if let Err(error) = result {
-                    self.promote_refused(id, error, out);
-                }
-                return;
+            PeerCall::Promote(member, token) => {
+                let credentials = token.map_or(Credentials::None, Credentials::Token);
+                return self.peer_promote(id, member, &credentials, now, out);
             }
             PeerCall::LeaseKeepAlive(request) => {
                 return self.peer_keep_alive(id, &request, now, out);
@@ -173,6 +167,29 @@ impl Server {
             }
         };
         out.push(Output::PeerAnswer { id, result: Ok(answer) });
+    }
+
+    /// A follower passes on what only root may ask for. Like etcd, this tells others no reason.
+    fn peer_promote(
+        &mut self,
+        id: CallId,
+        member: MemberId,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        self.logins.touch(credentials, &self.state.auth, now, out);
+        if self.caller_of(credentials).and_then(|who| self.state.auth.is_root(&who)).is_err() {
+            return refuse(id, 500, r#"{"message":"Internal Server Error"}"#, out);
+        }
+        let result = if self.consensus.is_leader() {
+            self.promote(member, ProposalWaiter::PeerPromote(id), now, out)
+        } else {
+            Err(ApiError::NotLeader)
+        };
+        if let Err(error) = result {
+            self.promote_refused(id, error, out);
+        }
     }
 
     pub(super) fn answer_downgrade_enabled(&self, id: CallId, out: &mut Outputs) {

@@ -3,7 +3,7 @@
 use prost::Message as _;
 
 use super::identity::added_member_id;
-use super::io::{Note, Output, Outputs, PeerChange};
+use super::io::{Credentials, Note, Output, Outputs, PeerCall, PeerChange};
 use super::places::Place;
 use super::server::{ProposalWaiter, Server};
 use crate::api::{ApiError, Response};
@@ -84,6 +84,7 @@ impl Server {
         &mut self,
         id: RequestId,
         request: &pb::MemberPromoteRequest,
+        credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
@@ -92,7 +93,12 @@ impl Server {
             return self.promote(member, ProposalWaiter::Client(id), now, out);
         }
         let leader = self.consensus.leader().ok_or(ApiError::NoLeader)?;
-        let call = self.call_member(leader, super::io::PeerCall::Promote(member), out);
+        // As with etcd, who is known by a certificate alone has to ask the leader itself.
+        let token = match credentials {
+            Credentials::Token(token) if self.state.auth.is_enabled() => Some(token.clone()),
+            _ => None,
+        };
+        let call = self.call_member(leader, PeerCall::Promote(member, token), out);
         let call = call.ok_or(ApiError::NoLeader)?;
         self.places.enter(Some(id), Place::Call(call));
         self.forwarded.insert(call, id);

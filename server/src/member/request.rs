@@ -125,7 +125,7 @@ impl Server {
                 let reader = Reader::ElectionLeader(id, credentials.clone(), request.name);
                 self.register_read(reader, now, out);
             }
-            other => self.route_cluster(id, other, now, out)?,
+            other => self.route_cluster(id, other, credentials, now, out)?,
         }
         Ok(())
     }
@@ -134,6 +134,7 @@ impl Server {
         &mut self,
         id: RequestId,
         request: Request,
+        credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
@@ -150,7 +151,9 @@ impl Server {
             Request::MemberAdd(request) => self.member_add(id, request, now, out)?,
             Request::MemberRemove(request) => self.member_remove(id, &request, now, out)?,
             Request::MemberUpdate(request) => self.member_update(id, request, now, out)?,
-            Request::MemberPromote(request) => self.member_promote(id, &request, now, out)?,
+            Request::MemberPromote(request) => {
+                self.member_promote(id, &request, credentials, now, out)?
+            }
             Request::MemberList(request) if request.linearizable => {
                 self.register_read(Reader::MemberList(id), now, out);
             }

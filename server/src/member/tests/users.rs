@@ -6,7 +6,8 @@ use super::cluster::Cluster;
 use super::{get, put, serializable, value};
 use crate::api::{ApiError, AuthRequest, AuthResponse, Request, Response};
 use crate::auth::signer;
-use crate::member::io::{Credentials, Input, StreamItem, StreamKind, StreamMessage};
+use crate::id::CallId;
+use crate::member::io::{Credentials, Input, PeerCall, StreamItem, StreamKind, StreamMessage};
 use crate::proto::authpb::{Permission, permission::Type};
 use crate::proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
@@ -300,4 +301,25 @@ fn a_signed_token_is_good_on_every_member_until_its_time_is_over_or_roles_change
     assert_eq!(cluster.ask_as(0, grant(9), &anna), Err(ApiError::InvalidAuthToken));
     let anna = login(&mut cluster, 0, "anna").expect("her password");
     cluster.ask_as(2, put("a1", "2"), &anna).expect("hers");
+}
+
+#[test]
+fn a_leader_promotes_for_its_peers_what_root_has_asked_for() {
+    let mut cluster = guarded(3, |_| {});
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let disable = auth(AuthRequest::Disable(pb::AuthDisableRequest {}));
+    cluster.ask_as(0, disable, &root).expect("root may");
+    let (place, learner) = cluster.add(true);
+    cluster.start(place);
+    cluster.run(4 * SECOND);
+    cluster.ask(0, auth(AuthRequest::Enable(pb::AuthEnableRequest {}))).expect("enabled");
+    let leader = cluster.leader().expect("elected");
+    let Ok(Credentials::Token(anna)) = login(&mut cluster, 0, "anna") else { panic!("no token") };
+    for token in [None, Some(anna)] {
+        let call = PeerCall::Promote(learner, token);
+        cluster.input(leader, Input::PeerCall { id: CallId(0), call });
+    }
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: learner.0 });
+    cluster.ask_as((leader + 1) % 3, promote, &root).expect("it was still a learner");
 }

@@ -155,7 +155,7 @@ fn calls() -> [PeerCall; 7] {
         PeerCall::Members,
         PeerCall::Version,
         PeerCall::DowngradeEnabled,
-        PeerCall::Promote(MemberId(255)),
+        PeerCall::Promote(MemberId(255), Some("word.1".into())),
         PeerCall::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: 3 }),
         PeerCall::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: 3, keys: true }),
         PeerCall::HashKv { cluster: Some(ClusterId(255)), revision: 4 },

@@ -21,7 +21,11 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
         PeerCall::Members => ("GET", "/members".to_owned(), Vec::new()),
         PeerCall::Version => ("GET", "/version".to_owned(), Vec::new()),
         PeerCall::DowngradeEnabled => ("GET", "/downgrade/enabled".to_owned(), Vec::new()),
-        PeerCall::Promote(id) => ("POST", format!("/members/promote/{}", id.0), Vec::new()),
+        PeerCall::Promote(id, token) => {
+            let token = token.as_deref().and_then(|token| std::str::from_utf8(token).ok());
+            fields.extend(token.map(|token| ("Authorization", token)));
+            ("POST", format!("/members/promote/{}", id.0), Vec::new())
+        }
         PeerCall::LeaseKeepAlive(request) => {
             fields.push(("Content-Type", MIME_PROTOBUF));
             ("POST", "/leases".to_owned(), request.encode_to_vec())
@@ -72,13 +76,19 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
             ("GET", PeerCall::HashKv { cluster: cluster.map(ClusterId), revision })
         }
         _ => match promoted.map(str::parse) {
-            Some(Ok(id)) => ("POST", PeerCall::Promote(MemberId(id))),
+            Some(Ok(id)) => ("POST", PeerCall::Promote(MemberId(id), token(head))),
             Some(Err(_)) => return Err((404, "invalid path".to_owned())),
             None if path.starts_with("/members/") => return Err((400, "bad path".to_owned())),
             None => return Err((404, "404 page not found".to_owned())),
         },
     };
     if method == allowed { Ok(call) } else { Err((405, "Method Not Allowed".to_owned())) }
+}
+
+/// etcd passes a token on as its client has said it.
+fn token(head: &Head) -> Option<Bytes> {
+    let field = head.field("Authorization")?;
+    Some(field.strip_prefix("Bearer ").unwrap_or(field).to_owned().into())
 }
 
 /// Writes an answer.
@@ -174,7 +184,7 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, Pee
             let cluster = cluster.and_then(hex);
             PeerAnswer::Members { cluster: ClusterId(cluster.unwrap_or_default()), members }
         }),
-        PeerCall::Promote(_) => decode_members(body).ok().map(PeerAnswer::Promoted),
+        PeerCall::Promote(..) => decode_members(body).ok().map(PeerAnswer::Promoted),
         PeerCall::Version => serde_json::from_slice(body).ok().map(|told: Value| {
             let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
             PeerAnswer::Version { server: text("etcdserver"), cluster: text("etcdcluster") }
@@ -231,7 +241,11 @@ mod tests {
             ),
             (PeerCall::Version, PeerAnswer::Version { server, cluster }),
             (PeerCall::DowngradeEnabled, PeerAnswer::DowngradeEnabled(true)),
-            (PeerCall::Promote(MemberId(1 << 60)), PeerAnswer::Promoted(members)),
+            (PeerCall::Promote(MemberId(1), None), PeerAnswer::Promoted(members.clone())),
+            (
+                PeerCall::Promote(MemberId(1 << 60), Some("word.7".into())),
+                PeerAnswer::Promoted(members),
+            ),
             (
                 PeerCall::LeaseKeepAlive(pb::LeaseKeepAliveRequest { id: 3 }),
                 PeerAnswer::LeaseKeepAlive(pb::LeaseKeepAliveResponse::default()),

@@ -55,7 +55,7 @@ impl Server {
         }));
         self.hub.notify(&self.state.store, now.monotonic, out);
         self.contests_go_on(now, out);
-        self.observers_go_on(out);
+        self.observers_go_on(now, out);
     }
 
     /// The database has the effects of this entry already. Only a member that finds its own removal

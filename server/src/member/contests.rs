@@ -100,6 +100,11 @@ pub(super) fn keys_of(name: &[u8]) -> (Bytes, Bytes) {
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
 
+/// Whether a key is one of `keys_of`. Every write asks this, so nothing is copied.
+pub(super) fn is_key_of(name: &[u8], key: &[u8]) -> bool {
+    key.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"/"))
+}
+
 /// The oldest key of a contest, or the youngest that is older than a revision.
 fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
     let (key, range_end) = keys_of(name);
@@ -301,8 +306,19 @@ impl Server {
         self.look(client, now, out);
     }
 
+    /// Each look at the keys of others is a read, by the rights that the client has then. As with
+    /// etcd, the key of who is refused stays: it has its place if it comes with a new token.
+    fn may_look(&mut self, client: RequestId, now: Now, out: &mut Outputs) -> Result<(), ApiError> {
+        let Some(contest) = self.contests.all.get(&client) else { return Ok(()) };
+        self.logins.touch(&contest.credentials, &self.state.auth, now, out);
+        self.may_observe(&contest.credentials, &contest.name)
+    }
+
     /// Whether somebody is before this client.
     fn look(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        if let Err(error) = self.may_look(client, now, out) {
+            return self.lose(client, error, out);
+        }
         let Some(contest) = self.contests.all.get_mut(&client) else { return };
         let before = self.state.store.range(&first_of(&contest.name, Some(contest.created)));
         let before = before.ok().and_then(|range| range.kvs.into_iter().next());
@@ -318,7 +334,10 @@ impl Server {
     }
 
     /// Everything that was committed when this client had nobody before it is applied here.
-    pub(super) fn contest_confirmed(&mut self, client: RequestId, out: &mut Outputs) {
+    pub(super) fn contest_confirmed(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        if let Err(error) = self.may_look(client, now, out) {
+            return self.lose(client, error, out);
+        }
         let header = self.header(self.state.store.revision());
         let Some(contest) = self.contests.all.get_mut(&client) else { return };
         if let Prize::Lock = contest.prize {

@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::contests::keys_of;
+use super::contests::is_key_of;
 use super::io::{Output, Outputs, StreamItem};
 use super::server::{Reader, Server};
 use crate::api::{ApiError, CallError};
 use crate::id::StreamId;
-use crate::mvcc::KeyRange;
 use crate::proto::v3electionpb::LeaderResponse;
 use crate::time::Now;
 
@@ -46,10 +45,10 @@ impl Server {
         }
     }
 
-    pub(super) fn observe_begin(&mut self, id: StreamId, out: &mut Outputs) {
+    pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.contests.observers.0.get_mut(&id) {
             observer.is_served = true;
-            self.observe_tell(id, out);
+            self.observe_tell(id, now, out);
         }
     }
 
@@ -60,10 +59,10 @@ impl Server {
         }
     }
 
-    pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
+    pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.contests.observers.0.get_mut(&id) {
             observer.room = observer.room.saturating_add_unsigned(bytes);
-            self.observe_tell(id, out);
+            self.observe_tell(id, now, out);
         }
     }
 
@@ -72,7 +71,7 @@ impl Server {
     }
 
     /// Tells a client who leads, if it does not know that.
-    fn observe_tell(&mut self, id: StreamId, out: &mut Outputs) {
+    fn observe_tell(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         let Some(observer) = self.contests.observers.0.get(&id) else { return };
         if !observer.is_served || observer.room <= 0 {
             return;
@@ -85,9 +84,11 @@ impl Server {
         // As by etcd: asked for every leader, not for all that one says.
         if observer.told.is_none_or(|(created, _)| created != kv.create_revision)
             && let Some(stream) = self.streams.get(&id)
-            && let Err(error) = self.may_observe(&stream.credentials, &observer.name)
         {
-            return self.observe_fail(id, error, out);
+            self.logins.touch(&stream.credentials, &self.state.auth, now, out);
+            if let Err(error) = self.may_observe(&stream.credentials, &observer.name) {
+                return self.observe_fail(id, error, out);
+            }
         }
         let header = Some(self.header(self.state.store.revision()));
         let response = LeaderResponse { header, kv: Some(kv) };
@@ -101,28 +102,26 @@ impl Server {
     }
 
     /// Entries were applied: elections may have been decided.
-    pub(super) fn observers_go_on(&mut self, out: &mut Outputs) {
+    pub(super) fn observers_go_on(&mut self, now: Now, out: &mut Outputs) {
         if self.contests.observers.0.is_empty() {
             return;
         }
         let changes = self.state.store.last_changes();
         let concerns = |observer: &Observer| {
-            let (key, end) = keys_of(&observer.name);
-            let range = KeyRange::new(&key, &end);
-            changes.iter().any(|change| range.contains(&change.kv.key))
+            changes.iter().any(|change| is_key_of(&observer.name, &change.kv.key))
         };
         let concerned = self.contests.observers.0.iter().filter(|(_, observer)| concerns(observer));
         let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();
         for id in ids {
-            self.observe_tell(id, out);
+            self.observe_tell(id, now, out);
         }
     }
 
     /// The store is another: everybody is told anew.
-    pub(super) fn observers_look(&mut self, out: &mut Outputs) {
+    pub(super) fn observers_look(&mut self, now: Now, out: &mut Outputs) {
         let ids: Vec<StreamId> = self.contests.observers.0.keys().copied().collect();
         for id in ids {
-            self.observe_tell(id, out);
+            self.observe_tell(id, now, out);
         }
     }
 }

@@ -303,9 +303,9 @@ impl Server {
             }
             Reader::MemberList(id) => self.member_list(id, out),
             Reader::Login(login) => self.log_in(login, out),
-            Reader::Contest(id) => self.contest_confirmed(id, out),
+            Reader::Contest(id) => self.contest_confirmed(id, now, out),
             Reader::ElectionLeader(id, _, name) => self.tell_leader(id, &name, out),
-            Reader::Observer(id) => self.observe_begin(id, out),
+            Reader::Observer(id) => self.observe_begin(id, now, out),
             Reader::RangeStream(id) => self.range_begin(id, out),
             Reader::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
             Reader::Downgrade(asked) => self.downgrade_confirmed(asked, now, out),

@@ -426,7 +426,7 @@ impl Server {
         }
         self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
         self.contests_look(now, out);
-        self.observers_look(out);
+        self.observers_look(now, out);
         if let Some(revision) = self.state.store.compacting() {
             let line = LogLine::new(Level::Info, "resume scheduled compaction")
                 .with("scheduled-compact-revision", revision.to_string());

@@ -119,7 +119,7 @@ impl Server {
         match self.streams.get(&id).map(|stream| stream.kind) {
             Some(StreamKind::Watch) => self.hub.window(id, bytes, now.monotonic, out),
             Some(StreamKind::Snapshot) => self.export_window(id, bytes, out),
-            Some(StreamKind::Observe) => self.observe_window(id, bytes, out),
+            Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
             Some(StreamKind::Range) => self.range_window(id, bytes, out),
             Some(StreamKind::KeepAlive) => self.keep_alive_window(id, bytes, now, out),
             None => {}

@@ -10,6 +10,7 @@ use crate::id::CallId;
 use crate::member::io::{Credentials, Input, PeerCall, StreamItem, StreamKind, StreamMessage};
 use crate::proto::authpb::{Permission, permission::Type};
 use crate::proto::etcdserverpb as pb;
+use crate::proto::{v3electionpb, v3lockpb};
 use pb::watch_request::RequestUnion;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -322,4 +323,39 @@ fn a_leader_promotes_for_its_peers_what_root_has_asked_for() {
     let root = login(&mut cluster, 0, "root").expect("its password");
     let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: learner.0 });
     cluster.ask_as((leader + 1) % 3, promote, &root).expect("it was still a learner");
+}
+
+fn delete(key: &'static str) -> Request {
+    Request::DeleteRange(pb::DeleteRangeRequest { key: key.into(), ..Default::default() })
+}
+
+#[test]
+fn who_loses_its_rights_while_it_waits_gets_no_lock() {
+    let mut cluster = guarded(1, |_| {});
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    cluster.ask_as(0, put("a/1", ""), &root).expect("root may");
+    let lock = Request::Lock(v3lockpb::LockRequest { name: "a".into(), lease: 0 });
+    let waiting = cluster.request_as(0, lock, &anna);
+    cluster.ask_as(0, revoke_role("anna", "a-role"), &root).expect("root may");
+    assert!(!cluster.replies.contains_key(&waiting));
+    cluster.ask_as(0, delete("a/1"), &root).expect("root may");
+    assert_eq!(cluster.replies.remove(&waiting), Some(Err(ApiError::PermissionDenied)));
+}
+
+#[test]
+fn an_observer_whose_token_is_too_old_is_told_of_no_other_leader() {
+    let mut cluster = guarded(1, |cluster| cluster.configs[0].signer = Some(signer("a", true)));
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    let id = cluster.open_as(0, StreamKind::Observe, 1 << 20, &anna);
+    let message = StreamMessage::Observe(v3electionpb::LeaderRequest { name: "a".into() });
+    cluster.input(0, Input::StreamMessage { id, message: Box::new(message) });
+    for key in ["a/1", "a/2"] {
+        cluster.ask_as(0, put(key, ""), &anna).expect("hers");
+    }
+    cluster.run(70 * SECOND);
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    cluster.ask_as(0, delete("a/1"), &root).expect("root may");
+    assert_eq!(cluster.items[&id].len(), 1);
+    assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::InvalidAuthToken)));
 }

@@ -489,11 +489,13 @@ impl AuthStore {
         self.digest = self.digest.wrapping_add(digest(6, &user));
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
         let permissions: Vec<&Permission> = roles.flat_map(|role| &role.key_permission).collect();
-        let grants = |other: permission::Type| -> Grants {
-            let granted = permissions.iter().filter(|permission| permission.perm_type() != other);
+        let grants = |kind: permission::Type| -> Grants {
+            // By number: a type that nobody knows would be taken for the first.
+            let kinds = [kind as i32, permission::Type::Readwrite as i32];
+            let granted = permissions.iter().filter(|known| kinds.contains(&known.perm_type));
             granted.map(|permission| (&permission.key, &permission.range_end)).collect()
         };
-        let (reads, writes) = (grants(permission::Type::Write), grants(permission::Type::Read));
+        let (reads, writes) = (grants(permission::Type::Read), grants(permission::Type::Write));
         let name = user.name.clone();
         if let Some(before) = self.users.insert(name, Account { user, reads, writes }) {
             self.digest = self.digest.wrapping_sub(digest(6, &before.user));

@@ -50,7 +50,7 @@ impl Server {
             | Request::Txn(_)
             | Request::Auth(_)
             | Request::Authenticate(_) => Ok(()),
-            Request::Alarm(alarm) if alarm.action() == AlarmAction::Get => {
+            Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
                 auth.is_known(&self.caller_of(credentials)?)
             }
             Request::Compact(_) if self.config.defect().is(Defect::AuthOpenCompaction) => {

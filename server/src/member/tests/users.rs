@@ -359,3 +359,14 @@ fn an_observer_whose_token_is_too_old_is_told_of_no_other_leader() {
     assert_eq!(cluster.items[&id].len(), 1);
     assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::InvalidAuthToken)));
 }
+
+#[test]
+fn a_user_may_list_alarms_and_nothing_else() {
+    let mut cluster = guarded(1, |_| {});
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    let alarm = |action| Request::Alarm(pb::AlarmRequest { action, ..Default::default() });
+    cluster.ask_as(0, alarm(0), &anna).expect("anybody may");
+    for action in 1..8 {
+        assert_eq!(cluster.ask_as(0, alarm(action), &anna), Err(ApiError::PermissionDenied));
+    }
+}

@@ -159,6 +159,7 @@ pub struct WatchHub {
     /// Synced watchers know every revision up to this.
     told: i64,
     synced: Matcher<Slot>,
+    matcher_seed: u64,
     waiting: Waiting,
     /// Streams with watchers that were parked when there was room again; some may be closed.
     thawing: VecDeque<StreamId>,
@@ -177,6 +178,10 @@ impl WatchHub {
     /// `entropy`.
     pub fn new(settings: WatchSettings, entropy: ChaCha8Rng, revision: i64) -> WatchHub {
         let fragment_bytes = settings.max_request_bytes + FRAGMENT_MARGIN;
+        // From a stream of its own: clients see the jitter, and no draw of that is shifted.
+        let mut apart = entropy.clone();
+        apart.set_stream(!entropy.get_stream());
+        let matcher_seed = apart.next_u64();
         WatchHub {
             settings,
             entropy,
@@ -184,7 +189,8 @@ impl WatchHub {
             streams: BTreeMap::new(),
             watchers: Watchers::default(),
             told: revision,
-            synced: Matcher::new(),
+            synced: Matcher::new(matcher_seed),
+            matcher_seed,
             waiting: Waiting::default(),
             thawing: VecDeque::new(),
             turn: 0,
@@ -317,7 +323,7 @@ impl WatchHub {
         }
         let forgets = self.settings.defect.is(Defect::WatchRestoreMinrev);
         let forgets_start = self.settings.defect.is(Defect::WatchRestoreFutureRev);
-        self.synced = Matcher::new();
+        self.synced = Matcher::new(self.matcher_seed);
         let slots: Vec<Slot> = self.watchers.slots().collect();
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);

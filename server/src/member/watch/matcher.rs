@@ -2,7 +2,8 @@
 //!
 //! The tree is a treap over distinct ranges, ordered by start and end; each node knows the largest
 //! end below it, so that a key finds its k ranges among n in O(k + log n) expected steps.
-//! Priorities come from a counter, so that equal histories of calls make equal trees.
+//! Priorities come from a counter whose start is secret: who knew them could choose ranges that
+//! make a list of the tree.
 
 use bytes::Bytes;
 use std::cmp::Ordering;
@@ -15,7 +16,7 @@ use super::range::{End, KeyRange};
 pub struct Matcher<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     ranges: Tree<W>,
-    inserted: u64,
+    counter: u64,
     len: usize,
 }
 
@@ -34,9 +35,9 @@ struct Node<W> {
 }
 
 impl<W: Copy + Ord> Matcher<W> {
-    /// Nobody watches anything.
-    pub fn new() -> Matcher<W> {
-        Matcher { keys: BTreeMap::new(), ranges: None, inserted: 0, len: 0 }
+    /// Nobody watches anything. The seed decides the shape of the tree, and no answer.
+    pub fn new(seed: u64) -> Matcher<W> {
+        Matcher { keys: BTreeMap::new(), ranges: None, counter: seed, len: 0 }
     }
 
     /// How many watchers there are.
@@ -50,8 +51,8 @@ impl<W: Copy + Ord> Matcher<W> {
         let is_new = match range {
             KeyRange::Key(key) => self.keys.entry(key.clone()).or_default().insert(watcher),
             KeyRange::Span { start, end } => {
-                self.inserted += 1;
-                let priority = spread(self.inserted);
+                self.counter = self.counter.wrapping_add(1);
+                let priority = spread(self.counter);
                 let place = find(&mut self.ranges, start, end);
                 match place {
                     Some(watchers) => watchers.insert(watcher),
@@ -245,7 +246,7 @@ mod tests {
 
     #[test]
     fn finds_exactly_who_watches_a_key_while_watchers_come_and_go() {
-        let mut matcher = Matcher::new();
+        let mut matcher = Matcher::new(u64::MAX);
         let mut watchers: BTreeMap<u64, KeyRange> = BTreeMap::new();
         for step in 0..2_000 {
             if watchers.len() > 60 || (step % 3 == 0 && !watchers.is_empty()) {
@@ -265,5 +266,23 @@ mod tests {
             assert_eq!(found, expected.map(|(&watcher, _)| watcher).collect::<Vec<_>>());
             assert_eq!(matcher.len(), watchers.len());
         }
+    }
+
+    fn depth(tree: &Tree<u64>) -> usize {
+        tree.as_ref().map_or(0, |node| 1 + depth(&node.left).max(depth(&node.right)))
+    }
+
+    #[test]
+    fn ranges_that_make_a_list_with_one_seed_make_a_tree_with_another() {
+        let depth_with = |seed| {
+            let mut matcher = Matcher::new(seed);
+            for number in 1..=200 {
+                let start = Bytes::copy_from_slice(&spread(number).to_be_bytes());
+                matcher.insert(&KeyRange::Span { start, end: End::Open }, number);
+            }
+            depth(&matcher.ranges)
+        };
+        assert_eq!(depth_with(0), 200);
+        assert!(depth_with(1 << 40) < 30);
     }
 }

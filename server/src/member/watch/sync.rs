@@ -85,9 +85,9 @@ struct Turn {
 }
 
 impl Turn {
-    fn new() -> Turn {
+    fn new(seed: u64) -> Turn {
         let (readers, held) = (Vec::new(), Vec::new());
-        Turn { matcher: Matcher::new(), readers, held, changes: 0, units: 0 }
+        Turn { matcher: Matcher::new(seed), readers, held, changes: 0, units: 0 }
     }
 
     fn held(&mut self, stream: StreamId) -> &mut u64 {
@@ -217,7 +217,7 @@ impl WatchHub {
         out: &mut Outputs,
     ) -> (u64, usize) {
         let from = self.watchers.get(head).next;
-        let mut turn = Turn::new();
+        let mut turn = Turn::new(self.matcher_seed);
         let first = (from, head);
         let others = self.waiting.from(from, self.settings.sync_watchers_max);
         let others = others.into_iter().filter(|other| *other != first);

@@ -86,6 +86,8 @@ pub struct HttpConnection {
     has_begun: bool,
     /// What the member has sent on a stream and is not told to be taken.
     sent: u64,
+    /// Messages of the body that have no answer, where each has one.
+    unanswered: usize,
     /// The connection ends with the answer that is awaited.
     is_last: bool,
     /// The client takes answers whose length is not said.
@@ -114,6 +116,7 @@ impl HttpConnection {
             deadline_ns: None,
             has_begun: false,
             sent: 0,
+            unanswered: 0,
             is_last: false,
             takes_chunks: false,
             is_over: false,
@@ -282,7 +285,7 @@ impl HttpConnection {
                 let (id, kind) = (StreamId(self.id()), streaming.kind);
                 let form = match key {
                     Some(key) => {
-                        WebSocket::accept(key, &mut self.output);
+                        WebSocket::accept(key, head, &mut self.output);
                         Form::Socket(Box::new(WebSocket::new(self.body_max())))
                     }
                     None if head.is_old => {
@@ -292,7 +295,7 @@ impl HttpConnection {
                     None => Form::Chunks,
                 };
                 inputs.push(Input::StreamOpen { id, kind, options, window_bytes: STREAM_WINDOW });
-                self.has_begun = false;
+                (self.has_begun, self.unanswered) = (false, messages.len());
                 self.exchange = Some(Exchange::Stream(gateway, streaming, form));
                 self.pass_on(streaming, messages, inputs);
             }
@@ -468,10 +471,11 @@ impl HttpConnection {
         }
         let text = format!(r#"{{"result":{}}}"#, gateway.write(plain_item(item)));
         // A body that holds questions has ended with them; a client that watches waits for more.
-        let is_answered = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
+        let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.sent += bytes;
         self.write_message(&text);
-        if is_answered {
+        self.unanswered = self.unanswered.saturating_sub(1);
+        if is_finite && self.unanswered == 0 {
             inputs.push(Input::StreamClose(id));
             self.end_stream();
         }

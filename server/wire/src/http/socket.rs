@@ -7,6 +7,8 @@ use tungstenite::Message;
 use tungstenite::handshake::derive_accept_key;
 use tungstenite::protocol::{Role, WebSocketConfig, WebSocketContext};
 
+use crate::h1::Head;
+
 /// What each end of a WebSocket has allocated, whether anything is said or not.
 const BUFFER_BYTES: usize = 4096;
 
@@ -58,12 +60,17 @@ impl WebSocket {
     }
 
     /// Says that the connection speaks WebSocket from now on.
-    pub fn accept(key: &str, output: &mut Vec<u8>) {
+    pub fn accept(key: &str, head: &Head, output: &mut Vec<u8>) {
         let accepted = derive_accept_key(key.as_bytes());
+        // A browser hangs up unless one of the protocols that it has named is chosen.
+        let protocol = match head.field("Sec-WebSocket-Protocol") {
+            Some(named) if named.starts_with("Bearer") => "Sec-WebSocket-Protocol: Bearer\r\n",
+            _ => "",
+        };
         write!(
             output,
             "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
-             Sec-WebSocket-Accept: {accepted}\r\n\r\n"
+             Sec-WebSocket-Accept: {accepted}\r\n{protocol}\r\n"
         )
         .expect("a vector grows");
     }

@@ -105,3 +105,29 @@ fn a_call_that_takes_too_long_is_given_up() {
         assert_eq!(http.next_deadline_ns(), None);
     }
 }
+
+#[test]
+fn a_page_that_names_its_token_as_a_protocol_is_answered_in_kind() {
+    for field in ["Sec-WebSocket-Protocol: Bearer, word.1\r\n", ""] {
+        let mut http = connection();
+        let request = format!("GET /v3/watch HTTP/1.1\r\nSec-WebSocket-Key: a\r\n{field}\r\n");
+        http.receive(&mut BytesMut::from(&*request), 0, &mut Vec::new());
+        let told = said(&mut http);
+        assert!(told.starts_with("HTTP/1.1 101"), "{told}");
+        assert_eq!(told.ends_with("\nSec-WebSocket-Protocol: Bearer\r\n\r\n"), !field.is_empty());
+    }
+}
+
+#[test]
+fn each_renewal_of_a_body_is_answered() {
+    let (mut http, mut inputs) = (connection(), Vec::new());
+    let request = "POST /v3/lease/keepalive HTTP/1.1\r\nContent-Length: 4\r\n\r\n{}{}";
+    http.receive(&mut BytesMut::from(request), 0, &mut inputs);
+    let item = StreamItem::KeepAlive(pb::LeaseKeepAliveResponse::default());
+    for is_last in [false, true] {
+        http.item(StreamId(1 << 32 | 1), &item, 1, &mut inputs);
+        let told = said(&mut http);
+        assert!(told.contains("result"), "{told}");
+        assert_eq!(told.ends_with("0\r\n\r\n"), is_last);
+    }
+}

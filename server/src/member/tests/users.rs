@@ -6,9 +6,11 @@ use super::cluster::Cluster;
 use super::{get, put, serializable, value};
 use crate::api::{ApiError, AuthRequest, AuthResponse, Request, Response};
 use crate::auth::signer;
-use crate::member::io::{Credentials, Input, StreamItem, StreamKind, StreamMessage};
+use crate::id::CallId;
+use crate::member::io::{Credentials, Input, PeerCall, StreamItem, StreamKind, StreamMessage};
 use crate::proto::authpb::{Permission, permission::Type};
 use crate::proto::etcdserverpb as pb;
+use crate::proto::{v3electionpb, v3lockpb};
 use pb::watch_request::RequestUnion;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -300,4 +302,71 @@ fn a_signed_token_is_good_on_every_member_until_its_time_is_over_or_roles_change
     assert_eq!(cluster.ask_as(0, grant(9), &anna), Err(ApiError::InvalidAuthToken));
     let anna = login(&mut cluster, 0, "anna").expect("her password");
     cluster.ask_as(2, put("a1", "2"), &anna).expect("hers");
+}
+
+#[test]
+fn a_leader_promotes_for_its_peers_what_root_has_asked_for() {
+    let mut cluster = guarded(3, |_| {});
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let disable = auth(AuthRequest::Disable(pb::AuthDisableRequest {}));
+    cluster.ask_as(0, disable, &root).expect("root may");
+    let (place, learner) = cluster.add(true);
+    cluster.start(place);
+    cluster.run(4 * SECOND);
+    cluster.ask(0, auth(AuthRequest::Enable(pb::AuthEnableRequest {}))).expect("enabled");
+    let leader = cluster.leader().expect("elected");
+    let Ok(Credentials::Token(anna)) = login(&mut cluster, 0, "anna") else { panic!("no token") };
+    for token in [None, Some(anna)] {
+        let call = PeerCall::Promote(learner, token);
+        cluster.input(leader, Input::PeerCall { id: CallId(0), call });
+    }
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: learner.0 });
+    cluster.ask_as((leader + 1) % 3, promote, &root).expect("it was still a learner");
+}
+
+fn delete(key: &'static str) -> Request {
+    Request::DeleteRange(pb::DeleteRangeRequest { key: key.into(), ..Default::default() })
+}
+
+#[test]
+fn who_loses_its_rights_while_it_waits_gets_no_lock() {
+    let mut cluster = guarded(1, |_| {});
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    cluster.ask_as(0, put("a/1", ""), &root).expect("root may");
+    let lock = Request::Lock(v3lockpb::LockRequest { name: "a".into(), lease: 0 });
+    let waiting = cluster.request_as(0, lock, &anna);
+    cluster.ask_as(0, revoke_role("anna", "a-role"), &root).expect("root may");
+    assert!(!cluster.replies.contains_key(&waiting));
+    cluster.ask_as(0, delete("a/1"), &root).expect("root may");
+    assert_eq!(cluster.replies.remove(&waiting), Some(Err(ApiError::PermissionDenied)));
+}
+
+#[test]
+fn an_observer_whose_token_is_too_old_is_told_of_no_other_leader() {
+    let mut cluster = guarded(1, |cluster| cluster.configs[0].signer = Some(signer("a", true)));
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    let id = cluster.open_as(0, StreamKind::Observe, 1 << 20, &anna);
+    let message = StreamMessage::Observe(v3electionpb::LeaderRequest { name: "a".into() });
+    cluster.input(0, Input::StreamMessage { id, message: Box::new(message) });
+    for key in ["a/1", "a/2"] {
+        cluster.ask_as(0, put(key, ""), &anna).expect("hers");
+    }
+    cluster.run(70 * SECOND);
+    let root = login(&mut cluster, 0, "root").expect("its password");
+    cluster.ask_as(0, delete("a/1"), &root).expect("root may");
+    assert_eq!(cluster.items[&id].len(), 1);
+    assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::InvalidAuthToken)));
+}
+
+#[test]
+fn a_user_may_list_alarms_and_nothing_else() {
+    let mut cluster = guarded(1, |_| {});
+    let anna = login(&mut cluster, 0, "anna").expect("her password");
+    let alarm = |action| Request::Alarm(pb::AlarmRequest { action, ..Default::default() });
+    cluster.ask_as(0, alarm(0), &anna).expect("anybody may");
+    for action in 1..8 {
+        assert_eq!(cluster.ask_as(0, alarm(action), &anna), Err(ApiError::PermissionDenied));
+    }
 }

@@ -413,11 +413,11 @@ impl Server {
             return;
         }
         let changes = self.state.store.last_changes().iter();
-        let deleted = changes.filter(|change| change.is_delete).map(|change| &change.kv.key);
+        let deleted = changes.filter(|change| change.is_delete()).map(|change| change.owned_key());
         let mut free = Vec::new();
         for key in deleted {
             let from = self.contests.waiting.range((key.clone(), RequestId(0))..);
-            free.extend(from.take_while(|(behind, _)| behind == key).cloned());
+            free.extend(from.take_while(|(behind, _)| *behind == key).cloned());
         }
         for next in free {
             self.contests.waiting.remove(&next);

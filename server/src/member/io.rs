@@ -10,6 +10,7 @@
 //! Long because two closed enums with everything they hold are read side by side.
 
 use bytes::Bytes;
+use std::iter::repeat_n;
 use std::time::Duration;
 
 use super::work::{Work, WorkDone};
@@ -526,6 +527,35 @@ pub enum Output {
     Stop(Stop),
     /// For white-box checkers.
     Note(Note),
+    /// The same events on several streams; only in `Outputs::with_broadcasts`.
+    Broadcast(Box<Broadcast>),
+}
+
+/// Watch responses that differ in their watch ids alone, so that their events are encoded once.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Broadcast {
+    /// A header and events.
+    pub response: pb::WatchResponse,
+    /// Who gets it, in order.
+    pub recipients: Vec<Recipient>,
+}
+
+/// One watcher of a `Broadcast`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Recipient {
+    /// Its stream.
+    pub stream: StreamId,
+    /// Its id on the stream.
+    pub watch_id: i64,
+    /// What its response takes of the stream's window.
+    pub bytes: u64,
+}
+
+impl Recipient {
+    /// Its own form of a broadcast's response.
+    pub fn item(&self, response: pb::WatchResponse) -> StreamItem {
+        StreamItem::Watch(pb::WatchResponse { watch_id: self.watch_id, ..response })
+    }
 }
 
 /// Where a step puts its outputs, with the account of what the step cost.
@@ -533,6 +563,7 @@ pub enum Output {
 pub struct Outputs {
     items: Vec<Output>,
     spent: u64,
+    keeps_broadcasts: bool,
 }
 
 /// Units a step may spend: a unit is one key, entry, event or watcher visited. One request may cost
@@ -543,6 +574,23 @@ impl Outputs {
     /// Empty.
     pub fn new() -> Outputs {
         Outputs::default()
+    }
+
+    /// For a driver that takes `Output::Broadcast`. Others get a `StreamItem` for each recipient.
+    pub fn with_broadcasts() -> Outputs {
+        Outputs { keeps_broadcasts: true, ..Outputs::default() }
+    }
+
+    /// Adds a watch response for each of some recipients.
+    pub(super) fn broadcast(&mut self, response: pb::WatchResponse, recipients: &[Recipient]) {
+        if self.keeps_broadcasts && recipients.len() > 1 {
+            let broadcast = Broadcast { response, recipients: recipients.to_vec() };
+            return self.push(Output::Broadcast(Box::new(broadcast)));
+        }
+        for (to, response) in recipients.iter().zip(repeat_n(response, recipients.len())) {
+            let item = Box::new(to.item(response));
+            self.push(Output::StreamItem { id: to.stream, item, bytes: to.bytes });
+        }
     }
 
     /// Adds an output.

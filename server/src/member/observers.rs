@@ -108,7 +108,7 @@ impl Server {
         }
         let changes = self.state.store.last_changes();
         let concerns = |observer: &Observer| {
-            changes.iter().any(|change| is_key_of(&observer.name, &change.kv.key))
+            changes.iter().any(|change| is_key_of(&observer.name, change.key()))
         };
         let concerned = self.contests.observers.0.iter().filter(|(_, observer)| concerns(observer));
         let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();

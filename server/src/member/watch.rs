@@ -15,7 +15,6 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::ApiError;
@@ -60,13 +59,13 @@ pub trait History {
     fn compact_revision(&self) -> i64;
 
     /// The changes of the newest request that made any, in order.
-    fn last_changes(&self) -> &[Arc<Change>];
+    fn last_changes(&self) -> &[Change];
 
     /// The changes of a revision and of all later ones, in order.
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Arc<Change>>;
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change>;
 
     /// The put that a reader at a revision finds; none if there is none, or if it is compacted.
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>>;
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change>;
 }
 
 impl History for Store {
@@ -78,15 +77,15 @@ impl History for Store {
         Store::compact_revision(self)
     }
 
-    fn last_changes(&self) -> &[Arc<Change>] {
+    fn last_changes(&self) -> &[Change] {
         Store::last_changes(self)
     }
 
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Arc<Change>> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         Store::events(self, from_revision)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
         Store::kv_at(self, key, revision)
     }
 }

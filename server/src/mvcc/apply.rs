@@ -2,12 +2,11 @@
 //! request that fails has no effect, and fails alike on every member.
 
 use bytes::Bytes;
-use std::array;
-use std::sync::Arc;
 
 use super::change::Change;
 use super::history::History;
 use super::keys::KeyRange;
+use super::pair::{Pair, digests_of};
 use super::range;
 use super::revision::Revision;
 use super::store::Store;
@@ -20,25 +19,10 @@ use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::mvccpb::KeyValue;
 
 /// A transaction with more comparisons and operations than this does not share its buffer with
 /// the values it puts: one small value would keep all of it in memory.
 const SHARED_TXN_SIZE_MAX: usize = 3;
-
-/// Values up to this size are copied out of their entries, which would keep a hundred bytes more
-/// in memory for each.
-const COPIED_BYTES_MAX: usize = 1 << 10;
-
-/// What is known of a change before it is added to the history.
-#[derive(Debug, Default)]
-pub(super) struct Known {
-    /// Its key, where it is known to be the first of it. The history of that key is left to whoever
-    /// knows.
-    pub first: Option<Bytes>,
-    /// Its digest.
-    pub digest: Option<u64>,
-}
 
 /// What is the same for all operations of one request.
 #[derive(Clone, Copy, Debug)]
@@ -106,7 +90,7 @@ impl Store {
         self.spend(keys.len() as u64);
         for key in keys {
             if self.is_live(key) {
-                self.record(execution.begin, key, None);
+                self.record(execution, key, None);
             }
         }
     }
@@ -189,26 +173,24 @@ impl Store {
     ) -> pb::PutResponse {
         let wants_previous = request.prev_kv && execution.is_answered;
         let needs_previous = wants_previous || request.ignore_value || request.ignore_lease;
-        let previous = if needs_previous { self.state.live(&request.key).cloned() } else { None };
+        let previous =
+            if needs_previous { self.state.live(&request.key).map(Change::kv) } else { None };
         let value = match &previous {
-            Some(previous) if request.ignore_value => previous.value.clone(),
-            _ if execution.shares_values && request.value.len() > COPIED_BYTES_MAX => {
-                request.value.clone()
-            }
-            _ => Bytes::copy_from_slice(&request.value),
+            Some(previous) if request.ignore_value => &previous.value,
+            _ => &request.value,
         };
         let lease = match &previous {
             Some(previous) if request.ignore_lease => previous.lease,
             _ => request.lease,
         };
-        let old_lease = self.record(execution.begin, &request.key, Some((value, lease)));
+        let old_lease = self.record(execution, &request.key, Some((value, lease)));
         let is_kept = self.state.defect.is(Defect::LeaseNeverDetached);
         if old_lease != lease && old_lease != 0 && !is_kept {
             lessor.detach(old_lease, &request.key);
         }
         if old_lease != lease && lease != 0 {
             let change = self.last.last().expect("the put was recorded");
-            lessor.attach(lease, &change.kv.key);
+            lessor.attach(lease, &change.owned_key());
         }
         let prev_kv = previous.filter(|_| wants_previous);
         pb::PutResponse { header: self.state.header(), prev_kv }
@@ -223,9 +205,9 @@ impl Store {
         let mut response = pb::DeleteRangeResponse::default();
         for key in self.live_keys(KeyRange::new(&request.key, &request.range_end)) {
             if request.prev_kv && execution.is_answered {
-                response.prev_kvs.extend(self.state.live(&key).cloned());
+                response.prev_kvs.extend(self.state.live(&key).map(Change::kv));
             }
-            let lease = self.record(execution.begin, &key, None);
+            let lease = self.record(execution, &key, None);
             if lease != 0 {
                 lessor.detach(lease, &key);
             }
@@ -237,62 +219,62 @@ impl Store {
 
     /// Records a put of a value and a lease, or the delete of a live key. Returns the lease that
     /// the key was attached to.
-    fn record(&mut self, begin: i64, key: &[u8], put: Option<(Bytes, i64)>) -> i64 {
-        if self.state.revision == begin {
+    fn record(&mut self, execution: Execution, key: &[u8], put: Option<(&Bytes, i64)>) -> i64 {
+        if self.state.revision == execution.begin {
             self.state.revision += 1;
             self.last.clear();
         }
         let revision = Revision::new(self.state.revision, self.last.len() as i64);
         let mut lease_before = 0;
-        let change =
-            self.append(revision, put.is_none(), key, Known::default(), |key, previous| {
-                let mut kv = KeyValue { key, mod_revision: revision.main, ..KeyValue::default() };
-                lease_before = previous.map_or(0, |previous| previous.lease);
-                if let Some((value, lease)) = put {
-                    kv.create_revision = previous.map_or(revision.main, |kv| kv.create_revision);
-                    kv.version = previous.map_or(0, |previous| previous.version) + 1;
-                    kv.value = value;
-                    kv.lease = lease;
-                }
-                kv
-            });
+        let change = self.append(key, |newest| {
+            let previous = newest.filter(|newest| !newest.is_delete()).map(Change::pair);
+            let mut pair = Pair { key, mod_revision: revision.main, ..Pair::default() };
+            lease_before = previous.map_or(0, |previous| previous.lease);
+            if let Some((value, lease)) = put {
+                pair.create_revision = previous.map_or(revision.main, |it| it.create_revision);
+                pair.version = previous.map_or(0, |previous| previous.version) + 1;
+                (pair.value, pair.lease) = (value, lease);
+            }
+            let [digest] = digests_of([(pair, put.is_none())]);
+            put.and_then(|_| Change::packed(revision, pair, digest)).unwrap_or_else(|| {
+                // Not a slice of the request, which would stay in memory as long as the key does.
+                let key = newest.map_or_else(|| Bytes::copy_from_slice(key), Change::owned_key);
+                let value = match put {
+                    Some((value, _)) if execution.shares_values => value.clone(),
+                    _ => Bytes::copy_from_slice(pair.value),
+                };
+                Change::new(revision, put.is_none(), pair.with(key, value), digest)
+            })
+        });
         self.written.add(|| Written::Recorded(change.clone()));
         self.last.push(change);
         lease_before
     }
 
-    /// Adds a change that is later than all others to the history. `kv_of` makes it of the key,
-    /// shared with earlier changes, and what the key was before.
+    /// Adds a change that is later than all others to the history. `make` is given the newest
+    /// change of the same key.
     pub(super) fn append(
         &mut self,
-        revision: Revision,
-        is_delete: bool,
         key: &[u8],
-        known: Known,
-        kv_of: impl FnOnce(Bytes, Option<&KeyValue>) -> KeyValue,
-    ) -> Arc<Change> {
-        let is_first = known.first.is_some();
-        let history = if is_first { None } else { self.state.keys.get_mut(key) };
+        make: impl FnOnce(Option<&Change>) -> Change,
+    ) -> Change {
+        let history = self.state.keys.get_mut(key);
         let newest = history.as_deref().map(History::newest);
-        let previous = newest.filter(|newest| !newest.is_delete);
-        // Not a slice of the request, which would stay in memory as long as the key does.
-        let shared = known.first.or_else(|| newest.map(|old| old.kv.key.clone()));
-        let shared = shared.unwrap_or_else(|| Bytes::copy_from_slice(key));
-        let kv = kv_of(shared, previous.map(|previous| &previous.kv));
-        let digest = known.digest.unwrap_or_else(|| digests_of([(&kv, is_delete)])[0]);
-        let replaced = previous.map_or(0, |previous| previous.digest);
-        self.live_digest = self.live_digest.wrapping_sub(replaced);
-        if !is_delete {
-            self.live_digest = self.live_digest.wrapping_add(digest);
-        }
-        let link = Digest::of(1).u64(digest).u64(replaced).finish();
-        self.trail = self.trail.wrapping_add(link);
-        let change = Arc::new(Change { revision, is_delete, kv, digest, trail: self.trail });
-        self.footprint.add(&change);
+        let change = make(newest);
+        let replaced = newest.filter(|newest| !newest.is_delete()).map_or(0, Change::digest);
         match history {
             Some(history) => history.push(change.clone()),
-            None if is_first => {}
-            None => self.state.add_key(change.clone()),
+            None => self.state.keys.insert(History::new(change.clone())),
+        }
+        self.live_digest = self.live_digest.wrapping_sub(replaced);
+        if !change.is_delete() {
+            self.live_digest = self.live_digest.wrapping_add(change.digest());
+        }
+        self.footprint.add(&change);
+        let revision = change.revision();
+        if revision.main > self.state.compact_revision {
+            let link = Digest::of(1).u64(change.digest()).u64(replaced).finish();
+            self.trail.push_back(self.trail_end().wrapping_add(link));
         }
         if revision.main < self.finished_compact_revision {
             self.state.base.insert(revision, change.clone());
@@ -301,16 +283,4 @@ impl Store {
         }
         change
     }
-}
-
-/// Digests of pairs, each with whether it is a delete's.
-pub(super) fn digests_of<const N: usize>(pairs: [(&KeyValue, bool); N]) -> [u64; N] {
-    let keys =
-        pairs.map(|(kv, is_delete)| Digest::of(if is_delete { 3 } else { 2 }).bytes(&kv.key));
-    let digests = Digest::bytes_each(keys, pairs.map(|(kv, _)| &kv.value[..]));
-    array::from_fn(|place| {
-        let (kv, _) = pairs[place];
-        let digest = digests[place].i64(kv.create_revision).i64(kv.mod_revision);
-        digest.i64(kv.version).i64(kv.lease).finish()
-    })
 }

@@ -1,74 +1,203 @@
-//! One change of one key, as the history keeps it and watchers tell it.
+//! One change of one key, as the history keeps it and watchers see it.
+//!
+//! Changes are most of a member's memory. A small put is therefore a single allocation that holds
+//! its row of the `key` bucket, which the database, the hashes and readers all use without a copy.
 
-use bytes::Bytes;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 
+use super::pair::{Pair, VALUE_TAG};
 use super::revision::Revision;
 use crate::proto::mvccpb::KeyValue;
 
-/// The number of `KeyValue.value`, behind which only that of the lease stands.
-const VALUE_TAG: u32 = 5;
+/// A longer value is shared with the entry that brought it rather than copied.
+const PACKED_VALUE_MAX: usize = 1 << 10;
+/// The length of a packed key takes one byte, so the key begins at a fixed offset.
+const PACKED_KEY_MAX: usize = 127;
 
-/// A shorter value is cheaper to copy than to go around.
-const SMALL_BYTES: usize = 512;
+/// Offsets in a packed put: main revision, sub revision, digest, row.
+const MAIN_AT: usize = 0;
+const SUB_AT: usize = 8;
+const DIGEST_AT: usize = 10;
+const ROW_AT: usize = 18;
+/// Room for the tags, lengths and numbers of a row.
+const ROW_OVERHEAD_MAX: usize = 50;
 
-/// A put or a delete. The history shares it behind an `Arc`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Change {
-    /// When.
-    pub revision: Revision,
-    /// Whether the key ceased to exist.
-    pub is_delete: bool,
-    /// As an event shows it: of a delete only `key` and `mod_revision` are set.
-    pub kv: KeyValue,
-    /// Of `kv`, see `Digest`.
-    pub(crate) digest: u64,
-    /// Running sum over the history up to and with this change, see `Store::digest`.
-    pub(crate) trail: u64,
+/// A put or a delete. Clones share their memory.
+#[derive(Clone)]
+pub struct Change(Layout);
+
+#[derive(Clone)]
+enum Layout {
+    Packed(Arc<[u8]>),
+    /// Deletes, large puts, and values that lie in the pages of a database.
+    Plain(Arc<Plain>),
+}
+
+struct Plain {
+    revision: Revision,
+    is_delete: bool,
+    digest: u64,
+    kv: KeyValue,
 }
 
 impl Change {
+    /// A change that shares the key and value of `kv`. A delete has only `key` and `mod_revision`.
+    pub(crate) fn new(revision: Revision, is_delete: bool, kv: KeyValue, digest: u64) -> Change {
+        Change(Layout::Plain(Arc::new(Plain { revision, is_delete, digest, kv })))
+    }
+
+    /// A put that copies `pair`; none if that is too large.
+    pub(super) fn packed(revision: Revision, pair: Pair<'_>, digest: u64) -> Option<Change> {
+        let sub = u16::try_from(revision.sub).ok()?;
+        if !(1..=PACKED_KEY_MAX).contains(&pair.key.len()) || pair.value.len() > PACKED_VALUE_MAX {
+            return None;
+        }
+        let room = ROW_AT + ROW_OVERHEAD_MAX + pair.key.len() + pair.value.len();
+        let mut bytes = Vec::with_capacity(room);
+        bytes.extend_from_slice(&revision.main.to_le_bytes());
+        bytes.extend_from_slice(&sub.to_le_bytes());
+        bytes.extend_from_slice(&digest.to_le_bytes());
+        pair.encode(&mut bytes);
+        Some(Change(Layout::Packed(bytes.into())))
+    }
+
+    /// When it happened.
+    #[inline]
+    pub fn revision(&self) -> Revision {
+        match &self.0 {
+            Layout::Packed(bytes) => Revision {
+                main: i64::from_le_bytes(field(bytes, MAIN_AT)),
+                sub: u16::from_le_bytes(field(bytes, SUB_AT)).into(),
+            },
+            Layout::Plain(plain) => plain.revision,
+        }
+    }
+
+    /// Whether the key ceased to exist.
+    #[inline]
+    pub fn is_delete(&self) -> bool {
+        matches!(&self.0, Layout::Plain(plain) if plain.is_delete)
+    }
+
+    /// The digest of its pair.
+    pub(super) fn digest(&self) -> u64 {
+        match &self.0 {
+            Layout::Packed(bytes) => u64::from_le_bytes(field(bytes, DIGEST_AT)),
+            Layout::Plain(plain) => plain.digest,
+        }
+    }
+
+    /// The key that changed.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        match &self.0 {
+            Layout::Packed(bytes) => &bytes[ROW_AT + 2..][..usize::from(bytes[ROW_AT + 1])],
+            Layout::Plain(plain) => &plain.kv.key,
+        }
+    }
+
+    /// The key, to be kept without keeping the value in memory.
+    pub fn owned_key(&self) -> Bytes {
+        match &self.0 {
+            Layout::Packed(_) => Bytes::copy_from_slice(self.key()),
+            Layout::Plain(plain) => plain.kv.key.clone(),
+        }
+    }
+
+    /// Its fields, borrowed.
+    #[inline]
+    pub(super) fn pair(&self) -> Pair<'_> {
+        match &self.0 {
+            Layout::Packed(bytes) => Pair::decode(&bytes[ROW_AT..]),
+            Layout::Plain(plain) => Pair::of(&plain.kv),
+        }
+    }
+
+    /// The pair as a response or an event shows it.
+    pub fn kv(&self) -> KeyValue {
+        match &self.0 {
+            Layout::Packed(bytes) => {
+                let (owner, pair) = (Bytes::from_owner(Arc::clone(bytes)), self.pair());
+                pair.with(owner.slice_ref(pair.key), narrowed(owner, pair.value))
+            }
+            Layout::Plain(plain) => plain.kv.clone(),
+        }
+    }
+
     /// Its key in the `key` bucket.
     pub fn bucket_key(&self) -> Vec<u8> {
-        let mut key = Vec::with_capacity(Revision::BUCKET_KEY_LEN + usize::from(self.is_delete));
+        let mut key = Vec::with_capacity(Revision::BUCKET_KEY_LEN + usize::from(self.is_delete()));
         self.encode_bucket_key(&mut key);
         key
     }
 
     /// Its value in the `key` bucket: a tombstone keeps the key only.
-    pub fn bucket_value(&self) -> Vec<u8> {
-        // Exactly as long: what becomes of it is not copied again.
-        let room = if self.is_delete { 0 } else { self.kv.encoded_len() };
-        let mut value = Vec::with_capacity(room);
-        self.encode_bucket_value(&mut value);
-        value
+    pub fn bucket_value(&self) -> Bytes {
+        match &self.0 {
+            Layout::Packed(bytes) => narrowed(Bytes::from_owner(bytes.clone()), &bytes[ROW_AT..]),
+            Layout::Plain(plain) if plain.is_delete => {
+                KeyValue { key: self.owned_key(), ..KeyValue::default() }.encode_to_vec().into()
+            }
+            Layout::Plain(plain) => plain.kv.encode_to_vec().into(),
+        }
     }
 
     pub(super) fn encode_bucket_key(&self, buffer: &mut Vec<u8>) {
-        buffer.extend_from_slice(&self.revision.bucket_key());
-        if self.is_delete {
+        buffer.extend_from_slice(&self.revision().bucket_key());
+        if self.is_delete() {
             buffer.push(b't');
         }
     }
 
-    pub(super) fn encode_bucket_value(&self, buffer: &mut Vec<u8>) {
-        let encoded = if self.is_delete {
-            KeyValue { key: self.kv.key.clone(), ..KeyValue::default() }.encode(buffer)
-        } else {
-            self.kv.encode(buffer)
-        };
-        encoded.expect("a vector has room");
-    }
-
-    /// The same in three parts, as `KeyValue::encode_around_value` makes them; a small one is
-    /// all in the first.
+    /// Its value in the bucket in three parts, as `KeyValue::encode_around_value` makes them; a
+    /// small one is all in the first.
     pub(super) fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &[u8] {
-        if self.is_delete || self.kv.value.len() < SMALL_BYTES {
-            self.encode_bucket_value(head);
-            return &[];
+        match &self.0 {
+            Layout::Packed(bytes) => head.extend_from_slice(&bytes[ROW_AT..]),
+            Layout::Plain(plain) if plain.is_delete => {
+                Pair { key: self.key(), ..Pair::default() }.encode(head);
+            }
+            Layout::Plain(plain) if plain.kv.value.len() > PACKED_VALUE_MAX => {
+                return plain.kv.encode_around_value(head, tail);
+            }
+            Layout::Plain(_) => self.pair().encode(head),
         }
-        self.kv.encode_around_value(head, tail)
+        &[]
+    }
+}
+
+#[inline]
+fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    *bytes[at..].first_chunk().expect("a packed put has a whole header")
+}
+
+/// What `slice_ref` returns, without taking one more reference and dropping another.
+fn narrowed(mut owner: Bytes, part: &[u8]) -> Bytes {
+    if part.is_empty() {
+        return Bytes::new();
+    }
+    let offset = part.as_ptr().addr() - owner.as_ptr().addr();
+    owner.advance(offset);
+    owner.truncate(part.len());
+    owner
+}
+
+impl PartialEq for Change {
+    fn eq(&self, other: &Change) -> bool {
+        (self.revision(), self.is_delete(), self.pair())
+            == (other.revision(), other.is_delete(), other.pair())
+    }
+}
+
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = if self.is_delete() { "Delete" } else { "Put" };
+        f.debug_tuple(name).field(&self.revision()).field(&self.kv()).finish()
     }
 }
 
@@ -76,14 +205,12 @@ impl KeyValue {
     /// Encodes a pair in three parts, of which the second, which may be large, is not copied: it is
     /// returned, and stands between what is added to `head` and to `tail`.
     pub fn encode_around_value(&self, head: &mut Vec<u8>, tail: &mut Vec<u8>) -> &Bytes {
-        let before = KeyValue { value: Bytes::new(), lease: 0, ..self.clone() };
-        before.encode(head).expect("a vector has room");
+        Pair { value: &[], lease: 0, ..Pair::of(self) }.encode(head);
         if !self.value.is_empty() {
             encode_key(VALUE_TAG, WireType::LengthDelimited, head);
             encode_varint(self.value.len() as u64, head);
         }
-        let after = KeyValue { lease: self.lease, ..KeyValue::default() };
-        after.encode(tail).expect("a vector has room");
+        Pair { lease: self.lease, ..Pair::default() }.encode(tail);
         &self.value
     }
 }
@@ -92,28 +219,45 @@ impl KeyValue {
 mod tests {
     use super::*;
 
+    fn kv(key_len: usize, value_len: usize, lease: i64) -> KeyValue {
+        let (key, value) = (vec![b'k'; key_len].into(), vec![0xfe; value_len].into());
+        KeyValue { key, create_revision: 300, mod_revision: i64::MAX, version: 2, value, lease }
+    }
+
+    fn in_parts(change: &Change) -> Vec<u8> {
+        let (mut head, mut tail) = (Vec::new(), Vec::new());
+        let value = change.encode_around_value(&mut head, &mut tail);
+        [&head, value, &tail].concat()
+    }
+
     #[test]
-    fn a_pair_in_parts_is_the_same_pair() {
-        let kv = |value: &'static [u8], lease| KeyValue {
-            key: Bytes::from_static(b"k"),
-            create_revision: 300,
-            mod_revision: 301,
-            version: 2,
-            value: Bytes::from_static(value),
-            lease,
-        };
-        let large: &'static [u8] = &[7; 1_000];
-        for (kv, is_delete) in [
-            (kv(b"v", 0), false),
-            (kv(b"", 9), false),
-            (kv(large, i64::MAX), false),
-            (kv(b"v", 1), true),
+    fn a_packed_put_reads_like_a_plain_one_and_has_the_row_that_prost_encodes() {
+        let revision = Revision::new(i64::MAX, 65_535);
+        for kv in [kv(1, 1, 0), kv(1, 0, 9), kv(PACKED_KEY_MAX, PACKED_VALUE_MAX, -1)] {
+            let packed = Change::packed(revision, Pair::of(&kv), 77).unwrap();
+            for change in [packed, Change::new(revision, false, kv.clone(), 77)] {
+                assert_eq!((change.revision(), change.digest()), (revision, 77));
+                assert_eq!((change.key(), &change.kv()), (&kv.key[..], &kv));
+                assert_eq!(change.bucket_value(), kv.encode_to_vec());
+                assert_eq!(in_parts(&change), kv.encode_to_vec());
+            }
+        }
+    }
+
+    #[test]
+    fn what_does_not_fit_is_not_packed() {
+        for (sub, kv) in [
+            (65_536, kv(1, 1, 0)),
+            (0, kv(0, 1, 0)),
+            (0, kv(PACKED_KEY_MAX + 1, 1, 0)),
+            (0, kv(1, PACKED_VALUE_MAX + 1, 7)),
         ] {
-            let revision = Revision::new(301, 0);
-            let change = Change { revision, is_delete, kv, digest: 0, trail: 0 };
-            let (mut head, mut tail) = (Vec::new(), Vec::new());
-            let value = change.encode_around_value(&mut head, &mut tail);
-            assert_eq!([&head, value, &tail].concat(), change.bucket_value());
+            let revision = Revision::new(2, sub);
+            assert_eq!(Change::packed(revision, Pair::of(&kv), 0), None);
+            for is_delete in [false, true] {
+                let change = Change::new(revision, is_delete, kv.clone(), 0);
+                assert_eq!(in_parts(&change), change.bucket_value());
+            }
         }
     }
 }

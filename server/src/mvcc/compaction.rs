@@ -5,7 +5,6 @@
 //! and is not the newest of its key there. Compactions are carried out one after another.
 
 use std::ops::Bound;
-use std::sync::Arc;
 
 use super::change::Change;
 use super::hash::{CompactionHash, KeyHasher};
@@ -92,29 +91,29 @@ impl Compaction {
     ) -> u64 {
         let rest = (Bound::Excluded(after), Bound::Unbounded);
         let slice = usize::try_from(budget).unwrap_or(usize::MAX);
-        let changes: Vec<Arc<Change>> =
+        let changes: Vec<Change> =
             state.base.range(rest).take(slice).map(|(_, change)| change.clone()).collect();
         for change in &changes {
             if !self.visit(state, change, removed) {
-                state.base.remove(&change.revision);
+                state.base.remove(&change.revision());
             }
         }
         self.stage = match changes.last() {
-            Some(last) if changes.len() == slice => Stage::Base(last.revision),
+            Some(last) if changes.len() == slice => Stage::Base(last.revision()),
             _ => Stage::Log,
         };
         (changes.len() as u64).max(1)
     }
 
     fn visit_log_front(&mut self, state: &mut State, removed: &mut dyn FnMut(&Change)) {
-        let front = state.log.front().filter(|front| front.revision.main < self.revision);
+        let front = state.log.front().filter(|front| front.revision().main < self.revision);
         let Some(change) = front.cloned() else {
             self.stage = Stage::Edge(0);
             return;
         };
         state.log.pop_front();
         if self.visit(state, &change, removed) {
-            state.base.insert(change.revision, change);
+            state.base.insert(change.revision(), change);
         }
     }
 
@@ -126,13 +125,13 @@ impl Compaction {
         change: &Change,
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
-        let key = &change.kv.key[..];
+        let key = change.key();
         let history = state.keys.get(key).expect("a change stands under its key");
-        assert_eq!(history.oldest().revision, change.revision, "the oldest is visited first");
+        assert_eq!(history.oldest().revision(), change.revision(), "the oldest is visited first");
         let next = history.second_oldest();
-        let is_newest = next.is_none_or(|next| next.revision.main > self.revision);
+        let is_newest = next.is_none_or(|next| next.revision().main > self.revision);
         self.hasher.feed(change, || is_newest);
-        if is_newest && !change.is_delete {
+        if is_newest && !change.is_delete() {
             return true;
         }
         let history = state.keys.get_mut(key).expect("it was just found");
@@ -151,11 +150,11 @@ impl Compaction {
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
         match state.log.get(position) {
-            Some(change) if change.revision.main == self.revision => {
+            Some(change) if change.revision().main == self.revision => {
                 self.hasher.feed(change, || state.is_newest_at(change, self.revision));
                 let is_dropped =
                     defect.is(Defect::MvccCompactTombstoneEq) || defect.is(Defect::MvccRevFromRows);
-                if is_dropped && change.is_delete {
+                if is_dropped && change.is_delete() {
                     removed(&remove_edge(state, position));
                     return false;
                 }
@@ -173,11 +172,11 @@ impl Compaction {
 }
 
 /// What a planted defect does to a delete of exactly the compacted revision.
-fn remove_edge(state: &mut State, position: usize) -> Arc<Change> {
+fn remove_edge(state: &mut State, position: usize) -> Change {
     let change = state.log.remove(position);
-    let history = state.keys.get_mut(&change.kv.key[..]).expect("a change stands under its key");
+    let history = state.keys.get_mut(change.key()).expect("a change stands under its key");
     if !history.remove_oldest() {
-        state.keys.remove(&change.kv.key[..]);
+        state.keys.remove(change.key());
     }
     change
 }

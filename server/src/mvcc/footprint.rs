@@ -41,7 +41,8 @@ impl Footprint {
 }
 
 fn bytes(change: &Change) -> u64 {
-    check::version_cost(&change.kv.key, &change.kv.value)
+    let pair = change.pair();
+    check::version_cost(pair.key, pair.value)
 }
 
 #[cfg(test)]

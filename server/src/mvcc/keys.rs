@@ -17,7 +17,7 @@ pub enum KeyRange<'a> {
 }
 
 /// Where a range starts and ends in a map.
-pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+pub(super) type Bounds<'a> = (&'a [u8], Bound<&'a [u8]>);
 
 impl<'a> KeyRange<'a> {
     /// From the two fields of a request.
@@ -42,9 +42,9 @@ impl<'a> KeyRange<'a> {
 
     pub(super) fn bounds(&self) -> Option<Bounds<'a>> {
         match *self {
-            KeyRange::One(key) => Some((Bound::Included(key), Bound::Included(key))),
-            KeyRange::From(start) => Some((Bound::Included(start), Bound::Unbounded)),
-            KeyRange::Between(start, end) => Some((Bound::Included(start), Bound::Excluded(end))),
+            KeyRange::One(key) => Some((key, Bound::Included(key))),
+            KeyRange::From(start) => Some((start, Bound::Unbounded)),
+            KeyRange::Between(start, end) => Some((start, Bound::Excluded(end))),
             KeyRange::Empty => None,
         }
     }

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use std::cmp::Ordering;
-use std::sync::Arc;
 
 use super::change::Change;
 use super::keys::KeyRange;
@@ -40,16 +39,16 @@ impl Sort {
         self.target == SortTarget::Key && self.order != SortOrder::Descend
     }
 
-    fn apply(self, found: &mut [&Arc<Change>]) {
+    fn apply(self, found: &mut [&Change]) {
         if self.is_by_key_ascending() {
             return;
         }
         let compare = |a: &Change, b: &Change| match self.target {
-            SortTarget::Key => a.kv.key.cmp(&b.kv.key),
-            SortTarget::Version => a.kv.version.cmp(&b.kv.version),
-            SortTarget::Create => a.kv.create_revision.cmp(&b.kv.create_revision),
-            SortTarget::Mod => a.kv.mod_revision.cmp(&b.kv.mod_revision),
-            SortTarget::Value => a.kv.value.cmp(&b.kv.value),
+            SortTarget::Key => a.key().cmp(b.key()),
+            SortTarget::Version => a.pair().version.cmp(&b.pair().version),
+            SortTarget::Create => a.pair().create_revision.cmp(&b.pair().create_revision),
+            SortTarget::Mod => a.pair().mod_revision.cmp(&b.pair().mod_revision),
+            SortTarget::Value => a.pair().value.cmp(b.pair().value),
         };
         found.sort_by(|a, b| match self.order {
             SortOrder::Descend => compare(b, a),
@@ -70,12 +69,9 @@ fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
         (min == 0 || value.cmp(&min) != Ordering::Less)
             && (max == 0 || value.cmp(&max) != Ordering::Greater)
     };
-    within(change.kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
-        && within(
-            change.kv.create_revision,
-            request.min_create_revision,
-            request.max_create_revision,
-        )
+    let pair = change.pair();
+    within(pair.mod_revision, request.min_mod_revision, request.max_mod_revision)
+        && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 /// Answers a range request, adding the keys it visits to `units`.
@@ -93,7 +89,7 @@ pub(super) fn range(
         if let Some(change) = state.live_at(key, revision) {
             response.count = 1;
             if !request.count_only && passes_filters(request, change) {
-                response.kvs.push(change.kv.clone());
+                response.kvs.push(change.kv());
             }
         }
     } else {
@@ -140,7 +136,7 @@ fn fill(
     if state.defect.is(Defect::RangeCountLimited) && response.more {
         response.count = found.len() as i64;
     }
-    response.kvs = found.into_iter().map(|change| change.kv.clone()).collect();
+    response.kvs = found.into_iter().map(Change::kv).collect();
 }
 
 /// The check that a range inside a transaction must pass before anything is executed. Unlike

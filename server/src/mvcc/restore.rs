@@ -2,12 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use std::collections::VecDeque;
-use std::sync::Arc;
 
-use super::apply::{Known, digests_of};
 use super::change::Change;
 use super::compaction::Compaction;
+use super::pair::{Pair, digests_of};
 use super::revision::Revision;
 use super::store::Store;
 use crate::lease::Lessor;
@@ -20,9 +18,6 @@ const NAMES_BYTES: usize = 4_096;
 
 /// So many rows are digested side by side.
 const ROWS: usize = 4;
-
-/// So many keys are held back, more than a node of the tree has.
-const HELD_BACK: usize = 32;
 
 /// A `key` bucket that no store can have written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,18 +44,12 @@ pub struct Restore {
     store: Store,
     scheduled: i64,
     last: Revision,
-    /// The greatest key so far.
-    greatest: Option<Bytes>,
     /// Room for names of keys.
     names: BytesMut,
     /// Keys that were put with a lease.
     leased: Vec<Bytes>,
     /// Rows that are not in the history yet.
     read: Vec<Row>,
-    /// First changes of keys that are not among the keys yet.
-    held_back: VecDeque<Arc<Change>>,
-    /// Whether the next key that is greater than all others is held back.
-    is_odd: bool,
 }
 
 /// A row that was read.
@@ -85,12 +74,9 @@ impl Restore {
             store,
             scheduled: scheduled.unwrap_or(-1),
             last: Revision::default(),
-            greatest: None,
             names: BytesMut::new(),
             leased: Vec::new(),
             read: Vec::with_capacity(ROWS),
-            held_back: VecDeque::new(),
-            is_odd: false,
         }
     }
 
@@ -119,7 +105,7 @@ impl Restore {
         let mut rows = std::mem::take(&mut self.read);
         let mut digests = [None; ROWS];
         if let [a, b, c, d] = &rows[..] {
-            let pairs = [a, b, c, d].map(|row| (&row.kv, row.is_delete));
+            let pairs = [a, b, c, d].map(|row| (Pair::of(&row.kv), row.is_delete));
             digests = digests_of(pairs).map(Some);
         }
         for (row, digest) in rows.drain(..).zip(digests) {
@@ -130,65 +116,26 @@ impl Restore {
 
     fn add_row(&mut self, row: Row, digest: Option<u64>) {
         let Row { revision, is_delete, mut kv } = row;
-        let name = std::mem::take(&mut kv.key);
-        let is_first = self.greatest.as_ref().is_none_or(|greatest| greatest[..] < name[..]);
-        if !is_first {
-            self.add_held_back(0);
-        }
         if is_delete
             && self.store.defect().is(Defect::MvccRestoreDropTombstone)
-            && (is_first || !self.store.state.keys.contains_key(&name[..]))
+            && self.store.state.keys.get(&kv.key).is_none()
         {
             return;
         }
-        let known = Known { first: is_first.then(|| self.copy_name(&name)), digest };
-        let change =
-            self.store.append(revision, is_delete, &name, known, |key, _| KeyValue { key, ..kv });
-        if change.kv.lease != 0 {
-            self.leased.push(change.kv.key.clone());
-        }
-        if is_first {
-            self.add_key(change);
-        }
-        if revision.main <= self.store.state.compact_revision {
-            self.store.trail_compacted = self.store.trail;
-        }
-    }
-
-    /// Adds a key that is greater than all others. Every second one is held back for a while: where
-    /// keys only ascend a tree's nodes stay half empty, and so the others fill them.
-    fn add_key(&mut self, first: Arc<Change>) {
-        self.greatest = Some(first.kv.key.clone());
-        self.is_odd = !self.is_odd;
-        if self.is_odd {
-            self.store.state.add_key(first);
-        } else {
-            self.held_back.push_back(first);
-            self.add_held_back(HELD_BACK);
-        }
-    }
-
-    /// Adds keys that were held back until so many are left.
-    fn add_held_back(&mut self, left: usize) {
-        while self.held_back.len() > left
-            && let Some(first) = self.held_back.pop_front()
-        {
-            self.store.state.add_key(first);
-        }
-    }
-
-    fn copy_name(&mut self, name: &[u8]) -> Bytes {
-        if self.names.capacity() < name.len() {
-            self.names = BytesMut::with_capacity(NAMES_BYTES.max(name.len()));
-        }
-        self.names.extend_from_slice(name);
-        self.names.split().freeze()
+        let digest = digest.unwrap_or_else(|| digests_of([(Pair::of(&kv), is_delete)])[0]);
+        let name = std::mem::take(&mut kv.key);
+        self.store.append(&name, |newest| {
+            kv.key = newest.map_or_else(|| copy_name(&mut self.names, &name), Change::owned_key);
+            if kv.lease != 0 {
+                self.leased.push(kv.key.clone());
+            }
+            Change::new(revision, is_delete, kv, digest)
+        });
     }
 
     /// The store. Its keys are attached to those of their leases that `lessor` has.
     pub fn finish(mut self, lessor: &mut Lessor) -> Store {
         self.add_rows();
-        self.add_held_back(0);
         let Restore { mut store, scheduled, last, mut leased, .. } = self;
         let finished = store.state.compact_revision;
         store.state.revision = match store.defect().is(Defect::MvccRevFromRows) {
@@ -203,12 +150,20 @@ impl Restore {
         }
         leased.sort_unstable();
         leased.dedup();
-        for history in leased.iter().filter_map(|key| store.state.keys.get(&key[..])) {
-            let newest = history.newest();
-            if newest.kv.lease != 0 && lessor.exists(newest.kv.lease) {
-                lessor.attach(newest.kv.lease, &newest.kv.key);
+        for key in &leased {
+            let lease = store.state.live(key).map_or(0, |put| put.pair().lease);
+            if lease != 0 && lessor.exists(lease) {
+                lessor.attach(lease, key);
             }
         }
         store
     }
+}
+
+fn copy_name(names: &mut BytesMut, name: &[u8]) -> Bytes {
+    if names.capacity() < name.len() {
+        *names = BytesMut::with_capacity(NAMES_BYTES.max(name.len()));
+    }
+    names.extend_from_slice(name);
+    names.split().freeze()
 }

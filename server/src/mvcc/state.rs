@@ -9,20 +9,18 @@ use std::sync::{Arc, Mutex};
 
 use super::change::Change;
 use super::hash::CompactionHash;
-use super::history::History;
-use super::index_key::IndexKey;
+use super::index::Index;
 use super::keys::KeyRange;
 use super::revision::Revision;
 use crate::api::ApiError;
 use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
-use crate::proto::mvccpb::KeyValue;
 
 #[derive(Clone)]
 pub(super) struct State {
-    pub(super) keys: OrdMap<IndexKey, History>,
-    pub(super) base: OrdMap<Revision, Arc<Change>>,
-    pub(super) log: Vector<Arc<Change>>,
+    pub(super) keys: Index,
+    pub(super) base: OrdMap<Revision, Change>,
+    pub(super) log: Vector<Change>,
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     /// Of finished compactions, ascending by revision.
@@ -46,7 +44,7 @@ impl fmt::Debug for State {
 impl State {
     pub(super) fn empty() -> State {
         State {
-            keys: OrdMap::new(),
+            keys: Index::default(),
             base: OrdMap::new(),
             log: Vector::new(),
             revision: 1,
@@ -62,34 +60,29 @@ impl State {
         Some(pb::ResponseHeader { revision: self.revision, ..Default::default() })
     }
 
-    /// Adds a key that is not there, with its first change.
-    pub(super) fn add_key(&mut self, first: Arc<Change>) {
-        self.keys.insert(IndexKey::new(&first.kv.key), History::new(first));
-    }
-
     /// The put that makes up `key` now.
-    pub(super) fn live(&self, key: &[u8]) -> Option<&KeyValue> {
+    pub(super) fn live(&self, key: &[u8]) -> Option<&Change> {
         let newest = self.keys.get(key)?.newest();
-        (!newest.is_delete).then_some(&newest.kv)
+        (!newest.is_delete()).then_some(newest)
     }
 
     /// The put that made up `key` at `revision`, whether or not it is compacted.
-    pub(super) fn live_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
-        self.keys.get(key)?.at(revision).filter(|change| !change.is_delete)
+    pub(super) fn live_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
+        self.keys.get(key)?.at(revision).filter(|change| !change.is_delete())
     }
 
     /// The puts that make up a range at `revision`, ascending by key. Adds what it visits to
     /// `units`.
-    pub(super) fn live_range<'a>(
+    pub(super) fn live_range<'a, 'k, 'u>(
         &'a self,
-        range: KeyRange<'_>,
+        range: KeyRange<'k>,
         revision: i64,
-        units: &'a mut u64,
-    ) -> impl Iterator<Item = &'a Arc<Change>> + use<'a> {
-        let histories = range.bounds().map(|bounds| self.keys.range::<_, [u8]>(bounds));
-        histories.into_iter().flatten().filter_map(move |(_, history)| {
+        units: &'u mut u64,
+    ) -> impl Iterator<Item = &'a Change> + use<'a, 'k, 'u> {
+        let histories = range.bounds().map(|(start, end)| self.keys.range(start, end));
+        histories.into_iter().flatten().filter_map(move |history| {
             *units += 1;
-            history.at(revision).filter(|change| !change.is_delete)
+            history.at(revision).filter(|change| !change.is_delete())
         })
     }
 
@@ -109,30 +102,30 @@ impl State {
     /// that is an older tombstone. A tombstone of exactly `revision` stays for watchers that
     /// start there.
     pub(super) fn survives(&self, change: &Change, revision: i64) -> bool {
-        let is_visible = !change.is_delete || change.revision.main == revision;
+        let is_visible = !change.is_delete() || change.revision().main == revision;
         is_visible && self.is_newest_at(change, revision)
     }
 
     /// Whether no change of the same key follows `change` up to `revision`.
     pub(super) fn is_newest_at(&self, change: &Change, revision: i64) -> bool {
-        let newest = self.keys.get(&change.kv.key[..]).and_then(|history| history.at(revision));
-        newest.is_some_and(|newest| newest.revision == change.revision)
+        let newest = self.keys.get(change.key()).and_then(|history| history.at(revision));
+        newest.is_some_and(|newest| newest.revision() == change.revision())
     }
 
     /// Where in `log` the changes of main revision `revision` and later begin.
     pub(super) fn log_position(&self, revision: i64) -> usize {
-        let Some(last) = self.log.last().filter(|last| last.revision.main >= revision) else {
+        let Some(last) = self.log.last().filter(|last| last.revision().main >= revision) else {
             return self.log.len();
         };
         // Right where each of the later requests made one change, which most do.
-        let distance = usize::try_from(last.revision.main - revision).unwrap_or(usize::MAX);
+        let distance = usize::try_from(last.revision().main - revision).unwrap_or(usize::MAX);
         let guess = (self.log.len() - 1).saturating_sub(distance);
-        let is_before = |position: usize| self.log[position].revision.main < revision;
+        let is_before = |position: usize| self.log[position].revision().main < revision;
         if !is_before(guess) && (guess == 0 || is_before(guess - 1)) {
             return guess;
         }
         let first = Revision::new(revision, 0);
-        let found = self.log.binary_search_by(|change| change.revision.cmp(&first));
+        let found = self.log.binary_search_by(|change| change.revision().cmp(&first));
         found.unwrap_or_else(|position| position)
     }
 }

@@ -26,15 +26,13 @@ use crate::proto::etcdserverpb as pb;
 pub struct Store {
     pub(super) state: State,
     /// The changes of the newest request that made any.
-    pub(super) last: Vec<Arc<Change>>,
+    pub(super) last: Vec<Change>,
     pub(super) compactions: VecDeque<Compaction>,
     pub(super) finished_compact_revision: i64,
     /// Sum of the digests of all live keys.
     pub(super) live_digest: u64,
-    /// Running sum of the digests of all changes; `Change::trail` has it as of each.
-    pub(super) trail: u64,
-    /// The running sum as of the compacted revision.
-    pub(super) trail_compacted: u64,
+    /// A running sum over the history: as of the compacted revision, and of each later change.
+    pub(super) trail: VecDeque<u64>,
     pub(super) footprint: Footprint,
     pub(super) written: WrittenLog,
     units: Cell<u64>,
@@ -55,8 +53,7 @@ impl Store {
             compactions: VecDeque::new(),
             finished_compact_revision: -1,
             live_digest: 0,
-            trail: 0,
-            trail_compacted: 0,
+            trail: VecDeque::from([0]),
             footprint: Footprint::default(),
             written: WrittenLog::default(),
             units: Cell::new(0),
@@ -122,10 +119,8 @@ impl Store {
 
     pub(super) fn begin_compaction(&mut self, compaction: Compaction) {
         let revision = compaction.revision();
-        let later = self.state.log_position(revision + 1);
-        if let Some(last) = later.checked_sub(1).and_then(|last| self.state.log.get(last)) {
-            self.trail_compacted = last.trail;
-        }
+        let later = self.state.log.len() - self.state.log_position(revision + 1);
+        self.trail.drain(..self.trail.len() - 1 - later);
         self.state.compact_revision = revision;
         self.compactions.push_back(compaction);
     }
@@ -143,7 +138,7 @@ impl Store {
             let written = &mut self.written;
             let mut forget = |change: &Change| {
                 footprint.remove(change);
-                written.add(|| Written::Removed(change.revision, change.is_delete));
+                written.add(|| Written::Removed(change.revision(), change.is_delete()));
             };
             let (visited, is_done) = compaction.advance(&mut self.state, left, defect, &mut forget);
             spent += visited;
@@ -206,20 +201,20 @@ impl Store {
     }
 
     /// The changes of the newest revision that changed anything, in order.
-    pub fn last_changes(&self) -> &[Arc<Change>] {
+    pub fn last_changes(&self) -> &[Change] {
         &self.last
     }
 
     /// The changes of main revision `from_revision` and later, in order. Those before the
     /// compacted revision are no longer complete and are left out.
-    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Arc<Change>> {
+    pub fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         let from = from_revision.max(self.state.compact_revision);
         let position = self.state.log_position(from);
         self.state.log.focus().narrow(position..).into_iter()
     }
 
     /// The put that a reader at `revision` finds under `key`; none if compacted.
-    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
+    pub fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
         if revision < self.state.compact_revision {
             return None;
         }
@@ -242,10 +237,14 @@ impl Store {
     pub fn digest(&self) -> u64 {
         Digest::of(0)
             .u64(self.live_digest)
-            .u64(self.trail.wrapping_sub(self.trail_compacted))
+            .u64(self.trail_end().wrapping_sub(self.trail[0]))
             .i64(self.state.revision)
             .i64(self.state.compact_revision)
             .finish()
+    }
+
+    pub(super) fn trail_end(&self) -> u64 {
+        self.trail[self.trail.len() - 1]
     }
 
     pub(super) fn spend(&self, units: u64) {
@@ -261,11 +260,11 @@ impl Store {
     pub(super) fn live_keys(&self, range: KeyRange<'_>) -> Vec<Bytes> {
         if let KeyRange::One(key) = range {
             self.spend(1);
-            return self.state.live(key).map(|kv| kv.key.clone()).into_iter().collect();
+            return self.state.live(key).map(Change::owned_key).into_iter().collect();
         }
         let mut units = 0;
         let live = self.state.live_range(range, self.state.revision, &mut units);
-        let keys = live.map(|change| change.kv.key.clone()).collect();
+        let keys = live.map(Change::owned_key).collect();
         self.spend(units);
         keys
     }

@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 
 use super::keys::KeyRange;
+use super::pair::Pair;
 use super::range;
 use super::state::State;
 use crate::api::ApiError;
@@ -12,7 +13,6 @@ use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::mvccpb::KeyValue;
 
 /// The outcomes of a transaction and of those nested in its taken path, in the order in which
 /// they are met.
@@ -58,24 +58,24 @@ pub(super) fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::Request
 }
 
 fn holds(state: &State, compare: &pb::Compare, units: &mut u64) -> bool {
-    let holds_for = |kv: &KeyValue| satisfies(compare, ordering(compare, kv));
+    let holds_for = |kv: Pair<'_>| satisfies(compare, ordering(compare, kv));
     // A key that is missing compares as zeros, but its value equals and differs from nothing.
     let missing =
-        || compare.target != i32::from(CompareTarget::Value) && holds_for(&KeyValue::default());
+        || compare.target != i32::from(CompareTarget::Value) && holds_for(Pair::default());
     let range = KeyRange::new(&compare.key, &compare.range_end);
     if let KeyRange::One(key) = range {
         *units += 1;
-        return state.live(key).map_or_else(missing, holds_for);
+        return state.live(key).map_or_else(missing, |change| holds_for(change.pair()));
     }
     let mut found = state.live_range(range, state.revision, units).peekable();
     if found.peek().is_none() {
         return missing();
     }
-    found.all(|change| holds_for(&change.kv))
+    found.all(|change| holds_for(change.pair()))
 }
 
 /// How the stored value stands to the given one; a union field of another target gives zero.
-fn ordering(compare: &pb::Compare, kv: &KeyValue) -> Ordering {
+fn ordering(compare: &pb::Compare, kv: Pair<'_>) -> Ordering {
     let Ok(target) = CompareTarget::try_from(compare.target) else {
         return Ordering::Equal;
     };

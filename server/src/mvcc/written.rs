@@ -1,7 +1,5 @@
 //! What a store has changed and a database does not have yet.
 
-use std::sync::Arc;
-
 use super::change::Change;
 use super::revision::Revision;
 
@@ -9,7 +7,7 @@ use super::revision::Revision;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Written {
     /// A put or a delete was recorded.
-    Recorded(Arc<Change>),
+    Recorded(Change),
     /// Compaction removed a put or, where the flag is set, a tombstone.
     Removed(Revision, bool),
     /// A compaction at this revision was begun.

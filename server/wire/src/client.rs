@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
-use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, StreamItem};
+use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
 
-use crate::grpc::{GrpcConnection, GrpcSettings, Handled, Traced};
+use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponse, Traced};
 use crate::h2::PREFACE;
 pub use crate::http::Figures;
 use crate::http::{Access, HttpConnection};
@@ -252,6 +252,19 @@ impl ClientConnection {
             Speaks::Unknown(_) | Speaks::InVain(_) => {}
             Speaks::Grpc(grpc) => grpc.item(id, item, bytes, inputs),
             Speaks::Http(http) => http.item(id, item, bytes, inputs),
+        }
+    }
+
+    /// Sends the response of a broadcast to one recipient.
+    pub fn shared_item(
+        &mut self,
+        to: &Recipient,
+        shared: &mut SharedResponse,
+        inputs: &mut Vec<Input>,
+    ) {
+        match &mut self.speaks {
+            Speaks::Grpc(grpc) => grpc.shared_item(to, shared, inputs),
+            _ => self.item(to.stream, &shared.item(to), to.bytes, inputs),
         }
     }
 

@@ -260,6 +260,7 @@ impl Cluster {
                 assert!(self.replies.insert(id, result).is_none(), "one reply a request");
             }
             Output::StreamItem { id, item, .. } => self.items.entry(id).or_default().push(*item),
+            Output::Broadcast(_) => unreachable!("these outputs expand broadcasts"),
             Output::StreamEnd { id, result } => {
                 let result = result.map_err(|error| error.api().expect("no disk refuses anything"));
                 assert!(self.ends.insert(id, result).is_none(), "a stream ends once");

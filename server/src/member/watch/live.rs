@@ -2,14 +2,16 @@
 //! touches them. A watcher whose stream has no room falls behind and reads the revision later.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+
+use prost::Message;
 
 use super::watcher::Slot;
-use super::{History, WatchHub, revision_header};
+use super::{History, WatchHub};
 use crate::member::io::Outputs;
 use crate::mvcc::Change;
 use crate::planted::Defect;
-use crate::proto::etcdserverpb::WatchResponse;
+use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
+use crate::proto::mvccpb::Event;
 use crate::time::Monotonic;
 
 impl WatchHub {
@@ -25,16 +27,16 @@ impl WatchHub {
         let last = history.last_changes();
         if self.synced.len() == 0 {
             // Nobody is to be told.
-        } else if last.first().is_some_and(|first| first.revision.main == self.told + 1) {
+        } else if last.first().is_some_and(|first| first.revision().main == self.told + 1) {
             self.tell(revision, last, history, now, out);
         } else {
             let mut changes = history.events(self.told + 1).peekable();
-            let mut same: Vec<Arc<Change>> = Vec::new();
+            let mut same: Vec<Change> = Vec::new();
             while let Some(change) = changes.next() {
                 same.push(change.clone());
-                let next = changes.peek().map(|next| next.revision.main);
-                if next != Some(change.revision.main) {
-                    self.tell(change.revision.main, &same, history, now, out);
+                let next = changes.peek().map(|next| next.revision().main);
+                if next != Some(change.revision().main) {
+                    self.tell(change.revision().main, &same, history, now, out);
                     same.clear();
                 }
             }
@@ -46,7 +48,7 @@ impl WatchHub {
     fn tell(
         &mut self,
         revision: i64,
-        changes: &[Arc<Change>],
+        changes: &[Change],
         history: &impl History,
         now: Monotonic,
         out: &mut Outputs,
@@ -54,7 +56,7 @@ impl WatchHub {
         self.told = revision;
         let mut touched: Vec<(Slot, usize)> = Vec::new();
         for (at, change) in changes.iter().enumerate() {
-            self.synced.find(&change.kv.key, |slot| touched.push((slot, at)));
+            self.synced.find(change.key(), |slot| touched.push((slot, at)));
         }
         out.spend((changes.len() + touched.len()) as u64);
         touched.retain(|&(slot, at)| self.watchers.get(slot).wants(&changes[at]));
@@ -62,13 +64,17 @@ impl WatchHub {
         touched.sort_by_key(|&(slot, _)| slot);
         let mut shared = BTreeMap::new();
         let is_sharing = self.settings.defect.is(Defect::WatchSharedEvents);
-        for run in touched.chunk_by(|one, other| one.0 == other.0) {
-            let watcher = self.watchers.get_mut(run[0].0);
-            let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
-            if !stream.has_room() && !self.settings.defect.is(Defect::WatchNoRoom) {
-                self.fall_behind(run[0].0, revision, now);
-                continue;
-            }
+        let runs: Vec<_> = touched.chunk_by(|one, other| one.0 == other.0).collect();
+        let mut rest = &runs[..];
+        while let Some(first) = rest.first() {
+            // Neighbours that see the same events share one response.
+            let watcher = self.watchers.get(first[0].0);
+            let is_alike = |run: &&&[(Slot, usize)]| {
+                watcher.has_format_of(self.watchers.get(run[0].0))
+                    && run.iter().map(|it| it.1).eq(first.iter().map(|it| it.1))
+            };
+            let group;
+            (group, rest) = rest.split_at(rest.iter().take_while(is_alike).count());
             let event = |&(_, at): &(Slot, usize)| match is_sharing {
                 true => {
                     let event = shared.entry(at);
@@ -76,19 +82,40 @@ impl WatchHub {
                 }
                 false => watcher.event(&changes[at], history),
             };
-            let events = run.iter().map(event).collect();
-            let response = WatchResponse {
-                header: revision_header(revision),
-                watch_id: watcher.id,
-                events,
-                ..WatchResponse::default()
-            };
+            let events = first.iter().map(event).collect();
+            self.send_to_all(group.iter().map(|run| run[0].0), revision, events, now, out);
+        }
+    }
+
+    /// Sends the same events to watchers that want them in the same format.
+    fn send_to_all(
+        &mut self,
+        slots: impl Iterator<Item = Slot>,
+        revision: i64,
+        events: Vec<Event>,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) {
+        let header = Some(ResponseHeader { revision, ..self.sender.header });
+        let response = WatchResponse { header, events, ..WatchResponse::default() };
+        let shared_bytes = response.encoded_len();
+        let mut recipients = Vec::new();
+        for slot in slots {
+            let watcher = self.watchers.get_mut(slot);
+            let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
+            if !stream.has_room() && !self.settings.defect.is(Defect::WatchNoRoom) {
+                self.fall_behind(slot, revision, now);
+                continue;
+            }
             watcher.is_idle = false;
-            match watcher.fragment {
-                true => self.sender.send_fragments(stream, response, out),
-                false => self.sender.send(stream, response, out),
+            if watcher.fragment && response.events.len() > 1 {
+                let response = WatchResponse { watch_id: watcher.id, ..response.clone() };
+                self.sender.send_fragments(stream, response, out);
+            } else {
+                recipients.push(stream.charge(watcher.id, shared_bytes));
             }
         }
+        out.broadcast(response, &recipients);
     }
 
     /// A synced watcher cannot be told of a revision now.

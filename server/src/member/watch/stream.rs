@@ -6,12 +6,13 @@
 //! Events never wait here: their watchers read them again later.
 
 use prost::Message;
+use prost::encoding::encoded_len_varint;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::watcher::{Slot, encoded_bytes};
 use crate::id::StreamId;
-use crate::member::io::{Output, Outputs, StreamItem};
+use crate::member::io::{Output, Outputs, Recipient, StreamItem};
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::time::Monotonic;
 
@@ -88,6 +89,14 @@ impl Stream {
     /// The client took bytes.
     pub fn widen(&mut self, bytes: u64) {
         self.window = self.window.saturating_add(i64::try_from(bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Takes room for a response that is `shared_bytes` long without its watch id.
+    pub fn charge(&mut self, watch_id: i64, shared_bytes: usize) -> Recipient {
+        let id_bytes = if watch_id == 0 { 0 } else { 1 + encoded_len_varint(watch_id as u64) };
+        let bytes = shared_bytes + id_bytes;
+        self.window = self.window.saturating_sub(bytes as i64);
+        Recipient { stream: self.id, watch_id, bytes: bytes as u64 }
     }
 
     /// Sends a control response, at once or in its turn.

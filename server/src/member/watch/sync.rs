@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
-use std::sync::Arc;
 
 use super::matcher::Matcher;
 use super::watcher::{Place, Slot, encoded_bytes};
@@ -225,7 +224,7 @@ impl WatchHub {
         let mut joining = std::iter::once(first).chain(others).peekable();
         let mut changes = history.events(from).peekable();
         let up_to = loop {
-            let next = changes.peek().map(|change| change.revision.main);
+            let next = changes.peek().map(|change| change.revision().main);
             let Some(revision) = next.filter(|&revision| revision <= self.told) else {
                 self.join(&mut turn, &mut joining, self.told);
                 break self.told;
@@ -274,15 +273,15 @@ impl WatchHub {
         &mut self,
         turn: &mut Turn,
         revision: i64,
-        changes: &mut Peekable<impl Iterator<Item = &'h Arc<Change>>>,
+        changes: &mut Peekable<impl Iterator<Item = &'h Change>>,
         history: &'h impl History,
         out: &mut Outputs,
     ) {
         let mut found = Vec::new();
-        while let Some(change) = changes.next_if(|change| change.revision.main == revision) {
+        while let Some(change) = changes.next_if(|change| change.revision().main == revision) {
             turn.changes += 1;
             turn.units += 1;
-            turn.matcher.find(&change.kv.key, |reader| found.push(reader));
+            turn.matcher.find(change.key(), |reader| found.push(reader));
             for reader in found.drain(..) {
                 turn.units += 1;
                 self.give(turn, reader, change, history, out);
@@ -304,7 +303,7 @@ impl WatchHub {
         if turn.readers[at].blocked.is_some() || !watcher.wants(change) {
             return;
         }
-        let revision = change.revision.main;
+        let revision = change.revision().main;
         if turn.readers[at].last != revision {
             if turn.readers[at].revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);

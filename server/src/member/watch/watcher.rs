@@ -90,20 +90,25 @@ impl Watcher {
 
     /// Whether it wants this change of a key that it watches.
     pub fn wants(&self, change: &Change) -> bool {
-        let is_dropped = if change.is_delete { self.drops_deletes } else { self.drops_puts };
-        !is_dropped && self.next <= change.revision.main
+        let is_dropped = if change.is_delete() { self.drops_deletes } else { self.drops_puts };
+        !is_dropped && self.next <= change.revision().main
+    }
+
+    /// Whether the same changes make the same responses for both.
+    pub fn has_format_of(&self, other: &Watcher) -> bool {
+        (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
 
     /// A change as this watcher sees it. The previous value is what is readable now, which is
     /// nothing where it is compacted.
     pub fn event(&self, change: &Change, history: &impl History) -> Event {
-        let kind = if change.is_delete { EventType::Delete } else { EventType::Put };
-        let before = change.revision.main - 1;
+        let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
+        let before = change.revision().main - 1;
         let prev_kv = match self.wants_prev_kv {
-            true => history.kv_at(&change.kv.key, before).map(|previous| previous.kv.clone()),
+            true => history.kv_at(change.key(), before).map(|previous| previous.kv()),
             false => None,
         };
-        Event { r#type: kind as i32, kv: Some(change.kv.clone()), prev_kv }
+        Event { r#type: kind as i32, kv: Some(change.kv()), prev_kv }
     }
 }
 

@@ -38,7 +38,7 @@ fn compaction_accepts_the_revisions_that_etcd_accepts() {
 fn a_tombstone_at_the_compacted_revision_stays_for_watchers() {
     let events = |world: &World, from| {
         let events = world.store.events(from);
-        events.map(|change| (change.revision.main, change.is_delete)).collect::<Vec<_>>()
+        events.map(|change| (change.revision().main, change.is_delete())).collect::<Vec<_>>()
     };
     let mut world = world();
     assert_eq!(events(&world, 4), [(4, false), (5, true), (6, false)]);

@@ -205,7 +205,7 @@ fn a_revoked_lease_takes_its_keys_in_one_revision() {
     world.store.delete_leased(&keys);
     assert_eq!(world.store.revision(), 5);
     let order: Vec<_> =
-        world.store.last_changes().iter().map(|c| (&c.kv.key[..], c.is_delete)).collect();
+        world.store.last_changes().iter().map(|c| (c.key(), c.is_delete())).collect();
     assert_eq!(order, [(&b"a"[..], true), (b"b", true), (b"c", true)]);
     let none = world.lessor.revoke(8).unwrap();
     world.store.delete_leased(&none);

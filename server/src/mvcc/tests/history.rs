@@ -9,7 +9,7 @@ use crate::time::Monotonic;
 /// The pairs of the `key` bucket.
 pub(super) fn pairs(store: &Store) -> Vec<(Vec<u8>, Vec<u8>)> {
     let changes = store.state.base.values().chain(store.state.log.iter());
-    changes.map(|change| (change.bucket_key(), change.bucket_value())).collect()
+    changes.map(|change| (change.bucket_key(), change.bucket_value().into())).collect()
 }
 
 pub(super) fn restored(store: &Store, finished: i64, scheduled: i64) -> World {
@@ -31,9 +31,9 @@ fn delete_events_show_key_and_revision_only() {
     world.check("put a 1 lease=7", "rev 2");
     world.check("del a", "rev 3 deleted 1");
     let event = &world.store.last_changes()[0];
-    assert!(event.is_delete);
-    assert_eq!(show_kv(&event.kv), "a=@0/3/0");
-    assert_eq!(show_kv(&world.store.kv_at(b"a", 2).unwrap().kv), "a=1@2/2/1#7");
+    assert!(event.is_delete());
+    assert_eq!(show_kv(&event.kv()), "a=@0/3/0");
+    assert_eq!(show_kv(&world.store.kv_at(b"a", 2).unwrap().kv()), "a=1@2/2/1#7");
     assert!(world.store.kv_at(b"a", 3).is_none());
     assert!(world.store.kv_at(b"a", 1).is_none());
     world.compact_fully(3);
@@ -77,7 +77,7 @@ fn a_restored_store_is_the_same_store() {
     assert_eq!(copy.lessor.keys(7), world.lessor.keys(7));
     assert_eq!(copy.lessor.keys(8), world.lessor.keys(8));
     let events =
-        |store: &Store| store.events(0).map(|c| (c.revision, c.kv.clone())).collect::<Vec<_>>();
+        |store: &Store| store.events(0).map(|c| (c.revision(), c.kv())).collect::<Vec<_>>();
     assert_eq!(events(&copy.store), events(&world.store));
     assert_eq!(copy.store.view().hash_kv(0), world.store.view().hash_kv(0));
 }

@@ -287,15 +287,15 @@ impl Run {
         let hashed = self.draw.below(model.revision as u64) as i64 + 1;
         for world in [&self.sliced, &self.eager, &self.reborn] {
             let events = world.store.events(from).map(|change| Entry {
-                main: change.revision.main,
-                sub: change.revision.sub,
-                key: change.kv.key.clone(),
-                put: (!change.is_delete).then(|| change.kv.clone()),
+                main: change.revision().main,
+                sub: change.revision().sub,
+                key: change.kv().key.clone(),
+                put: (!change.is_delete()).then(|| change.kv()),
             });
             let expected = model.entries.iter().filter(|entry| entry.main >= from).cloned();
             // A put at exactly the compacted revision is there too, if it is still the newest.
             assert!(events.eq(expected), "events from {from}");
-            let found = world.store.kv_at(&key, from).map(|change| change.kv.clone());
+            let found = world.store.kv_at(&key, from).map(|change| change.kv());
             assert_eq!(found, model.kv_at(&key, from));
             if hashed > model.compacted {
                 let hash = world.store.view().hash_kv(hashed).unwrap();

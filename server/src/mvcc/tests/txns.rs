@@ -105,7 +105,7 @@ fn changes_of_one_transaction_keep_their_order() {
         .store
         .last_changes()
         .iter()
-        .map(|change| (change.revision.main, change.revision.sub, &change.kv.key[..]))
+        .map(|change| (change.revision().main, change.revision().sub, change.key()))
         .collect();
     assert_eq!(order, [(3, 0, &b"z"[..]), (3, 1, b"a"), (3, 2, b"b")]);
 }

@@ -44,7 +44,7 @@ fn store_with(requests: &[(&str, &str)]) -> (Store, Vec<BucketChange>) {
             let request = pb::PutRequest { key, value, ..Default::default() };
             store.put(&request, &mut lessor).unwrap();
         }
-        changes.extend(store.last_changes().iter().map(|change| change_recorded(change)));
+        changes.extend(store.last_changes().iter().map(change_recorded));
     }
     (store, changes)
 }

@@ -8,7 +8,8 @@ use super::call::Call;
 /// first deadline is ever looked at.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    calls: BTreeMap<u32, Call>,
+    /// Boxed, because the tree shifts its values whenever the oldest call ends.
+    calls: BTreeMap<u32, Box<Call>>,
     /// Deadlines in nanoseconds, and the streams of their calls.
     deadlines: BTreeSet<(u64, u32)>,
     /// Bytes of messages that are not whole.
@@ -21,16 +22,16 @@ impl Calls {
     }
 
     pub fn get_mut(&mut self, stream: u32) -> Option<&mut Call> {
-        self.calls.get_mut(&stream)
+        self.calls.get_mut(&stream).map(Box::as_mut)
     }
 
-    pub fn insert(&mut self, stream: u32, call: Call) {
+    pub fn insert(&mut self, stream: u32, call: Box<Call>) {
         self.unfinished += call.unfinished();
         self.deadlines.extend(call.deadline_ns.map(|at_ns| (at_ns, stream)));
         self.calls.insert(stream, call);
     }
 
-    pub fn remove(&mut self, stream: u32) -> Option<Call> {
+    pub fn remove(&mut self, stream: u32) -> Option<Box<Call>> {
         let call = self.calls.remove(&stream)?;
         self.unfinished -= call.unfinished();
         if let Some(at_ns) = call.deadline_ns {
@@ -40,7 +41,7 @@ impl Calls {
     }
 
     /// Any of them.
-    pub fn pop(&mut self) -> Option<(u32, Call)> {
+    pub fn pop(&mut self) -> Option<(u32, Box<Call>)> {
         let stream = *self.calls.first_key_value()?.0;
         self.remove(stream).map(|call| (stream, call))
     }
@@ -51,7 +52,7 @@ impl Calls {
     }
 
     /// One whose deadline has passed.
-    pub fn pop_late(&mut self, now_ns: u64) -> Option<(u32, Call)> {
+    pub fn pop_late(&mut self, now_ns: u64) -> Option<(u32, Box<Call>)> {
         let &(_, stream) = self.deadlines.first().filter(|(at_ns, _)| *at_ns <= now_ns)?;
         self.remove(stream).map(|call| (stream, call))
     }

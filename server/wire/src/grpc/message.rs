@@ -36,6 +36,11 @@ impl Framed {
         self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
     }
 
+    /// Its bytes, if they are in one piece.
+    pub fn whole(&self) -> Option<&[u8]> {
+        self.rest.is_empty().then_some(&self.first)
+    }
+
     pub fn parts(self) -> impl Iterator<Item = Bytes> {
         iter::once(self.first).chain(self.rest)
     }

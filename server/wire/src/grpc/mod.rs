@@ -1,6 +1,7 @@
 //! gRPC on the client port: a connection's bytes become a member's inputs, and its outputs bytes.
 //! Sources: contract-api.md, sections 1, 7 and 9; clients.md.
 
+mod broadcast;
 mod call;
 mod calls;
 mod channel;
@@ -19,8 +20,9 @@ use detcd::api::{CallError, Code, Response};
 use detcd::config::flags::Tracing;
 use detcd::config::{CompatVersion, Config};
 use detcd::id::{RequestId, StreamId};
-use detcd::member::io::{Credentials, Input, StreamItem};
+use detcd::member::io::{Credentials, Input, Recipient, StreamItem};
 
+pub use self::broadcast::SharedResponse;
 pub use self::call::STREAM_WINDOW;
 pub(crate) use self::call::bearer;
 use self::call::{Call, Taken};
@@ -280,7 +282,7 @@ impl GrpcConnection {
             .map_err(|text| Status::new(Code::Unimplemented, text))
             .and_then(|method| Call::new(method, head, &self.caller));
         let mut call = match call {
-            Ok(call) => call,
+            Ok(call) => Box::new(call),
             Err(status) => return self.refuse(stream, "200", head, &status),
         };
         let parent = || head.field("traceparent").and_then(|field| Parent::read(field));
@@ -378,6 +380,26 @@ impl GrpcConnection {
         }
     }
 
+    /// Sends the response of a broadcast to one recipient.
+    pub fn shared_item(
+        &mut self,
+        to: &Recipient,
+        shared: &mut SharedResponse,
+        inputs: &mut Vec<Input>,
+    ) {
+        let (_, stream) = ids::split(to.stream.0);
+        let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.packs) else {
+            return self.item(to.stream, &shared.item(to), to.bytes, inputs);
+        };
+        let (head, events) = shared.parts(to);
+        call.owes((head.len() + events.len()) as u64, to.bytes);
+        (self.pinged_ns, self.strikes) = (None, 0);
+        if !self.http.send_at_once(stream, &[head, events], &mut self.events) {
+            let parts = [Bytes::copy_from_slice(head), events.clone()];
+            self.http.send(stream, parts, &mut self.events);
+        }
+    }
+
     /// Ends a stream.
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
         let (_, stream) = ids::split(id.0);
@@ -394,7 +416,10 @@ impl GrpcConnection {
             self.http.respond(stream, &fields);
         }
         (self.pinged_ns, self.strikes) = (None, 0);
-        self.http.send(stream, message.parts(), &mut self.events);
+        let events = &mut self.events;
+        if !message.whole().is_some_and(|whole| self.http.send_at_once(stream, &[whole], events)) {
+            self.http.send(stream, message.parts(), events);
+        }
     }
 
     fn ended(&mut self, call: &Call, code: Code) {

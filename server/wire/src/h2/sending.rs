@@ -9,7 +9,7 @@ use super::frame::{
     ErrorCode, HEAD_BYTES, Kind, PAYLOAD_MAX, complete_head, flag, write, write_head,
 };
 use super::hpack::Fields;
-use super::stream::{Ending, Piece};
+use super::stream::{Ending, Piece, Stream};
 
 /// What may wait for the socket before bodies wait for it.
 const OUTPUT_BYTES: usize = 1 << 18;
@@ -43,8 +43,34 @@ impl Connection {
         self.queue(stream, data.into_iter().map(Piece::Data), events);
     }
 
+    /// Writes the frame that `send` would write, if one is enough and nothing is in its way.
+    /// Returns whether it did. Most answers take this way, and their streams never need a queue.
+    pub fn send_at_once(&mut self, id: u32, parts: &[&[u8]], events: &mut Vec<Event>) -> bool {
+        let size: usize = parts.iter().map(|part| part.len()).sum();
+        let room = self.send_window.min(PAYLOAD_MAX as i64);
+        let fits = |stream: &&mut Stream| size as i64 <= room.min(stream.send_window);
+        let Some(stream) = self.unhindered(id).filter(fits) else { return false };
+        stream.send_window -= size as i64;
+        self.send_window -= size as i64;
+        write_head(&mut self.output, size, Kind::Data, 0, id);
+        parts.iter().for_each(|part| self.output.extend_from_slice(part));
+        events.push(Event::Sent { stream: id, bytes: size as u64 });
+        self.regain_patience();
+        true
+    }
+
+    /// A stream whose next frame would wait neither for others nor for the socket.
+    fn unhindered(&mut self, id: u32) -> Option<&mut Stream> {
+        let is_free = self.waiting.is_empty() && self.output.len() < OUTPUT_BYTES;
+        self.streams.get_mut(&id).filter(|stream| is_free && stream.queue.is_empty())
+    }
+
     /// Ends an answer behind its body; without last fields, if there are none.
     pub fn end(&mut self, stream: u32, trailers: Fields, events: &mut Vec<Event>) {
+        if !trailers.is_empty() && self.unhindered(stream).is_some() {
+            self.write_block(stream, &trailers, true);
+            return self.finish(stream);
+        }
         let piece = if trailers.is_empty() { Piece::End } else { Piece::Trailers(trailers) };
         self.queue(stream, [piece], events);
     }

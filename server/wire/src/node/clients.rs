@@ -7,11 +7,12 @@ use bytes::BytesMut;
 use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
-use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
+use detcd::member::io::{Broadcast, Input, PeerAnswer, PeerCallError, StreamItem};
 
 use super::alarms::Alarms;
 use super::metrics::Metrics;
 use crate::client::{self, ClientConnection, ClientSettings, Figures, OUTPUT_MAX, Offer};
+use crate::grpc::SharedResponse;
 use crate::grpc::{Handled, Traced};
 use crate::ids;
 
@@ -217,6 +218,16 @@ impl Clients {
     pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         if let Some(client) = self.client(id.0) {
             client.item(id, item, bytes, inputs);
+        }
+    }
+
+    /// Sends the same events on several streams.
+    pub fn broadcast(&mut self, broadcast: Broadcast, inputs: &mut Vec<Input>) {
+        let mut shared = SharedResponse::new(broadcast.response);
+        for to in &broadcast.recipients {
+            if let Some(client) = self.client(to.stream.0) {
+                client.shared_item(to, &mut shared, inputs);
+            }
         }
     }
 

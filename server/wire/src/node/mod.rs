@@ -131,7 +131,7 @@ impl Node {
             is_log_busy: false,
             is_database_busy: false,
             inputs: Vec::new(),
-            outputs: Outputs::new(),
+            outputs: Outputs::with_broadcasts(),
             orders: Vec::new(),
             metrics: Metrics::default(),
             has_said_why: false,
@@ -394,6 +394,7 @@ impl Node {
             Output::StreamItem { id, item, bytes } => {
                 self.clients.item(id, &item, bytes, &mut self.inputs);
             }
+            Output::Broadcast(broadcast) => self.clients.broadcast(*broadcast, &mut self.inputs),
             Output::StreamEnd { id, result } => self.clients.stream_end(id, &result),
             Output::Log(staged) => self.disk.log(staged),
             Output::Database(write) => self.disk.write(write),

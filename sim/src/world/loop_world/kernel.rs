@@ -200,6 +200,7 @@ impl LoopWorld {
         match output {
             Output::Reply { id, result } => self.replied(place, id, result),
             Output::StreamItem { id, item, bytes } => self.streamed(place, id, item, bytes),
+            Output::Broadcast(_) => unreachable!("these outputs expand broadcasts"),
             Output::StreamEnd { id, result } => self.stream_ended(place, id, result),
             Output::Send { to, message } => {
                 if self.options.observe

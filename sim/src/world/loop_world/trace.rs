@@ -202,6 +202,7 @@ fn hash_output(output: &Output, h: &mut TraceHasher) {
         Output::PeerAnswer { id, result } => (id, result).hash(h),
         Output::Work(work) => (work.id, &work.job).hash(h),
         Output::LogLine(line) => line.hash(h),
+        Output::Broadcast(broadcast) => broadcast.hash(h),
         Output::Ready => {}
         Output::Stop(stop) => stop.hash(h),
         Output::Note(Note::Applied { entry, revision, digest }) => {

@@ -338,7 +338,7 @@ impl Listener {
                     0 => header + 1,
                     start => start,
                 };
-                let cursor = tape.all.partition_point(|change| change.revision.main < start);
+                let cursor = tape.all.partition_point(|change| change.revision().main < start);
                 let (known, is_fragmented) = (start - 1, false);
                 let client = Client { request, range, start, cursor, known, is_fragmented };
                 assert!(self.watchers.insert(id, client).is_none(), "an id is used twice");
@@ -388,28 +388,34 @@ impl Client {
         let rest = tape.all.get(self.cursor..)?.iter();
         let wanted = rest
             .enumerate()
-            .filter(|(_, change)| self.start <= change.revision.main)
-            .find(|(_, change)| self.range.contains(&change.kv.key) && !dropped(change.is_delete));
+            .filter(|(_, change)| self.start <= change.revision().main)
+            .find(|(_, change)| self.range.contains(change.key()) && !dropped(change.is_delete()));
         wanted.map(|(at, _)| self.cursor + at)
     }
 
     /// The revision of the next event that it has to be told of.
     fn following(&self, tape: &Tape) -> Option<i64> {
-        self.index(tape).map(|at| tape.all[at].revision.main)
+        self.index(tape).map(|at| tape.all[at].revision().main)
     }
 
     fn receive(&mut self, event: &Event, tape: &Tape) {
         let at = self.index(tape).expect("an event that never was");
         let change = &tape.all[at];
-        let kind = if change.is_delete { EventType::Delete } else { EventType::Put };
+        let kind = if change.is_delete() { EventType::Delete } else { EventType::Put };
         assert_eq!(event.r#type(), kind);
-        assert_eq!(event.kv.as_ref(), Some(&change.kv), "{:?} known {}", self.request, self.known);
+        assert_eq!(
+            event.kv.as_ref(),
+            Some(&change.kv()),
+            "{:?} known {}",
+            self.request,
+            self.known
+        );
         self.cursor = at + 1;
-        self.known = self.known.max(change.revision.main);
-        let before = change.revision.main - 1;
-        let previous = tape.last(&change.kv.key, before).filter(|put| !put.is_delete);
+        self.known = self.known.max(change.revision().main);
+        let before = change.revision().main - 1;
+        let previous = tape.last(change.key(), before).filter(|put| !put.is_delete());
         match (&event.prev_kv, self.request.prev_kv) {
-            (Some(told), true) => assert_eq!(Some(told), previous.map(|put| &put.kv)),
+            (Some(told), true) => assert_eq!(Some(told), previous.map(|put| put.kv()).as_ref()),
             (Some(_), false) => panic!("nobody asked for the previous value"),
             (None, true) => assert!(previous.is_none() || before < tape.compact_revision()),
             (None, false) => {}

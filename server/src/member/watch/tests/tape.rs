@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::lease::{Lessor, LessorConfig};
@@ -37,9 +36,9 @@ pub enum Write {
 /// All changes ever, and which of them are still kept.
 pub struct Tape {
     /// In order, never shortened.
-    pub all: Vec<Arc<Change>>,
-    kept: Vec<Arc<Change>>,
-    versions: BTreeMap<Bytes, Vec<Arc<Change>>>,
+    pub all: Vec<Change>,
+    kept: Vec<Change>,
+    versions: BTreeMap<Bytes, Vec<Change>>,
     revision: i64,
     compact_revision: i64,
 }
@@ -58,12 +57,12 @@ impl Written for Tape {
     fn write(&mut self, writes: &[Write]) {
         let main = self.revision + 1;
         for write in writes {
-            let sub = self.all.iter().rev().take_while(|past| past.revision.main == main).count();
+            let sub = self.all.iter().rev().take_while(|past| past.revision().main == main).count();
             let (key, value) = match write {
                 Write::Put(key, value) => (key, Some(value)),
                 Write::Delete(key) => (key, None),
             };
-            let before = self.last(key, main).filter(|change| !change.is_delete);
+            let before = self.last(key, main).filter(|change| !change.is_delete());
             let kv = match (value, before) {
                 (None, None) => continue,
                 (None, Some(_)) => {
@@ -71,20 +70,14 @@ impl Written for Tape {
                 }
                 (Some(value), before) => KeyValue {
                     key: key.clone(),
-                    create_revision: before.map_or(main, |change| change.kv.create_revision),
+                    create_revision: before.map_or(main, |change| change.kv().create_revision),
                     mod_revision: main,
-                    version: before.map_or(0, |change| change.kv.version) + 1,
+                    version: before.map_or(0, |change| change.kv().version) + 1,
                     value: value.clone(),
                     lease: 0,
                 },
             };
-            let change = Arc::new(Change {
-                revision: Revision::new(main, sub as i64),
-                is_delete: value.is_none(),
-                kv,
-                digest: 0,
-                trail: 0,
-            });
+            let change = Change::new(Revision::new(main, sub as i64), value.is_none(), kv, 0);
             self.all.push(change.clone());
             self.kept.push(change.clone());
             self.versions.entry(key.clone()).or_default().push(change);
@@ -96,12 +89,12 @@ impl Written for Tape {
         assert!(self.compact_revision < revision && revision <= self.revision);
         self.compact_revision = revision;
         let kept = std::mem::take(&mut self.kept);
-        let newest = |change: &Arc<Change>| self.last(&change.kv.key, revision) == Some(change);
+        let newest = |change: &Change| self.last(change.key(), revision) == Some(change);
         self.kept = kept
             .into_iter()
             .filter(|change| {
-                let main = change.revision.main;
-                main >= revision || (newest(change) && !change.is_delete)
+                let main = change.revision().main;
+                main >= revision || (newest(change) && !change.is_delete())
             })
             .collect();
     }
@@ -109,9 +102,9 @@ impl Written for Tape {
 
 impl Tape {
     /// The newest change of a key at a revision, compacted or not.
-    pub fn last(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
+    pub fn last(&self, key: &[u8], revision: i64) -> Option<&Change> {
         let versions = self.versions.get(key)?;
-        let count = versions.partition_point(|change| change.revision.main <= revision);
+        let count = versions.partition_point(|change| change.revision().main <= revision);
         versions[..count].last()
     }
 }
@@ -125,23 +118,23 @@ impl History for Tape {
         self.compact_revision
     }
 
-    fn last_changes(&self) -> &[Arc<Change>] {
-        let newest = self.all.last().map_or(0, |change| change.revision.main);
-        let count = self.all.iter().rev().take_while(|past| past.revision.main == newest).count();
+    fn last_changes(&self) -> &[Change] {
+        let newest = self.all.last().map_or(0, |change| change.revision().main);
+        let count = self.all.iter().rev().take_while(|past| past.revision().main == newest).count();
         &self.all[self.all.len() - count..]
     }
 
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Arc<Change>> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         assert!(from_revision >= self.compact_revision, "history below compaction is not whole");
-        let first = self.kept.partition_point(|change| change.revision.main < from_revision);
+        let first = self.kept.partition_point(|change| change.revision().main < from_revision);
         self.kept[first..].iter()
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
         if revision < self.compact_revision {
             return None;
         }
-        self.last(key, revision).filter(|change| !change.is_delete)
+        self.last(key, revision).filter(|change| !change.is_delete())
     }
 }
 
@@ -188,15 +181,15 @@ impl History for Stored {
         self.store.compact_revision()
     }
 
-    fn last_changes(&self) -> &[Arc<Change>] {
+    fn last_changes(&self) -> &[Change] {
         self.store.last_changes()
     }
 
-    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Arc<Change>> {
+    fn events(&self, from_revision: i64) -> impl Iterator<Item = &Change> {
         self.store.events(from_revision)
     }
 
-    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Change>> {
+    fn kv_at(&self, key: &[u8], revision: i64) -> Option<&Change> {
         self.store.kv_at(key, revision)
     }
 }

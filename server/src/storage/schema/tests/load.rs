@@ -131,7 +131,7 @@ impl Written {
 }
 
 fn events(store: &Store, from: i64) -> Vec<Change> {
-    store.events(from).map(|change| Change::clone(change)).collect()
+    store.events(from).cloned().collect()
 }
 
 /// Everything that may be asked of both.
@@ -164,7 +164,7 @@ fn check_equal(written: &Written, context: &str) {
         if revision > store.compact_revision() {
             let (ours, theirs) = (events(&store, revision), events(&written.store, revision));
             let told = |changes: &[Change]| -> Vec<_> {
-                changes.iter().map(|c| (c.revision, c.is_delete, c.kv.clone())).collect()
+                changes.iter().map(|c| (c.revision(), c.is_delete(), c.kv())).collect()
             };
             assert_eq!(told(&ours), told(&theirs), "{context}, events from {revision}");
         }

@@ -1,0 +1,296 @@
+//! The histories of all keys, in the order of the keys; cloned in constant time.
+//!
+//! A copy-on-write B+ tree. A general-purpose persistent map took a hundred bytes for each key, and
+//! missed the cache on every level. The leaves here do not store keys, which their changes have,
+//! only the four bytes of each that follow the prefix that all share (Graefe and Larson, "B-tree
+//! indexes and CPU caches", 2001). Nodes are never merged; they go when they are empty.
+
+use std::iter::successors;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use super::history::History;
+use super::index_key::IndexKey;
+
+/// Keys in a leaf, and children of a branch. A write while a view is held copies that many.
+const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
+/// A leaf grows by this many slots: doubling would leave a third of them empty.
+const GROWTH: usize = 8;
+
+#[derive(Clone, Default)]
+pub(super) struct Index {
+    root: Arc<Node>,
+    len: usize,
+}
+
+impl Index {
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The leaf to which a key belongs, and the lower bound of the next leaf.
+    fn leaf(&self, key: &[u8]) -> (&Leaf, Option<&IndexKey>) {
+        let (mut node, mut next) = (&*self.root, None);
+        loop {
+            match node {
+                Node::Leaf(leaf) => return (leaf, next),
+                Node::Branch { bounds, children } => {
+                    let at = child_for(bounds, key);
+                    (node, next) = (&children[at], bounds.get(at).or(next));
+                }
+            }
+        }
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<&History> {
+        let (leaf, _) = self.leaf(key);
+        leaf.search(key).ok().map(|at| &leaf.histories[at])
+    }
+
+    pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
+        let mut node = &mut self.root;
+        loop {
+            match Arc::make_mut(node) {
+                Node::Leaf(leaf) => return leaf.search(key).ok().map(|at| &mut leaf.histories[at]),
+                Node::Branch { bounds, children } => node = &mut children[child_for(bounds, key)],
+            }
+        }
+    }
+
+    /// Adds the history of a key that has none.
+    pub(super) fn insert(&mut self, history: History) {
+        self.len += 1;
+        if let Some((bound, upper)) = Arc::make_mut(&mut self.root).insert(history) {
+            let children = vec![self.root.clone(), Arc::new(upper)];
+            self.root = Arc::new(Node::Branch { bounds: vec![bound], children });
+        }
+    }
+
+    /// Removes the history of a key that has one.
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        self.len -= 1;
+        Arc::make_mut(&mut self.root).remove(key);
+        while let Node::Branch { children, .. } = &*self.root
+            && let [only] = &children[..]
+        {
+            self.root = only.clone();
+        }
+    }
+
+    /// The histories from the key `start` up to `end`, ascending.
+    pub(super) fn range<'a, 'k>(
+        &'a self,
+        start: &'k [u8],
+        end: Bound<&'k [u8]>,
+    ) -> impl Iterator<Item = &'a History> + use<'a, 'k> {
+        let first = self.leaf(start);
+        let mut skipped = first.0.position(start);
+        successors(Some(first), |(_, next)| next.map(|bound| self.leaf(bound.bytes())))
+            .flat_map(move |(leaf, _)| &leaf.histories[std::mem::take(&mut skipped)..])
+            .take_while(move |history| {
+                RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), history.key())
+            })
+    }
+}
+
+#[derive(Clone)]
+enum Node {
+    Leaf(Leaf),
+    /// `bounds[i]` is the least key that `children[i + 1]` may hold.
+    Branch {
+        bounds: Vec<IndexKey>,
+        children: Vec<Arc<Node>>,
+    },
+}
+
+impl Default for Node {
+    fn default() -> Node {
+        Node::Leaf(Leaf::default())
+    }
+}
+
+fn child_for(bounds: &[IndexKey], key: &[u8]) -> usize {
+    bounds.partition_point(|bound| bound.bytes() <= key)
+}
+
+impl Node {
+    /// Returns the upper half and its lower bound if the node was split.
+    fn insert(&mut self, history: History) -> Option<(IndexKey, Node)> {
+        match self {
+            Node::Leaf(leaf) => {
+                leaf.insert(history);
+                let upper = (leaf.histories.len() > FANOUT).then(|| leaf.split())?;
+                Some((IndexKey::new(upper.histories[0].key()), Node::Leaf(upper)))
+            }
+            Node::Branch { bounds, children } => {
+                let at = child_for(bounds, history.key());
+                let (bound, upper) = Arc::make_mut(&mut children[at]).insert(history)?;
+                bounds.insert(at, bound);
+                children.insert(at + 1, Arc::new(upper));
+                let upper = (children.len() > FANOUT).then(|| Node::Branch {
+                    bounds: bounds.split_off(FANOUT / 2),
+                    children: children.split_off(FANOUT / 2),
+                })?;
+                Some((bounds.pop().expect("a bound lay between the halves"), upper))
+            }
+        }
+    }
+
+    /// Returns whether the node is empty now.
+    fn remove(&mut self, key: &[u8]) -> bool {
+        match self {
+            Node::Leaf(leaf) => {
+                leaf.remove(leaf.search(key).expect("the key is there"));
+                leaf.histories.is_empty()
+            }
+            Node::Branch { bounds, children } => {
+                let at = child_for(bounds, key);
+                if Arc::make_mut(&mut children[at]).remove(key) {
+                    children.remove(at);
+                    if !bounds.is_empty() {
+                        bounds.remove(at.saturating_sub(1));
+                    }
+                }
+                children.is_empty()
+            }
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+struct Leaf {
+    /// All keys agree in at least this many leading bytes.
+    prefix_len: usize,
+    /// The `head` of each key; ascending, with ties.
+    heads: Vec<u32>,
+    histories: Vec<History>,
+}
+
+impl Leaf {
+    fn of(mut histories: Vec<History>) -> Leaf {
+        histories.shrink_to_fit();
+        let (first, last) = (histories[0].key(), histories[histories.len() - 1].key());
+        let prefix_len = first.iter().zip(last).take_while(|(a, b)| a == b).count();
+        let heads = histories.iter().map(|history| head(history.key(), prefix_len)).collect();
+        Leaf { prefix_len, heads, histories }
+    }
+
+    /// Where a key is; or where it belongs, provided that it has the leaf's prefix.
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        let head = head(key, self.prefix_len);
+        // Not a binary search, whose cache misses would wait for each other.
+        let from = self.heads.iter().filter(|other| **other < head).count();
+        let ties = self.heads[from..].iter().take_while(|other| **other == head).count();
+        let found = self.histories[from..from + ties].binary_search_by(|it| it.key().cmp(key));
+        found.map(|at| from + at).map_err(|at| from + at)
+    }
+
+    fn prefix(&self) -> Option<&[u8]> {
+        self.histories.first().map(|first| &first.key()[..self.prefix_len])
+    }
+
+    /// How many keys are less than `key`.
+    fn position(&self, key: &[u8]) -> usize {
+        match self.prefix() {
+            Some(prefix) if key.starts_with(prefix) => self.search(key).unwrap_or_else(|at| at),
+            Some(prefix) if key > prefix => self.histories.len(),
+            _ => 0,
+        }
+    }
+
+    fn insert(&mut self, history: History) {
+        let key = history.key();
+        let at = self.position(key);
+        let has_prefix = self.prefix().is_some_and(|prefix| key.starts_with(prefix));
+        if self.histories.len() == self.histories.capacity() {
+            self.heads.reserve_exact(GROWTH);
+            self.histories.reserve_exact(GROWTH);
+        }
+        self.heads.insert(at, head(key, self.prefix_len));
+        self.histories.insert(at, history);
+        if !has_prefix {
+            *self = Leaf::of(std::mem::take(&mut self.histories));
+        }
+    }
+
+    fn remove(&mut self, at: usize) {
+        self.heads.remove(at);
+        self.histories.remove(at);
+        if self.histories.len() < self.histories.capacity() / 4 {
+            self.heads.shrink_to_fit();
+            self.histories.shrink_to_fit();
+        }
+    }
+
+    /// Keeps the lower half and returns the upper.
+    fn split(&mut self) -> Leaf {
+        let upper = self.histories.split_off(self.histories.len() / 2);
+        // Into a new vector: an allocator may keep all of one that is shrunk.
+        *self = Leaf::of(self.histories.to_vec());
+        Leaf::of(upper)
+    }
+}
+
+/// The four bytes of a key after a prefix, padded with zeros, as a number that orders like them.
+fn head(key: &[u8], prefix_len: usize) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| key.get(prefix_len + at).copied().unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use rand_chacha::ChaCha8Rng;
+    use rand_chacha::rand_core::{RngCore, SeedableRng};
+
+    use super::*;
+    use crate::mvcc::{Change, Revision};
+    use crate::proto::mvccpb::KeyValue;
+
+    /// Keys that are prefixes of each other, end in zeros, and share long beginnings.
+    fn draw_key(rng: &mut ChaCha8Rng) -> Vec<u8> {
+        let parts: [&[u8]; 5] = [b"\0", b"a", b"b", b"\xff", b"/registry/pods/"];
+        (0..rng.next_u32() % 7).flat_map(|_| parts[rng.next_u32() as usize % 5]).copied().collect()
+    }
+
+    fn assert_same(index: &Index, model: &BTreeSet<Vec<u8>>, rng: &mut ChaCha8Rng) {
+        let (start, last) = (draw_key(rng), draw_key(rng));
+        assert_eq!(index.len(), model.len());
+        assert_eq!(index.get(&start).map(History::key), model.get(&start).map(|key| &key[..]));
+        for end in [Bound::Unbounded, Bound::Included(&last[..]), Bound::Excluded(&last[..])] {
+            let range = (Bound::Included(&start[..]), end);
+            let expected = model
+                .iter()
+                .map(|key| &key[..])
+                .filter(|key| RangeBounds::<[u8]>::contains(&range, *key));
+            assert!(index.range(&start, end).map(History::key).eq(expected), "{range:?}");
+        }
+    }
+
+    #[test]
+    fn it_agrees_with_an_ordered_set_as_it_grows_and_empties_and_a_clone_stays_as_it_was() {
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
+        let (mut index, mut model) = (Index::default(), BTreeSet::new());
+        for _ in 0..2 {
+            let mut keys = Vec::new();
+            while keys.len() < 600 {
+                let key = draw_key(rng);
+                assert_eq!(index.get_mut(&key).is_some(), model.contains(&key));
+                if model.insert(key.clone()) {
+                    let kv = KeyValue { key: key.clone().into(), ..KeyValue::default() };
+                    index.insert(History::new(Change::new(Revision::default(), false, kv, 0)));
+                    keys.push(key);
+                    assert_same(&index, &model, rng);
+                }
+            }
+            let (view, seen) = (index.clone(), model.clone());
+            for key in keys {
+                index.remove(&key);
+                model.remove(&key);
+                assert_same(&index, &model, rng);
+            }
+            assert!(matches!(*index.root, Node::Leaf(_)));
+            assert!(view.range(&[], Bound::Unbounded).map(History::key).eq(seen));
+        }
+    }
+}

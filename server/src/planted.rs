@@ -170,6 +170,8 @@ defects! {
     LeaseGrantRace "lease.grant_race";
     /// A leader that was removed from a cluster of two confirms reads alone.
     ReadRemovedLeader "read.removed_leader";
+    /// A leader skips the round of heartbeats for a follower with which it is no quorum.
+    ReadDirectMinority "read.direct_minority";
     /// B58: every question for a read index has the same id.
     ReadReuseCtx "read.reuse_ctx";
     /// B58: reads that wait when the leader changes are served as if the old one had confirmed.

@@ -105,6 +105,9 @@ pub struct Config {
     /// Every flag as it was given or defaulted, for whoever listens and logs; empty when the
     /// settings do not come from flags.
     pub flags: Settings,
+    /// Whether a leader gives a follower its read index without a round of heartbeats where the two
+    /// are a quorum. etcd never does, so a simulation that is to predict etcd turns it off.
+    pub direct_follower_reads: bool,
     /// Planted defects; they have an effect only in a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -169,6 +172,7 @@ impl Default for Config {
             bcrypt_cost: 10,
             compat: CompatVersion::V3_6,
             flags: Settings::default(),
+            direct_follower_reads: true,
             planted: Planted::NONE,
         }
     }

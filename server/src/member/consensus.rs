@@ -152,6 +152,7 @@ pub(super) struct Consensus {
     unguarded: Vec<ReadState>,
     /// Questions of other members for a read index.
     questions: u64,
+    direct_follower_reads: bool,
     defect: Planted,
 }
 
@@ -222,6 +223,7 @@ impl Consensus {
             snapshots: Vec::new(),
             unguarded: Vec::new(),
             questions: 0,
+            direct_follower_reads: config.direct_follower_reads,
             defect: config.defect(),
         };
         consensus.draw_election_timeout();
@@ -331,6 +333,10 @@ impl Consensus {
             }
             self.questions += 1;
             questions::number(&mut message, self.questions);
+            if self.may_answer_directly(message.from) {
+                self.answer_directly(*message);
+                return Ok(());
+            }
         }
         if message.msg_type == MessageType::MsgAppendResponse && self.is_removed_leader() {
             return Ok(());

@@ -17,9 +17,11 @@ use crate::storage::database::{
 use crate::storage::schema;
 use crate::time::{Monotonic, Now};
 
-/// etcd's batch interval and batch limit (contract-cluster.md, section 8.1).
+/// etcd's batch interval (contract-cluster.md, section 8.1).
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-const BATCH_LIMIT: usize = 10_000;
+/// A tenth of etcd's limit: a row in flight holds its entry and its page in memory. Where the disk
+/// is too slow for that many commits, the driver joins the batches that wait.
+const BATCH_LIMIT: usize = 1_000;
 
 /// What may be on its way to the database before entries wait.
 const BACKLOG_BYTES_MAX: u64 = 64 * 1024 * 1024;

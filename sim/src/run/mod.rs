@@ -116,6 +116,7 @@ pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
     // A name that is no defect is the runner's to refuse.
+    settings.direct_follower_reads = options.direct_follower_reads();
     settings.planted = options.planted().unwrap_or_default();
     LoopWorld::new(settings)
 }

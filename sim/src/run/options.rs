@@ -55,6 +55,13 @@ pub const OPTIONS: &[Parameter] = &[
                   sync; or one in etcd's own file format; one of several is drawn by the seed",
     },
     Parameter {
+        name: "follower-reads",
+        kind: Kind::Words(&["heartbeat", "direct"]),
+        default: "heartbeat",
+        meaning: "how a leader confirms a follower's read: by a round of heartbeats, as etcd does, or \
+                  directly where the two are a quorum, as a detcd process does",
+    },
+    Parameter {
         name: "planted",
         kind: Kind::Text,
         default: "none",
@@ -146,6 +153,11 @@ impl Options {
     /// What travels between members, and between them and their clients.
     pub fn wire(&self) -> Wire {
         if self.settings.words("wire") == ["bytes"] { Wire::Bytes } else { Wire::Messages }
+    }
+
+    /// See `Config::direct_follower_reads`.
+    pub fn direct_follower_reads(&self) -> bool {
+        self.settings.words("follower-reads") == ["direct"]
     }
 
     /// How large a segment of a log is before the next one is begun, in bytes.

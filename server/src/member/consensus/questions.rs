@@ -7,7 +7,43 @@
 
 use raft::eraftpb::{Message, MessageType};
 
+use super::Consensus;
+use crate::planted::Defect;
+
 const NUMBER_BYTES: usize = size_of::<u64>();
+
+impl Consensus {
+    /// Whether this leader and the follower that asks are a quorum, as in a cluster of three.
+    ///
+    /// A read index is safe once a quorum is known to have been in no later term when the read
+    /// began (Ongaro's thesis, section 6.4). The leader vouches for itself by answering, and the
+    /// follower by accepting the answer, because raft drops messages of earlier terms. So a round
+    /// of heartbeats would add nothing, and two messages do the work of six.
+    pub(super) fn may_answer_directly(&self, follower: u64) -> bool {
+        let raft = &self.node.raft;
+        let is_quorum = || {
+            raft.prs().has_quorum(&[raft.id, follower].into_iter().collect())
+                || self.defect.is(Defect::ReadDirectMinority)
+        };
+        // A question of its own can come back to a member that has become leader since.
+        let is_follower = follower != raft.id && follower != raft::INVALID_ID;
+        self.direct_follower_reads && is_follower && raft.commit_to_current_term() && is_quorum()
+    }
+
+    pub(super) fn answer_directly(&mut self, question: Message) {
+        let raft = &mut self.node.raft;
+        let answer = Message {
+            msg_type: MessageType::MsgReadIndexResp,
+            from: raft.id,
+            to: question.from,
+            term: raft.term,
+            index: raft.raft_log.committed,
+            entries: question.entries,
+            ..Message::default()
+        };
+        raft.msgs.push(answer);
+    }
+}
 
 /// Gives a question a number that no other has.
 pub(super) fn number(question: &mut Message, number: u64) {

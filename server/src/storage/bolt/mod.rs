@@ -61,7 +61,7 @@ impl BoltOptions {
         map_bytes: 10 << 30,
         growth_bytes: 16 << 20,
         // New versions go to the end of the file's largest tree: what lies behind is seldom read.
-        cache_bytes: 1 << 20,
+        cache_bytes: 256 << 10,
         sequential: "key",
     };
 }

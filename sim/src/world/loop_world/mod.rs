@@ -121,6 +121,8 @@ pub struct Options {
     pub clients: LinkQuality,
     /// Bytes that a client's stream takes before the member must be told of more room.
     pub client_window_bytes: u64,
+    /// See `Config::direct_follower_reads`.
+    pub direct_follower_reads: bool,
     /// What travels over links.
     pub wire: Wire,
     /// Virtual processor time of a step; 0 for none.
@@ -149,6 +151,7 @@ impl Options {
             peers: near(),
             clients: near(),
             client_window_bytes: 64 * 1024,
+            direct_follower_reads: false,
             wire: Wire::Messages,
             step_ns: 0,
             work: (Duration::from_micros(10), Duration::from_micros(200)),

@@ -75,7 +75,11 @@ impl LoopWorld {
             self.refuse_what_waited(place);
         }
         let config = match (self.options.parse)(&launch.flags) {
-            Ok(config) => Config { planted: self.options.planted, ..config },
+            Ok(config) => Config {
+                planted: self.options.planted,
+                direct_follower_reads: self.options.direct_follower_reads,
+                ..config
+            },
             Err((exit, lines)) => {
                 for line in lines {
                     self.hosts[place].log(self.now, line);

@@ -178,6 +178,74 @@ python_packages() {
     get "$*" "$python" -m pip install "$@"
 }
 
+# syncobj_program VERSION: saves the program on standard input as $program for $python, which has
+# PySyncObj and a module `cluster`. Its network keeps the order of messages and loses none.
+syncobj_program() {
+    program=$work/program.py
+    cat >"$program"
+    cat >"$work/cluster.py" <<'END'
+import collections
+import itertools
+import time
+
+from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf
+from pysyncobj.node import Node
+from pysyncobj.transport import Transport
+
+OUTCOMES = {code: name for name, code in vars(FAIL_REASON).items() if name.isupper()}
+
+
+class Port(Transport):
+    def __init__(self, name, queues):
+        super().__init__(None, None, [])
+        self.name, self.queues = name, queues
+
+    def send(self, node, message):
+        self.queues[self.name, node.id].append(message)
+        return True
+
+
+class Cluster:
+    """One node for each letter of `names`, each with a replicated object of the given kind."""
+
+    def __init__(self, names, kind, **options):
+        self.queues = collections.defaultdict(collections.deque)
+        self.ports = {name: Port(name, self.queues) for name in names}
+        self.state = {name: kind() for name in names}
+        self.nodes, self.links = {}, set()
+        for name in names:
+            self.nodes[name] = SyncObj(
+                Node(name), [Node(other) for other in names if other != name],
+                SyncObjConf(autoTick=False, **options), [self.state[name]],
+                transport=self.ports[name])
+        self.connect(names)
+
+    def connect(self, names):
+        """Only these reach each other from now on. Other messages wait."""
+        self.links = set(itertools.permutations(names, 2))
+        for one, other in itertools.permutations(self.ports, 2):
+            if (one, other) in self.links:
+                self.ports[one]._onNodeConnected(Node(other))
+            else:
+                self.ports[one]._onNodeDisconnected(Node(other))
+
+    def run(self, names, rounds=100):
+        """Each round delivers one message on each link, and ticks the named nodes."""
+        for _ in range(rounds):
+            for sender, receiver in sorted(self.links):
+                if queue := self.queues[sender, receiver]:
+                    self.ports[receiver]._onMessageReceived(Node(sender), queue.popleft())
+            for name in names:
+                self.nodes[name].doTick()
+            time.sleep(0.005)
+
+    def elect(self, name):
+        self.run(name, 400)
+        assert self.nodes[name]._isLeader()
+END
+    python_packages "pysyncobj==$1"
+}
+
 # etcd_tool NAME VERSION: sets $tool to etcd, etcdctl or etcdutl of that version, built once.
 etcd_tool() {
     local module=go.etcd.io/etcd/$1/v3

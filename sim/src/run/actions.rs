@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use detsim_reports::record::Incident;
 
 use super::active_faults::ActiveFault;
-use super::member::{Excuse, Member, expand, launch};
+use super::member::{Excuse, expand, launch};
 use super::runner::{Runner, Stop};
 use crate::fault::{End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
@@ -222,8 +222,8 @@ impl Runner<'_> {
     }
 
     pub(super) fn note_healed(&mut self) {
-        let is_to_return = |member: &Member| member.is_downed || member.fails_to_write;
-        let is_hurt = self.active_faults.need_healing() || self.members.iter().any(is_to_return);
+        let is_hurt =
+            self.active_faults.need_healing() || self.members.iter().any(|member| member.is_downed);
         self.history.healed = (self.faults.any && !is_hurt).then(|| self.world.now());
     }
 
@@ -371,9 +371,7 @@ impl Runner<'_> {
             member.excuse = Excuse::None;
         }
         // What failed a process has ended it; what has not failed yet does so for the next.
-        let fails =
-            member.fails_to_write || self.active_faults.has_any(place, ActiveFault::refuses_writes);
-        if std::mem::take(&mut member.fails_to_read) || fails {
+        if self.active_faults.has_any(place, ActiveFault::fails_process) {
             member.excuse = Excuse::DiskFailed;
         }
         member.is_up = true;

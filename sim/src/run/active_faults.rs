@@ -151,6 +151,16 @@ impl ActiveFault {
         matches!(self, ActiveFault::Full | ActiveFault::ReadOnly)
     }
 
+    /// A disk's next write or sync fails.
+    pub const fn fails_next_write(self) -> bool {
+        matches!(self, ActiveFault::Error(ErrorOf::Write | ErrorOf::Sync))
+    }
+
+    /// A process that starts on the disk may exit with an I/O error.
+    pub const fn fails_process(self) -> bool {
+        self.refuses_writes() || matches!(self, ActiveFault::Error(_))
+    }
+
     /// Clocks drift or stand still.
     pub const fn is_drift(self) -> bool {
         matches!(self, ActiveFault::Rate(_) | ActiveFault::WallRate)
@@ -162,7 +172,7 @@ impl ActiveFault {
     }
 
     /// Ends with `recover`.
-    const fn ends_with_recovery(self) -> bool {
+    pub const fn ends_with_recovery(self) -> bool {
         self.impairs_disk() || matches!(self, ActiveFault::Error(_))
     }
 
@@ -170,7 +180,8 @@ impl ActiveFault {
     const fn needs_healing(self) -> bool {
         let is_of_process =
             matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::Trap);
-        is_of_process || self.impairs_link() || self.impairs_disk() || self.is_drift()
+        let is_of_disk = self.impairs_disk() || self.fails_next_write();
+        is_of_process || is_of_disk || self.impairs_link() || self.is_drift()
     }
 }
 
@@ -278,7 +289,11 @@ impl ActiveFaults {
 
     /// What was to make a process fail has done so.
     pub fn failed(&mut self, place: usize) {
-        self.end(Subject::Member(place), |it| matches!(it, ActiveFault::Error(_)));
+        // A full or read-only disk refuses a write first: the injected error may still be pending.
+        let is_refusing = self.has_any(place, ActiveFault::refuses_writes);
+        self.end(Subject::Member(place), |it| {
+            matches!(it, ActiveFault::Error(_)) && !(is_refusing && it.fails_next_write())
+        });
     }
 
     /// A process runs from now on.

@@ -109,28 +109,25 @@ impl Runner<'_> {
         self.world.disk(place, fault)?;
         let member = &mut self.members[place];
         match fault {
-            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
+            DiskFault::SyncLatency(_)
+            | DiskFault::Bandwidth(_)
+            | DiskFault::Hang
+            | DiskFault::ReadError => {}
             DiskFault::SyncsLie
             | DiskFault::NamesLie
             | DiskFault::LostWrite
             | DiskFault::MisdirectedWrite => member.loses_synced_on_power_loss = true,
-            DiskFault::ReadError => member.fails_to_read = true,
             DiskFault::Remember => member.is_remembered = true,
             DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::TearLogTail => {
                 member.is_intact = false;
             }
-            DiskFault::Full | DiskFault::ReadOnly => {
+            DiskFault::Full | DiskFault::ReadOnly | DiskFault::WriteError => {
                 member.excuse = Excuse::DiskFailed;
             }
             // What could not be synced may be read again, and is gone with the power.
             DiskFault::SyncError => {
                 member.excuse = Excuse::DiskFailed;
-                member.fails_to_write = true;
                 member.loses_synced_on_power_loss = true;
-            }
-            DiskFault::WriteError => {
-                member.excuse = Excuse::DiskFailed;
-                member.fails_to_write = true;
             }
             DiskFault::CorruptLogMiddle | DiskFault::Rot => {
                 member.is_intact = false;
@@ -193,10 +190,8 @@ impl Runner<'_> {
         }
         self.active_faults.end_where(|what, _| what.impairs_link());
         for place in 0..self.members.len() {
-            let member = &mut self.members[place];
-            member.is_remembered = false;
-            let is_impaired = self.active_faults.has_any(place, ActiveFault::impairs_disk);
-            if is_impaired || member.fails_to_read || member.fails_to_write {
+            self.members[place].is_remembered = false;
+            if self.active_faults.has_any(place, ActiveFault::ends_with_recovery) {
                 self.act_disk(place, &DiskFault::Recover)?;
             }
             if self.active_faults.has_any(place, ActiveFault::is_drift) {

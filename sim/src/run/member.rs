@@ -55,10 +55,6 @@ pub struct Member {
     pub is_downed: bool,
     /// The moment to come at which it is to be killed.
     pub trap: Option<Trap>,
-    /// Its next read fails.
-    pub fails_to_read: bool,
-    /// Its next write or sync fails.
-    pub fails_to_write: bool,
     /// Its disk holds everything that it has promised.
     pub is_intact: bool,
     /// The next power loss takes some of that away.
@@ -104,8 +100,6 @@ impl Member {
             restart: None,
             is_downed: false,
             trap: None,
-            fails_to_read: false,
-            fails_to_write: false,
             is_intact: true,
             loses_synced_on_power_loss: false,
             is_remembered: false,
@@ -164,8 +158,7 @@ impl Member {
             let was_full = faults.has(place, ActiveFault::Full);
             self.excuse = if was_full { Excuse::DiskWasFull } else { Excuse::None };
         }
-        self.fails_to_read = false;
-        if std::mem::take(&mut self.fails_to_write) && self.is_up {
+        if faults.has_any(place, ActiveFault::fails_next_write) && self.is_up {
             self.excuse = Excuse::None;
             self.loses_synced_on_power_loss = false;
         }

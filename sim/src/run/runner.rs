@@ -9,7 +9,7 @@ use detsim_reports::record::{
 };
 
 use super::actions::{Faults, Source};
-use super::active_faults::{ActiveFault, ActiveFaults};
+use super::active_faults::ActiveFaults;
 use super::asked::Asked;
 use super::kept::{KEPT_MAX_GB, Kept};
 use super::member::{Excuse, Member, Role};
@@ -492,8 +492,6 @@ impl<'w> Runner<'w> {
                 || member.role == Role::Removed;
             member.exit = Some(self.history.exits.len());
             member.is_downed |= member.excuse == Excuse::DiskFailed;
-            // Space, or leave to write, is asked for first: the error may be still to come.
-            member.fails_to_write &= self.active_faults.has_any(place, ActiveFault::refuses_writes);
             self.active_faults.failed(place);
             self.history.exits.push(ProcessExit {
                 at,

@@ -3,23 +3,28 @@
 //! clock, no checking: the floor under every simulated figure.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
 use detcd::api::Request;
 use detcd::config::Config;
+use detcd::driver::disk::{DiskEvent, DiskQueue};
+use detcd::driver::open::{OpenSettings, Opened, open};
 use detcd::id::{MemberId, RequestId};
+use detcd::member::Member;
 use detcd::member::io::{CallOptions, Input, Output, Outputs, PeerCallError, PeerChange};
-use detcd::member::{DiskImage, Member};
 use detcd::proto::etcdserverpb as pb;
+use detcd::storage::backend::LogStore;
+use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
-use detcd::storage::wal::{LogWriter, WalSettings};
+use detcd::storage::wal::WalSettings;
 use detcd::time::{Monotonic, Now, Wall};
 
 struct Room {
     members: Vec<Member>,
-    logs: Vec<LogWriter>,
+    logs: Vec<(DiskQueue, LogStore)>,
     inputs: VecDeque<(usize, Input)>,
     out: Outputs,
     now: u64,
@@ -44,19 +49,17 @@ impl Room {
         for place in 0..size {
             let config = Config {
                 name: format!("n{}", place + 1),
+                data_dir: "data".to_owned(),
                 initial_cluster: listed.join(","),
                 initial_advertise_peer_urls: vec![url(place)],
                 ..Config::default()
             };
-            let disk = MemoryDisk::new();
-            let (writer, _, _) = LogWriter::open(
-                std::sync::Arc::new(disk),
-                "member/wal",
-                WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
-            )
-            .expect("an empty disk");
-            room.logs.push(writer);
-            let image = DiskImage::default();
+            let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+            let wal = WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD };
+            let settings = OpenSettings { engine: None, wal, locate: str::to_owned };
+            let Opened { image, log, .. } =
+                open(&disk, &config, &settings, &mut Vec::new()).expect("an empty disk");
+            room.logs.push((DiskQueue::default(), log));
             let seed = [place as u8 + 1; 32];
             let member = Member::start(config, seed, image, room.time(), &mut room.out);
             room.members.push(member);
@@ -126,13 +129,7 @@ impl Room {
                         self.inputs.push_back((target, Input::Raft { from, message }));
                     }
                 }
-                Output::Log(staged) => {
-                    let log = &mut self.logs[place];
-                    log.append(staged.number(), staged.write()).expect("memory takes it");
-                    let receipt = log.commit().expect("memory takes it");
-                    let durable = staged.release(receipt);
-                    self.inputs.push_back((place, Input::LogDurable(durable)));
-                }
+                Output::Log(staged) => self.logs[place].0.log(staged),
                 Output::Peers(PeerChange::Add { id, .. }) => {
                     self.inputs.push_back((place, Input::PeerActive(id)));
                 }
@@ -144,6 +141,20 @@ impl Room {
                 }
                 _ => {}
             }
+        }
+        self.write_log(place);
+    }
+
+    /// Does the jobs that the driver has for a member's log.
+    fn write_log(&mut self, place: usize) {
+        let (queue, log) = &mut self.logs[place];
+        let mut events = Vec::new();
+        while let Some(job) = queue.next_log() {
+            queue.log_done(log.perform(job).expect("memory takes it"), &mut events);
+        }
+        for event in events {
+            let DiskEvent::Tell(input) = event else { panic!("there is no database: {event:?}") };
+            self.inputs.push_back((place, input));
         }
     }
 }

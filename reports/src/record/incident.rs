@@ -46,6 +46,8 @@ pub enum Mark {
     Started(usize),
     /// It does not run any more.
     Ended(usize),
+    /// A tool that worked on its data directory was killed, or lost its power.
+    ToolKilled(usize),
     /// What was on the disk of the member at this place is gone.
     Wiped(usize),
     /// Its data directory was made from a saved snapshot.
@@ -98,6 +100,7 @@ impl Mark {
             Mark::Started(_)
             | Mark::Ended(_)
             | Mark::Wiped(_)
+            | Mark::ToolKilled(_)
             | Mark::Restored(_)
             | Mark::Elsewhere(_)
             | Mark::PowerLost(_)

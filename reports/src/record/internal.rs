@@ -75,6 +75,13 @@ pub struct Imported {
 pub enum MembershipChange {
     /// A new member, a voter or a learner.
     Add(MemberEntry),
+    /// A new member of which only the ID is recorded, such as a founder of a restored cluster.
+    AddById {
+        /// Who.
+        member: u64,
+        /// Whether it is a learner.
+        is_learner: bool,
+    },
     /// A learner becomes a voter.
     Promote(u64),
     /// A member goes for good.

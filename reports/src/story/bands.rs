@@ -14,7 +14,9 @@ pub struct Band {
     pub to: Option<u64>,
     /// `network`, `down`, `pause`, `process`, `disk`, `clock`, or `moment` for what is no fault.
     pub kind: &'static str,
-    /// The incident that began it.
+    /// The position in the history of the incident that began it.
+    pub incident: usize,
+    /// That incident's text.
     pub what: String,
     /// The incident that ended it.
     pub ended_by: String,
@@ -29,16 +31,16 @@ pub fn bands(run: &RunRecord, lives: &Lives) -> Vec<Band> {
     let mut bands = Vec::new();
     // Places of the bands of faults that last.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for incident in &run.history.incidents {
+    for (position, incident) in run.history.incidents.iter().enumerate() {
         for mark in &incident.marks {
             match mark {
                 Mark::Begins(fault) => {
                     open.insert(fault.id, bands.len());
-                    bands.push(band(incident, fault));
+                    bands.push(band(position, incident, fault));
                 }
                 Mark::Happens { fault, effect } => {
                     let (to, effect) = (Some(incident.at.0), effect.clone());
-                    bands.push(Band { to, effect, ..band(incident, fault) });
+                    bands.push(Band { to, effect, ..band(position, incident, fault) });
                 }
                 Mark::Ends { fault, effect, .. } => {
                     let Some(place) = open.remove(fault) else { continue };
@@ -50,7 +52,7 @@ pub fn bands(run: &RunRecord, lives: &Lives) -> Vec<Band> {
                 _ => {}
             }
         }
-        bands.extend(down(incident, lives));
+        bands.extend(down(position, incident, lives));
     }
     for (fault, effect) in &run.history.unended {
         if let Some(place) = open.get(fault) {
@@ -60,7 +62,7 @@ pub fn bands(run: &RunRecord, lives: &Lives) -> Vec<Band> {
     bands
 }
 
-fn band(incident: &Incident, fault: &Fault) -> Band {
+fn band(position: usize, incident: &Incident, fault: &Fault) -> Band {
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
     let mut members: Vec<usize> = fault.members.iter().copied().chain(ends).collect();
     members.sort_unstable();
@@ -69,6 +71,7 @@ fn band(incident: &Incident, fault: &Fault) -> Band {
         from: incident.at.0,
         to: None,
         kind: name(fault.kind),
+        incident: position,
         what: incident.what.clone(),
         ended_by: String::new(),
         members,
@@ -77,7 +80,7 @@ fn band(incident: &Incident, fault: &Fault) -> Band {
 }
 
 /// Processes that ended, until all of them run again.
-fn down(incident: &Incident, lives: &Lives) -> Option<Band> {
+fn down(position: usize, incident: &Incident, lives: &Lives) -> Option<Band> {
     let ended = |mark: &Mark| match mark {
         Mark::Ended(place) => Some(*place),
         _ => None,
@@ -91,7 +94,7 @@ fn down(incident: &Incident, lives: &Lives) -> Option<Band> {
     }
     let ended_by = if to.is_some() { "started again".to_owned() } else { String::new() };
     let (what, effect) = (incident.what.clone(), Effect::new());
-    Some(Band { from, to, kind: "down", what, ended_by, members, effect })
+    Some(Band { from, to, kind: "down", incident: position, what, ended_by, members, effect })
 }
 
 const fn name(kind: FaultKind) -> &'static str {

@@ -83,7 +83,7 @@ fn names(run: &RunRecord, places: &[usize]) -> String {
 /// processes by their end.
 pub fn faults(bands: &[Band]) -> Vec<Event> {
     let ends = |band: &Band| {
-        let same = |it: &&Band| it.kind == "down" && (it.from, &it.what) == (band.from, &band.what);
+        let same = |it: &&Band| it.kind == "down" && it.incident == band.incident;
         band.kind != "down" && bands.iter().any(|it| same(&it))
     };
     let told = bands.iter().filter(|band| band.kind != "moment" && !ends(band));

@@ -22,12 +22,12 @@ pub fn needs(run: &RunRecord) -> String {
     let ran = lives.0.iter().filter(|life| life.iter().any(|it| it.state != State::Down)).count();
     let mut parts = vec![count(ran as u64, "member", "members")];
     let bands = bands(run, &lives);
-    let ends: BTreeSet<(u64, &str)> =
-        bands.iter().filter(|it| it.kind == "down").map(|it| (it.from, it.what.as_str())).collect();
+    let ends: BTreeSet<usize> =
+        bands.iter().filter(|it| it.kind == "down").map(|it| it.incident).collect();
     let mut kinds: BTreeMap<&str, Vec<&Band>> = BTreeMap::new();
     for band in &bands {
         // What ended a process is told by its end.
-        if band.kind == "down" || !ends.contains(&(band.from, band.what.as_str())) {
+        if band.kind == "down" || !ends.contains(&band.incident) {
             kinds.entry(band.kind).or_default().push(band);
         }
     }

@@ -2,8 +2,8 @@
 
 use detsim_reports::record::{
     Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultKind, Header, History,
-    Incident, Internals, KeyValue, Mark, MemberName, OpId, Operation, Outcome, Put, Range,
-    RangeReply, Reply, Restored, Time, WatchMessage, Watched,
+    Incident, Internals, KeyValue, Mark, MemberName, MembershipChange, OpId, Operation, Outcome,
+    Put, Range, RangeReply, Reply, Restored, Time, WatchMessage, Watched,
 };
 
 /// A history, and the log beside it.
@@ -133,7 +133,8 @@ impl Script {
 
     /// The first entry of the restored cluster's log: its only founder.
     pub fn founded(&mut self, at: u64) {
-        let command = Command::ConfChange { what: "add 1".to_owned(), change: None };
+        let change = Some(MembershipChange::AddById { member: 1, is_learner: false });
+        let command = Command::ConfChange { what: "add 1".to_owned(), change };
         self.restored_entry(at, command, None);
     }
 

@@ -209,9 +209,8 @@ fn end(record: &RunRecord) -> Option<&Incident> {
 
 /// Whether the member of the point ended.
 fn has_crashed(record: &RunRecord) -> bool {
-    end(record).is_some_and(|incident| {
-        incident.what.starts_with("kill ") || incident.what.starts_with("power-loss ")
-    })
+    let is_crash = |mark: &Mark| matches!(mark, Mark::Ended(_) | Mark::ToolKilled(_));
+    end(record).is_some_and(|incident| incident.marks.iter().any(is_crash))
 }
 
 /// Holds a point's run against the one in which nobody ended.

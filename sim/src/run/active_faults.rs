@@ -307,6 +307,11 @@ impl ActiveFaults {
         self.marks.push(Mark::Ended(place));
     }
 
+    /// A tool was killed while it worked on a data directory.
+    pub fn tool_killed(&mut self, place: usize) {
+        self.marks.push(Mark::ToolKilled(place));
+    }
+
     /// What was on a disk is gone from now on.
     pub fn wiped(&mut self, place: usize) {
         self.marks.push(Mark::Wiped(place));

@@ -184,6 +184,7 @@ impl Runner<'_> {
             return false;
         }
         let (trap, what) = self.take_trap(place);
+        self.active_faults.tool_killed(place);
         self.restoring = Some((place, Some(Ending::Killed(trap.and_then(|trap| trap.back)))));
         let what = format!("{what} {}, where a tool was at work", self.members[place].name);
         self.incident(vec![place], what);

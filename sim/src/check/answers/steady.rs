@@ -196,6 +196,7 @@ impl<'a> Now<'a> {
             Mark::Begins(_)
             | Mark::Ends { .. }
             | Mark::Wiped(_)
+            | Mark::ToolKilled(_)
             | Mark::Restored(_)
             | Mark::Elsewhere(_)
             | Mark::PowerLost(_)

@@ -85,11 +85,7 @@ impl Log {
                     members.configure(entry.index, change, rules)
                 }
                 Command::ConfChange { what, change: None } => {
-                    let (id, is_learner) = founder(what)
-                        .ok_or_else(|| format!("entry {} is `{what}`", entry.index))?;
-                    let known = Known { is_learner, ..Known::default() };
-                    members.members.insert(id, known);
-                    Some(Change::Add(id))
+                    return Err(format!("entry {} is `{what}`", entry.index));
                 }
                 Command::Attributes { member, name, client_urls } => {
                     members.publish(*member, name, client_urls)
@@ -129,16 +125,6 @@ impl Log {
     }
 }
 
-/// A member that the log begins with, of which only the identity is recorded.
-fn founder(what: &str) -> Option<(u64, bool)> {
-    let id = what.strip_prefix("add ")?;
-    let (id, is_learner) = match id.strip_prefix("learner ") {
-        Some(id) => (id, true),
-        None => (id, false),
-    };
-    Some((u64::from_str_radix(id, 16).ok()?, is_learner))
-}
-
 impl Members {
     /// Carries out a change, or leaves the list as it is.
     fn configure(
@@ -150,7 +136,9 @@ impl Members {
         let id = match change {
             MembershipChange::Add(entry) => entry.id,
             MembershipChange::Promote(id) | MembershipChange::Remove(id) => *id,
-            MembershipChange::Update { member, .. } => *member,
+            MembershipChange::AddById { member, .. } | MembershipChange::Update { member, .. } => {
+                *member
+            }
         };
         if self.removed.contains(&id) {
             return None;
@@ -171,6 +159,10 @@ impl Members {
                     is_learner: entry.is_learner,
                 };
                 self.members.insert(id, known);
+                Some(Change::Add(id))
+            }
+            &MembershipChange::AddById { is_learner, .. } => {
+                self.members.insert(id, Known { is_learner, ..Known::default() });
                 Some(Change::Add(id))
             }
             MembershipChange::Promote(_) => {

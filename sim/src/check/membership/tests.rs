@@ -242,7 +242,8 @@ fn founders_of_which_only_the_identity_is_recorded_may_have_any_url() {
     let mut script = Script::new();
     for id in 1..=2 {
         let what = format!("add {id:x}");
-        script.entry(1, Command::ConfChange { what, change: None }, None);
+        let change = Some(MembershipChange::AddById { member: id, is_learner: false });
+        script.entry(1, Command::ConfChange { what, change }, None);
     }
     list(&mut script, 10, 20, false, voters(&[1, 2]));
     assert_eq!(rules(&script), Vec::<String>::new());

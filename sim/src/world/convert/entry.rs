@@ -79,15 +79,19 @@ struct Context {
     is_promote: bool,
 }
 
-/// What a configuration change asks for; `None` where its context does not tell.
+/// What a configuration change asks for; `None` for an update without a readable context.
 fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
     use raftpb::ConfChangeType as Kind;
     let member = change.node_id();
     if change.r#type() == Kind::ConfChangeRemoveNode {
         return Some(MembershipChange::Remove(member));
     }
-    let context = serde_json::from_slice(change.context.as_deref()?);
-    let context: Context = context.ok().filter(|context: &Context| context.id == member)?;
+    let context = serde_json::from_slice(change.context.as_deref().unwrap_or_default());
+    let Some(context) = context.ok().filter(|context: &Context| context.id == member) else {
+        let is_learner = change.r#type() == Kind::ConfChangeAddLearnerNode;
+        let is_addition = is_learner || change.r#type() == Kind::ConfChangeAddNode;
+        return is_addition.then_some(MembershipChange::AddById { member, is_learner });
+    };
     let peer_urls = context.peer_urls.unwrap_or_default();
     Some(match change.r#type() {
         Kind::ConfChangeUpdateNode => MembershipChange::Update { member, peer_urls },

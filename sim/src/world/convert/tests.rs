@@ -121,7 +121,8 @@ fn other_entries_are_told_in_words() {
     };
     let decoded = decode_conf_change(&Bytes::from(change.encode_to_vec()));
     let what = "add learner ab".to_owned();
-    assert_eq!(decoded.command, Command::ConfChange { what, change: None });
+    let change = Some(MembershipChange::AddById { member: 0xab, is_learner: true });
+    assert_eq!(decoded.command, Command::ConfChange { what, change });
     assert_eq!(decoded.id, 3);
 }
 
@@ -163,7 +164,9 @@ fn what_a_configuration_change_asks_for_is_told() {
         Some(MembershipChange::Update { member: 0xab, peer_urls: urls })
     );
     assert_eq!(told(Kind::ConfChangeRemoveNode, ""), Some(MembershipChange::Remove(0xab)));
-    assert_eq!(told(Kind::ConfChangeAddNode, r#"{"id":172}"#), None);
+    let by_id = MembershipChange::AddById { member: 0xab, is_learner: false };
+    assert_eq!(told(Kind::ConfChangeAddNode, r#"{"id":172}"#), Some(by_id));
+    assert_eq!(told(Kind::ConfChangeUpdateNode, r#"{"id":172}"#), None);
 }
 
 #[test]

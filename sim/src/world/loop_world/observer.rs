@@ -15,7 +15,7 @@ use detcd::storage::log::{EntryKind, LogEntry};
 use detcd::time::Monotonic;
 use detsim_reports::record::{
     Applied, Call, Command, Committed, FileFigures, Imported, Internals, LogFigures, Measured,
-    OpId, RaftRole, RaftState, Ready, Repair, Sample, Time, VoteSent,
+    MembershipChange, OpId, RaftRole, RaftState, Ready, Repair, Sample, Time, VoteSent,
 };
 
 use super::host::{Process, Stage};
@@ -122,13 +122,14 @@ impl Observer {
             return;
         }
         for (index, voter) in (1..).zip(voters) {
+            let change = Some(MembershipChange::AddById { member: voter.0, is_learner: false });
             self.internals.committed.push(Committed {
                 at: Time(seen.at),
                 cluster: seen.identity.1.0,
                 era: seen.era,
                 index,
                 term,
-                command: Command::ConfChange { what: format!("add {voter}"), change: None },
+                command: Command::ConfChange { what: format!("add {voter}"), change },
                 op: None,
             });
         }

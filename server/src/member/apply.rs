@@ -8,12 +8,14 @@ use std::time::Duration;
 use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
+use super::Server;
 use super::consensus::to_log_entry;
 use super::io::{Note, Output, Outputs};
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};
 use crate::config::CompatVersion;
+use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
 use crate::report::Level;
@@ -23,10 +25,51 @@ use crate::time::{Monotonic, Now};
 /// What came of an entry, for who waits for it.
 pub(super) type Answer = Result<Option<Response>, ApiError>;
 
+/// The last entry that was applied. Only an entry or a snapshot moves it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AppliedPosition {
+    index: u64,
+    term: u64,
+    /// What was committed when the member started.
+    replayed_to: u64,
+}
+
+impl AppliedPosition {
+    pub fn new(snapshot: &SnapshotMark, replayed_to: u64) -> AppliedPosition {
+        AppliedPosition { index: snapshot.index, term: snapshot.term, replayed_to }
+    }
+
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    /// The index of the entry that is being applied, or is next.
+    pub fn next_index(&self) -> u64 {
+        self.index + 1
+    }
+
+    /// Whether an earlier process of this member may have applied the entry at this index.
+    pub fn is_replayed(&self, index: u64) -> bool {
+        index <= self.replayed_to
+    }
+
+    pub fn skip_to(&mut self, snapshot: &SnapshotMark) {
+        (self.index, self.term) = (snapshot.index, snapshot.term);
+    }
+
+    fn advance(&mut self, entry: &Entry) {
+        (self.index, self.term) = (entry.index, entry.term);
+    }
+}
+
 impl Server {
     /// Applies one entry.
     pub(super) fn apply(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
-        assert_eq!(entry.index, self.applied + 1, "unexpected committed entry index");
+        assert_eq!(entry.index, self.applied.next_index(), "unexpected committed entry index");
         if entry.index <= self.persistence.consistent_index() {
             return self.apply_again(entry, now, out);
         }
@@ -40,8 +83,7 @@ impl Server {
                 "unknown entry type; must be either EntryNormal or EntryConfChange".to_owned(),
             ),
         }
-        self.applied = entry.index;
-        self.applied_term = entry.term;
+        self.applied.advance(entry);
         self.record_rows();
         let is_uncounted =
             self.config.defect().is(Defect::AuthNoCi) && self.state.auth.revision() != users_before;
@@ -61,8 +103,7 @@ impl Server {
     /// The database has the effects of this entry already. Only a member that finds its own removal
     /// has something to do.
     fn apply_again(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
-        self.applied = entry.index;
-        self.applied_term = entry.term;
+        self.applied.advance(entry);
         if entry.entry_type == EntryType::EntryConfChange
             && let Ok(change) = raftpb::ConfChange::decode(entry.data.clone())
             && change.r#type() == raftpb::ConfChangeType::ConfChangeRemoveNode
@@ -80,7 +121,7 @@ impl Server {
 
     /// The first entry of a term carries nothing; it says that the leader's log is committed.
     fn apply_new_term(&mut self, now: Now, out: &mut Outputs) {
-        let action = self.reads.first_commit_in_term(now.monotonic);
+        let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
             let text = "first commit in current term: resending ReadIndex request";
             self.log(Level::Info, text, out);
@@ -89,7 +130,7 @@ impl Server {
         if self.consensus.is_leader() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, extend);
-            self.versions.check_now();
+            self.upkeep.versions.check_now();
         }
     }
 
@@ -104,7 +145,7 @@ impl Server {
         // 3.5 answers nobody who asks for a downgrade: who did waits until the time is up.
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
-        let waiter = if is_unanswered { None } else { self.proposals.take(id) };
+        let waiter = if is_unanswered { None } else { self.waiting.proposals.take(id) };
         if self.config.defect().is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
             && let Command::Txn(txn) = &mut command
@@ -133,7 +174,7 @@ impl Server {
         }
         let is_overlooked = matches!(&command, Command::Txn(txn) if self.state.overlooks(txn));
         let has_space = is_overlooked || self.has_space(command.cost());
-        let (identity, config, index) = (self.identity, &self.config, self.applied + 1);
+        let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let Applied { answer, lines, consequence } = self.state.apply(command, &by);
         out.spend(self.state.store.take_units());
@@ -148,7 +189,8 @@ impl Server {
     /// Where no database is kept, what one would hold is applied once more: without the checkpoints
     /// that it would not hold.
     fn has_forgotten_checkpoints(&self) -> bool {
-        let is_replaying = !self.persistence.keeps() && self.applied < self.replayed_to;
+        let is_replaying =
+            !self.persistence.keeps() && self.applied.is_replayed(self.applied.next_index());
         is_replaying && !self.state.keeps_checkpoints(&self.config)
     }
 
@@ -159,7 +201,7 @@ impl Server {
             Consequence::Compacting { is_physical } => {
                 self.persistence.hurry();
                 if is_physical {
-                    self.removal.is_awaited_at(self.applied + 1);
+                    self.waiting.removal.is_awaited_at(self.applied.next_index());
                 }
             }
             Consequence::VersionSet(before) => {

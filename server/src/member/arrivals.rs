@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{CallOptions, Credentials, Input, Output, Outputs, PeerCall};
 use super::places::Place;
-use super::server::Server;
 use crate::api::ApiError;
 use crate::auth::Tokens;
 use crate::id::{RequestId, StreamId};
@@ -86,35 +86,37 @@ fn given_at(options: &CallOptions) -> Option<u64> {
 impl Server {
     /// Keeps an input that has to wait, and gives back any other.
     pub(super) fn arrive(&mut self, input: Input, now: Now, out: &mut Outputs) -> Option<Input> {
-        if !self.state.auth.is_enabled() && self.arrivals.waiting.is_empty() {
+        if !self.state.auth.is_enabled() && self.waiting.arrivals.waiting.is_empty() {
             return Some(input);
         }
-        let Some((index, until)) = self.arrivals.wait(&input, self.applied, now.monotonic) else {
+        let Some((index, until)) =
+            self.waiting.arrivals.wait(&input, self.applied.index(), now.monotonic)
+        else {
             return Some(input);
         };
         let is_first = matches!(
             input,
             Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
         );
-        if is_first && self.arrivals.waiting.len() >= WAITING_MAX {
+        if is_first && self.waiting.arrivals.waiting.len() >= WAITING_MAX {
             return Some(input);
         }
-        if self.arrivals.waiting.len() >= WAITING_MAX + MESSAGES_MAX {
-            for arrival in std::mem::take(&mut self.arrivals.waiting) {
+        if self.waiting.arrivals.waiting.len() >= WAITING_MAX + MESSAGES_MAX {
+            for arrival in std::mem::take(&mut self.waiting.arrivals.waiting) {
                 self.accept(now, arrival.input, out);
             }
             return Some(input);
         }
         if let Input::Request { id, .. } = input {
-            self.places.enter(Some(id), Place::Arrival);
+            self.waiting.places.enter(Some(id), Place::Arrival);
         }
-        self.arrivals.waiting.push_back(Arrival { index, until, input });
+        self.waiting.arrivals.waiting.push_back(Arrival { index, until, input });
         None
     }
 
     /// The member stops.
     pub(super) fn arrivals_fail(&mut self, error: ApiError, out: &mut Outputs) {
-        for arrival in std::mem::take(&mut self.arrivals.waiting) {
+        for arrival in std::mem::take(&mut self.waiting.arrivals.waiting) {
             match arrival.input {
                 Input::Request { id, .. } => self.reply(id, Err(error), out),
                 Input::StreamOpen { id, .. } => {
@@ -128,14 +130,15 @@ impl Server {
 
     /// Serves those who have waited long enough.
     pub(super) fn let_in(&mut self, now: Now, out: &mut Outputs) {
-        if self.arrivals.waiting.is_empty() {
+        if self.waiting.arrivals.waiting.is_empty() {
             return;
         }
-        let is_due =
-            |arrival: &Arrival| arrival.index <= self.applied || arrival.until <= now.monotonic;
-        let waiting = std::mem::take(&mut self.arrivals.waiting);
+        let is_due = |arrival: &Arrival| {
+            arrival.index <= self.applied.index() || arrival.until <= now.monotonic
+        };
+        let waiting = std::mem::take(&mut self.waiting.arrivals.waiting);
         let (due, waiting) = waiting.into_iter().partition(is_due);
-        self.arrivals.waiting = waiting;
+        self.waiting.arrivals.waiting = waiting;
         for arrival in due {
             self.accept(now, arrival.input, out);
         }

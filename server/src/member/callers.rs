@@ -3,10 +3,11 @@
 //! What an entry needs is judged where it is applied (`state/rights`), what a read needs when it is
 //! served, and the rest here, when a request arrives.
 
+use super::Server;
 use super::contests::keys_of;
 use super::io::Credentials;
 use super::reconfigure::parse_urls;
-use super::server::{Reader, Server};
+use super::server::Reader;
 use crate::api::{ApiError, Request};
 use crate::auth::{Caller, ROOT};
 use crate::planted::Defect;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
-use super::server::Server;
 use crate::id::{CallId, MemberId};
 
 /// A question to a member.

@@ -8,8 +8,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{Output, Outputs};
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::api::ApiError;
 use crate::config::{AutoCompaction, quote};
 use crate::proto::etcdserverpb as pb;

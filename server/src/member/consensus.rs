@@ -17,6 +17,7 @@ mod snapshots;
 mod status;
 
 use std::collections::VecDeque;
+use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -79,14 +80,12 @@ struct Behind {
     messages: Vec<(MemberId, RaftMessage)>,
 }
 
-/// Where everything that changed since the last look is told.
+/// What has changed since the last look.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     pub read_states: Vec<ReadState>,
     /// The role or leader is another than before.
     pub soft_state: bool,
-    /// Everything up to there is to be taken from the snapshot that was stepped.
-    pub installed: Option<SnapshotMark>,
 }
 
 /// What raft starts from.
@@ -146,6 +145,8 @@ pub(super) struct Consensus {
     syncs_commit: bool,
     /// Index of a snapshot from the leader whose install is not durable yet.
     installing: Option<u64>,
+    /// A snapshot that raft has accepted, until the member takes its state from it.
+    accepted: Option<SnapshotMark>,
     /// Messages with snapshots, which leave on a way of their own.
     snapshots: Vec<(MemberId, RaftMessage)>,
     /// What a planted defect confirms without raft.
@@ -168,10 +169,8 @@ impl Consensus {
         let last = origin.entries.last().map_or(base.0, |entry| entry.index);
         let commit = origin.hard_state.commit;
         if !(base.0..=last).contains(&commit) {
-            return Err(Fatal(format!(
-                "{id} state.commit {commit} is out of range [{}, {last}]",
-                base.0
-            )));
+            let reason = format!("{id} state.commit {commit} is out of range [{}, {last}]", base.0);
+            return Err(Fatal(reason));
         }
         let log = RaftLog::new(
             to_raft_hard_state(origin.hard_state),
@@ -219,6 +218,7 @@ impl Consensus {
             to_apply: VecDeque::new(),
             syncs_commit: origin.syncs_commit,
             installing: None,
+            accepted: None,
             snapshots: Vec::new(),
             unguarded: Vec::new(),
             questions: 0,
@@ -475,7 +475,7 @@ impl Consensus {
             self.finish_install();
         }
         if !self.holds_messages(now) {
-            let stuck = std::mem::take(&mut self.stuck);
+            let stuck = take(&mut self.stuck);
             self.send(stuck, out);
         }
         self.send(released, out);
@@ -515,8 +515,8 @@ impl Consensus {
 
     /// Takes everything that raft has ready: stages writes, sends what may be sent, queues what is
     /// to be applied.
-    pub(super) fn pump(&mut self, now: Monotonic, out: &mut Outputs, changes: &mut Changes) {
-        changes.read_states.append(&mut self.unguarded);
+    pub(super) fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
+        let mut changes = Changes { read_states: take(&mut self.unguarded), soft_state: false };
         self.tamper();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -542,18 +542,16 @@ impl Consensus {
             }
             let mut persisted = ready.take_persisted_messages();
             // raft-rs has given its buffer away, and would allocate another.
-            self.node.raft.msgs =
-                if self.is_leader() { immediate } else { std::mem::take(&mut self.spare) };
+            self.node.raft.msgs = if self.is_leader() { immediate } else { take(&mut self.spare) };
             if self.defect.is(Defect::RaftSendBeforePersist) {
                 self.send(addressed(&mut persisted), out);
             }
             let hard_state = ready.hs().map(to_hard_state);
             if let Some(state) = ready.hs() {
-                let state = state.clone();
-                self.node.mut_store().set_hard_state(state);
+                self.node.mut_store().set_hard_state(state.clone());
             }
             if !ready.snapshot().is_empty() {
-                changes.installed = Some(self.stage_install(&ready, now, out));
+                self.accepted = Some(self.stage_install(&ready, now, out));
             }
             let entries = match ready.entries().is_empty() {
                 true => Vec::new(),
@@ -583,6 +581,7 @@ impl Consensus {
             }
         }
         self.sync_commit(now, out);
+        changes
     }
 
     /// Takes new entries into the log, from where raft reads them. They are still to be written.

@@ -10,10 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::Server;
 use super::apply::Answer;
 use super::io::{Credentials, Outputs};
 use super::observers::Observers;
-use super::server::{ProposalWaiter, Reader, Server};
+use super::server::{ProposalWaiter, Reader};
 use crate::api::{ApiError, CallError, Response};
 use crate::id::RequestId;
 use crate::lease::LeaseId;

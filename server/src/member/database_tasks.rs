@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use super::Server;
 use super::io::{Output, Outputs};
 use super::places::Place;
-use super::server::Server;
 use crate::api::{CallError, Response};
 use crate::id::RequestId;
 use crate::proto::etcdserverpb as pb;
@@ -48,10 +48,10 @@ impl Server {
         } else {
             self.write_changes(out);
         }
-        self.tasks.last += 1;
-        let id = DatabaseTaskId(self.tasks.last);
-        self.places.enter(Some(request), Place::Task(id));
-        self.tasks.waiting.insert(id, (task, Some(request)));
+        self.waiting.tasks.last += 1;
+        let id = DatabaseTaskId(self.waiting.tasks.last);
+        self.waiting.places.enter(Some(request), Place::Task(id));
+        self.waiting.tasks.waiting.insert(id, (task, Some(request)));
         out.push(Output::DatabaseTask { id, task });
     }
 
@@ -62,7 +62,7 @@ impl Server {
         answer: DatabaseAnswer,
         out: &mut Outputs,
     ) {
-        let Some((task, waiter)) = self.tasks.waiting.remove(&id) else { return };
+        let Some((task, waiter)) = self.waiting.tasks.waiting.remove(&id) else { return };
         let result = match answer {
             DatabaseAnswer::Defragmented(size) => {
                 self.persistence.resized(size);

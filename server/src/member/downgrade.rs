@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use super::Server;
 use super::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use super::server::{ProposalWaiter, Reader, Server};
+use super::server::{ProposalWaiter, Reader};
 use crate::api::{ApiError, Response};
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId, RequestId};

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use super::Server;
 use super::io::{Output, Outputs, StreamItem};
-use super::server::Server;
 use crate::api::CallError;
 use crate::config::CompatVersion;
 use crate::id::StreamId;

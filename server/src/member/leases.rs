@@ -1,4 +1,4 @@
-//! Leases at the edge of the member: expiry, renewals and remaining time, which only the leader
+//! Leases at the edge of the member: renewals and remaining time, which only the leader
 //! knows. Others pass the question on to it (contract-api.md, section 4).
 //!
 //! Each renewal or question is a task that goes through: confirm that this leader leads (only when
@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use prost::Message as _;
 
+use super::Server;
 use super::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
 use super::peers::refuse;
 use super::places::Place;
-use super::server::{Reader, Server};
+use super::server::Reader;
 use crate::api::{ApiError, Response};
 use crate::auth::Caller;
 use crate::config::CompatVersion;
 use crate::id::{CallId, RequestId, StreamId};
-use crate::lease::{LeaseId, RenewError, SCAN_INTERVAL, SCAN_LIMIT};
+use crate::lease::{LeaseId, RenewError};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
-use crate::state::Command;
 use crate::time::{Monotonic, Now};
 
 const APPLY_WAIT: Duration = Duration::from_secs(1);
@@ -100,10 +100,6 @@ pub(super) struct LeaseTasks {
     tasks: BTreeMap<u64, Task>,
     next: u64,
     streams: BTreeMap<StreamId, Renewals>,
-    next_scan: Monotonic,
-    pub scan_is_confirming: bool,
-    /// What a planted defect revoked while nobody confirmed that this member leads.
-    stale: Vec<LeaseId>,
 }
 
 impl LeaseTasks {
@@ -135,7 +131,7 @@ impl Server {
 
     pub(super) fn keep_alive_open(&mut self, stream: StreamId, window_bytes: u64) {
         let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        self.leases.streams.insert(stream, Renewals { room, ..Renewals::default() });
+        self.waiting.leases.streams.insert(stream, Renewals { room, ..Renewals::default() });
     }
 
     /// A client's renewal on a stream.
@@ -146,7 +142,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) else { return };
         if renewals.queue.len() >= RENEWALS_MAX {
             return self.keep_alive_fail(stream, ApiError::TooManyRequests, out);
         }
@@ -161,14 +157,14 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) else { return };
         renewals.room = renewals.room.saturating_add_unsigned(bytes);
         self.keep_alive_go_on(stream, now, out);
     }
 
     /// Begins a stream's requests one after the other, until one has to wait.
     fn keep_alive_go_on(&mut self, stream: StreamId, now: Now, out: &mut Outputs) {
-        while let Some(renewals) = self.leases.streams.get_mut(&stream)
+        while let Some(renewals) = self.waiting.leases.streams.get_mut(&stream)
             && !renewals.is_busy
             && !renewals.is_beginning
             && renewals.room > 0
@@ -176,7 +172,7 @@ impl Server {
         {
             (renewals.is_busy, renewals.is_beginning) = (true, true);
             self.lease_task(Asker::Stream(stream), Question::Renew, lease, now, out);
-            if let Some(renewals) = self.leases.streams.get_mut(&stream) {
+            if let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) {
                 renewals.is_beginning = false;
             }
         }
@@ -188,8 +184,8 @@ impl Server {
     }
 
     pub(super) fn keep_alive_close(&mut self, stream: StreamId) {
-        self.leases.streams.remove(&stream);
-        self.leases.tasks.retain(|_, task| task.asker != Asker::Stream(stream));
+        self.waiting.leases.streams.remove(&stream);
+        self.waiting.leases.tasks.retain(|_, task| task.asker != Asker::Stream(stream));
     }
 
     pub(super) fn peer_keep_alive(
@@ -222,20 +218,20 @@ impl Server {
         out: &mut Outputs,
     ) {
         let until = now.monotonic.after(self.request_timeout());
-        let id = self.leases.next;
-        self.leases.next += 1;
+        let id = self.waiting.leases.next;
+        self.waiting.leases.next += 1;
         if let Asker::Client(client, _) = &asker {
-            self.places.enter(Some(*client), Place::Lease(id));
+            self.waiting.places.enter(Some(*client), Place::Lease(id));
         }
         let header = self.header(self.state.store.revision());
         let task = Task { asker, question, lease, until, stage: Stage::Start, header, led: false };
-        self.leases.tasks.insert(id, task);
+        self.waiting.leases.tasks.insert(id, task);
         self.lease_advance(id, now, out);
     }
 
     /// Moves one task on as far as it goes now.
     fn lease_advance(&mut self, id: u64, now: Now, out: &mut Outputs) {
-        let Some(task) = self.leases.tasks.get(&id).cloned() else { return };
+        let Some(task) = self.waiting.leases.tasks.get(&id).cloned() else { return };
         if now.monotonic >= task.until {
             let error = match task.stage {
                 _ if self.consensus.leader().is_none() => ApiError::NoLeader,
@@ -249,7 +245,7 @@ impl Server {
         }
         let stage = match task.stage {
             Stage::Start => self.lease_start(&task, now, out),
-            Stage::Applying(index, _) if self.applied >= index => {
+            Stage::Applying(index, _) if self.applied.index() >= index => {
                 return self.lease_answer_here(id, &task, now, out);
             }
             Stage::Applying(_, until) if now.monotonic >= until => {
@@ -269,7 +265,7 @@ impl Server {
         if stage == task.stage {
             return;
         }
-        if let Some(task) = self.leases.tasks.get_mut(&id) {
+        if let Some(task) = self.waiting.leases.tasks.get_mut(&id) {
             task.stage = stage;
             task.led |= matches!(stage, Stage::Confirming | Stage::Applying(..));
         }
@@ -283,7 +279,7 @@ impl Server {
     /// The first stage of a task, by this member's role.
     fn lease_start(&mut self, task: &Task, now: Now, out: &mut Outputs) -> Stage {
         if self.consensus.is_leader() {
-            if self.leadership.doubtful_since.is_some() {
+            if self.leadership.is_doubtful() {
                 return Stage::Confirming;
             }
             if task.question == Question::Renew && self.renews_at_once(task.lease) {
@@ -363,14 +359,14 @@ impl Server {
 
     fn lease_not_primary(&mut self, id: u64, task: &Task, now: Now, out: &mut Outputs) {
         if let Asker::Peer(call) = task.asker {
-            self.leases.tasks.remove(&id);
+            self.waiting.leases.tasks.remove(&id);
             return refuse(call, 400, "not a primary lessor", out);
         }
         self.set_stage(id, Stage::Pausing(now.monotonic.after(CALL_PAUSE)));
     }
 
     fn set_stage(&mut self, id: u64, stage: Stage) {
-        if let Some(task) = self.leases.tasks.get_mut(&id) {
+        if let Some(task) = self.waiting.leases.tasks.get_mut(&id) {
             task.stage = stage;
         }
     }
@@ -398,7 +394,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let asked = self.leases.tasks.iter().find(|(_, task)| task.stage == Stage::Calling(call));
+        let asked =
+            self.waiting.leases.tasks.iter().find(|(_, task)| task.stage == Stage::Calling(call));
         let Some((&id, task)) = asked else { return };
         let lease = task.lease;
         let answer = match result {
@@ -424,7 +421,7 @@ impl Server {
     }
 
     fn lease_finish(&mut self, id: u64, answer: Answer, now: Now, out: &mut Outputs) {
-        let Some(task) = self.leases.tasks.remove(&id) else { return };
+        let Some(task) = self.waiting.leases.tasks.remove(&id) else { return };
         match task.asker {
             Asker::Stream(stream) => self.keep_alive_answer(stream, &task, answer, now, out),
             Asker::Client(request, caller) => {
@@ -489,7 +486,7 @@ impl Server {
         let bytes = response.encoded_len() as u64;
         let item = Box::new(StreamItem::KeepAlive(response));
         out.push(Output::StreamItem { id: stream, item, bytes });
-        let Some(renewals) = self.leases.streams.get_mut(&stream) else { return };
+        let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) else { return };
         renewals.room = renewals.room.saturating_sub_unsigned(bytes);
         renewals.is_busy = false;
         self.keep_alive_go_on(stream, now, out);
@@ -497,10 +494,10 @@ impl Server {
 
     /// Entries were applied, or the leader changed: tasks may go on.
     pub(super) fn lease_progress(&mut self, now: Now, out: &mut Outputs) {
-        if self.leases.tasks.is_empty() {
+        if self.waiting.leases.tasks.is_empty() {
             return;
         }
-        let ids: Vec<u64> = self.leases.tasks.keys().copied().collect();
+        let ids: Vec<u64> = self.waiting.leases.tasks.keys().copied().collect();
         for id in ids {
             self.lease_advance(id, now, out);
         }
@@ -508,82 +505,19 @@ impl Server {
 
     pub(super) fn lease_timers(&mut self, now: Now, out: &mut Outputs) {
         self.lease_progress(now, out);
-        let is_due = self.state.lessor.next_expiry().is_some_and(|expiry| expiry <= now.monotonic);
-        if is_due && now.monotonic >= self.leases.next_scan && !self.leases.scan_is_confirming {
-            let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
-            if self.leadership.doubtful_since.is_some() && !is_reckless {
-                self.leases.scan_is_confirming = true;
-                self.register_read(Reader::LeaseScan, now, out);
-            } else {
-                self.lease_scan(now, out);
-            }
-        }
-        if self.state.lessor.next_checkpoint().is_some_and(|at| at <= now.monotonic) {
-            let due = self.state.lessor.due_checkpoints(now.monotonic, CHECKPOINTS_MAX);
-            self.propose_checkpoint(&due);
-        }
-    }
-
-    /// Proposes the end of expired leases. Only what this leader appends itself counts: nothing is
-    /// forwarded, so a deposed leader's opinion dies with its term.
-    pub(super) fn lease_scan(&mut self, now: Now, out: &mut Outputs) {
-        self.leases.scan_is_confirming = false;
-        self.leases.next_scan = now.monotonic.after(SCAN_INTERVAL);
-        if !self.consensus.is_leader() {
-            return;
-        }
-        let expired = self.state.lessor.expired(now.monotonic, SCAN_LIMIT);
-        out.spend(expired.len() as u64);
-        let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
-        if is_reckless && self.leadership.doubtful_since.is_some() {
-            self.leases.stale.extend(&expired);
-        }
-        for id in expired {
-            self.propose_revoke(id);
-        }
-    }
-
-    fn propose_revoke(&mut self, id: LeaseId) {
-        // If it is refused now, the lease is due again after the request timeout.
-        self.submit_unawaited(Command::LeaseRevoke(pb::LeaseRevokeRequest { id }));
-    }
-
-    /// What a planted defect does when there is another leader: its revocations go there.
-    pub(super) fn revoke_stale(&mut self) {
-        for id in std::mem::take(&mut self.leases.stale) {
-            self.propose_revoke(id);
-        }
-    }
-
-    fn propose_checkpoint(&mut self, checkpoints: &[(LeaseId, i64)]) {
-        let is_deposed =
-            !self.consensus.is_leader() && !self.config.defect().is(Defect::LeaseCkptAfterDemote);
-        if is_deposed || checkpoints.is_empty() {
-            return;
-        }
-        let checkpoints = checkpoints
-            .iter()
-            .map(|&(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl })
-            .collect();
-        self.submit_unawaited(Command::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints }));
+        self.expiry_timers(now, out);
     }
 
     pub(super) fn lease_deadline(&self) -> Option<Monotonic> {
-        let scan = self
-            .state
-            .lessor
-            .next_expiry()
-            .filter(|_| !self.leases.scan_is_confirming)
-            .map(|expiry| expiry.max(self.leases.next_scan));
-        let tasks = self.leases.tasks.values().map(|task| match task.stage {
+        let tasks = self.waiting.leases.tasks.values().map(|task| match task.stage {
             Stage::Applying(_, at) | Stage::Pausing(at) => at.min(task.until),
             _ => task.until,
         });
-        scan.into_iter().chain(self.state.lessor.next_checkpoint()).chain(tasks).min()
+        tasks.chain(self.expiry_deadline()).min()
     }
 
     pub(super) fn lease_fail_all(&mut self, error: ApiError, out: &mut Outputs) {
-        for (_, task) in std::mem::take(&mut self.leases.tasks) {
+        for (_, task) in std::mem::take(&mut self.waiting.leases.tasks) {
             match task.asker {
                 Asker::Client(request, _) => self.reply(request, Err(error), out),
                 Asker::Peer(call) => refuse(call, 400, error.text(), out),
@@ -591,9 +525,6 @@ impl Server {
                 Asker::Stream(_) => {}
             }
         }
-        self.leases.streams.clear();
+        self.waiting.leases.streams.clear();
     }
 }
-
-/// Leases per checkpoint entry.
-const CHECKPOINTS_MAX: usize = 1_000;

@@ -6,9 +6,10 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
+use super::Server;
 use super::apply::Answer;
 use super::io::{Credentials, Output, Outputs};
-use super::server::{ProposalWaiter, Server, WorkWaiter};
+use super::server::{ProposalWaiter, WorkWaiter};
 use super::work::{Job, WorkResult};
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response};
 use crate::auth::{AuthStore, Caller, SignedTokens, Tokens};

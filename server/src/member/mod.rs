@@ -27,6 +27,8 @@ mod exports;
 mod figures;
 pub mod identity;
 pub mod io;
+mod leadership;
+mod lease_expiry;
 mod leases;
 mod logins;
 mod neighbours;
@@ -78,7 +80,7 @@ use crate::time::{Monotonic, Now};
 use bootstrap::{Action, Bootstrap, Decision, Event};
 use corruption::{InitialCheck, Progress};
 use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
-use server::{Database, Server, Start};
+use server::{Database, Start};
 
 /// What a member finds on its disk when it starts.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -113,6 +115,39 @@ enum Phase {
     Checking(Box<Start>, Box<InitialCheck>),
     Running(Box<Server>),
     Stopped,
+}
+
+/// A member after its bootstrap; `server` has its step. It is declared here so that its fields are
+/// private to the modules below, each of which implements one concern.
+struct Server {
+    config: Config,
+    identity: Identity,
+    ids: identity::RequestIds,
+
+    // The cluster.
+    consensus: consensus::Consensus,
+    leadership: leadership::Leadership,
+    neighbours: neighbours::Neighbours,
+    calls: calls::Calls,
+
+    // The replicated state, and its way to the disk.
+    state: State,
+    applied: apply::AppliedPosition,
+    persistence: persistence::DatabaseQueue,
+    snapshots: snapshots::Snapshots,
+
+    // Clients.
+    waiting: places::Waiting,
+    streams: streams::Streams,
+    hub: watch::WatchHub,
+    logins: logins::Logins,
+    contests: contests::Contests,
+
+    // The life of the process.
+    publish: publish::Publish,
+    upkeep: upkeep::Upkeep,
+    pace: server::Pace,
+    ending: ending::Ending,
 }
 
 impl Member {
@@ -215,8 +250,7 @@ impl Member {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.phase {
             Phase::Booting(bootstrap) => bootstrap.next_deadline(),
-            Phase::Running(running) if running.is_gathering => Some(Monotonic::ZERO),
-            Phase::Running(running) => Some(running.wake_at),
+            Phase::Running(running) => Some(running.pace.next_deadline()),
             Phase::Creating(_) | Phase::Forcing(_) | Phase::Checking(..) | Phase::Stopped => None,
         }
     }
@@ -469,7 +503,7 @@ impl Member {
 
     /// Whether it serves clients: it has said `Output::Ready`.
     pub fn is_ready(&self) -> bool {
-        self.running().is_some_and(|running| running.is_ready)
+        self.running().is_some_and(|running| running.publish.is_ready())
     }
 
     /// What it says of itself to peers: the header of a dial or post to `to`.
@@ -495,8 +529,9 @@ impl Member {
     /// White box: the index up to which its state has the effects of entries. After a restart that
     /// is what the database had, also while raft comes to these entries again.
     pub fn applied(&self) -> u64 {
-        self.running()
-            .map_or(0, |running| running.applied.max(running.persistence.consistent_index()))
+        self.running().map_or(0, |running| {
+            running.applied.index().max(running.persistence.consistent_index())
+        })
     }
 
     /// White box: an entry of its log.

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::Server;
 use super::contests::is_key_of;
 use super::io::{Output, Outputs, StreamItem};
-use super::server::{Reader, Server};
+use super::server::Reader;
 use crate::api::{ApiError, CallError};
 use crate::id::StreamId;
 use crate::proto::v3electionpb::LeaderResponse;
@@ -83,10 +84,10 @@ impl Server {
         }
         // As by etcd: asked for every leader, not for all that one says.
         if observer.told.is_none_or(|(created, _)| created != kv.create_revision)
-            && let Some(stream) = self.streams.get(&id)
+            && let Some(credentials) = self.streams.credentials(id)
         {
-            self.logins.touch(&stream.credentials, &self.state.auth, now, out);
-            if let Err(error) = self.may_observe(&stream.credentials, &observer.name) {
+            self.logins.touch(credentials, &self.state.auth, now, out);
+            if let Err(error) = self.may_observe(credentials, &observer.name) {
                 return self.observe_fail(id, error, out);
             }
         }

@@ -1,12 +1,13 @@
 //! What passes between members beside raft messages: dials, calls and their answers
 //! (contract-cluster.md, sections 5.1 to 5.3).
 
+use super::Server;
 use super::dial::{Local, check_dial, refusal_line, refused_line};
 use super::io::{
     Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange,
     PeerHeader,
 };
-use super::server::{FastForward, ProposalWaiter, Server, WorkWaiter};
+use super::server::{ProposalWaiter, WorkWaiter};
 use super::work::{Job, WorkResult};
 use crate::api::{ApiError, Response};
 use crate::config::quote;
@@ -89,7 +90,7 @@ impl Server {
 
     /// Ends a removed member. Before it serves clients that is a failed start.
     pub(super) fn stop_removed(&mut self, out: &mut Outputs) {
-        if self.is_ready {
+        if self.publish.is_ready() {
             return self.ending.stop(0, REMOVED);
         }
         let reason = "server is stopping";
@@ -104,11 +105,12 @@ impl Server {
                 LogLine::new(Level::Info, "peer became active").with("peer-id", peer.to_string()),
             ));
         }
-        let FastForward::Until(until) = self.fast_forward else { return };
-        if now.monotonic > until || !self.config.initial_election_tick_advance {
-            self.fast_forward = FastForward::Done;
-        } else if self.neighbours.active_since().len() > 1 && self.consensus.leader().is_none() {
-            self.fast_forward = FastForward::Done;
+        if self.config.initial_election_tick_advance
+            && self.leadership.may_fast_forward(now.monotonic)
+            && self.neighbours.active_since().len() > 1
+            && self.consensus.leader().is_none()
+        {
+            self.leadership.end_fast_forward();
             let text = "initialized peer connections; fast-forwarding election ticks";
             let line = self.fast_forward_line(text, self.election_ticks() - 2);
             let active = self.neighbours.active_since().len().to_string();
@@ -254,7 +256,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(id) = self.call_ended(id, &result, out) else { return };
-        if let Some(request) = self.forwarded.remove(&id) {
+        if let Some(request) = self.waiting.forwarded.remove(&id) {
             let result = self.promote_answer(result);
             return self.reply(request, result, out);
         }

@@ -8,8 +8,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{Output, Outputs};
-use super::server::Server;
 use crate::planted::Defect;
 use crate::storage::database::{
     BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite,

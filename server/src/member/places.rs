@@ -3,10 +3,20 @@
 
 use std::collections::BTreeMap;
 
+use super::Server;
+use super::arrivals::Arrivals;
+use super::database_tasks::DatabaseTasks;
 use super::io::{Output, Outputs};
-use super::server::{ProposalWaiter, Reader, Server, WorkWaiter};
-use super::work::WorkId;
+use super::leases::LeaseTasks;
+use super::proposals::Proposals;
+use super::range_streams::RangeStreams;
+use super::reads::Reads;
+use super::removal::Removal;
+use super::server::{ProposalWaiter, Reader, WorkWaiter};
+use super::transfer::Transfers;
+use super::work::{PendingWork, WorkId};
 use crate::api::{ApiError, CallError, Response};
+use crate::config::Config;
 use crate::id::{CallId, RequestId};
 use crate::planted::Defect;
 use crate::storage::database::DatabaseTaskId;
@@ -51,6 +61,58 @@ impl Places {
     /// How many wait.
     pub(super) fn len(&self) -> usize {
         self.0.len()
+    }
+}
+
+/// Everything that was asked and is not answered yet: a queue for each thing to wait for.
+pub(super) struct Waiting {
+    /// In which queue each client's request is.
+    pub places: Places,
+    pub arrivals: Arrivals,
+    pub proposals: Proposals<ProposalWaiter>,
+    pub reads: Reads<Reader>,
+    pub range_streams: RangeStreams,
+    pub work: PendingWork,
+    /// Promotions that this follower has passed on to the leader.
+    pub forwarded: BTreeMap<CallId, RequestId>,
+    pub leases: LeaseTasks,
+    pub removal: Removal,
+    pub transfers: Transfers,
+    pub tasks: DatabaseTasks,
+}
+
+impl Waiting {
+    pub(super) fn new(config: &Config) -> Waiting {
+        let timeout = config.request_timeout();
+        Waiting {
+            places: Places::default(),
+            arrivals: Arrivals::new(timeout),
+            proposals: Proposals::new(timeout),
+            reads: Reads::new(timeout, config.defect()),
+            range_streams: RangeStreams::default(),
+            work: PendingWork::default(),
+            forwarded: BTreeMap::new(),
+            leases: LeaseTasks::default(),
+            removal: Removal::default(),
+            transfers: Transfers::default(),
+            tasks: DatabaseTasks::default(),
+        }
+    }
+
+    /// Takes a request out of its queue.
+    fn forget(&mut self, id: RequestId) {
+        match self.places.0.remove(&id) {
+            Some(Place::Read(number)) => self.reads.forget(number),
+            Some(Place::Proposal(entry)) => drop(self.proposals.take(entry)),
+            Some(Place::Arrival) => self.arrivals.forget(id),
+            Some(Place::Work(work)) => drop(self.work.take(work)),
+            Some(Place::Call(call)) => drop(self.forwarded.remove(&call)),
+            Some(Place::Lease(task)) => self.leases.forget(task),
+            Some(Place::Compaction) => self.removal.forget(id),
+            Some(Place::Transfer) => self.transfers.forget(id),
+            Some(Place::Task(task)) => self.tasks.forget(task),
+            None => {}
+        }
     }
 }
 
@@ -121,28 +183,16 @@ impl Server {
         result: Result<Response, CallError>,
         out: &mut Outputs,
     ) {
-        self.places.0.remove(&id);
+        self.waiting.places.0.remove(&id);
         out.push(Output::Reply { id, result: Box::new(result) });
     }
 
     /// Nobody waits for this request any more. What it began may still have its effect.
     pub(super) fn cancel(&mut self, id: RequestId, now: Now, out: &mut Outputs) {
-        match self.places.0.remove(&id) {
-            Some(place @ Place::Read(_)) if self.config.defect().is(Defect::ReadKept) => {
-                self.places.enter(Some(id), place);
-            }
-            Some(Place::Read(number)) => self.reads.forget(number),
-            Some(Place::Proposal(entry)) => drop(self.proposals.take(entry)),
-            Some(Place::Arrival) => self.arrivals.forget(id),
-            Some(Place::Work(work)) => drop(self.work.waiting.remove(&work)),
-            Some(Place::Call(call)) => drop(self.forwarded.remove(&call)),
-            Some(Place::Lease(task)) => self.leases.forget(task),
-            Some(Place::Compaction) => self.removal.forget(id),
-            Some(Place::Transfer) => {
-                self.transfers.retain(|transfer| transfer.request != Some(id));
-            }
-            Some(Place::Task(task)) => self.tasks.forget(task),
-            None => {}
+        let is_kept = self.config.defect().is(Defect::ReadKept)
+            && matches!(self.waiting.places.0.get(&id), Some(Place::Read(_)));
+        if !is_kept {
+            self.waiting.forget(id);
         }
         self.contest_cancel(id, now, out);
     }

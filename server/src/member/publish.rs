@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use prost::Message as _;
 
+use super::Server;
 use super::io::{Output, Outputs};
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::api::ApiError;
 use crate::config::CompatVersion;
 use crate::proto::{etcdserverpb as pb, v2pb};
@@ -16,12 +17,20 @@ use crate::state::Command;
 use crate::storage::log::EntryKind;
 use crate::time::{Monotonic, Now};
 
-/// When to try again.
+/// How far the publication is, and when to try again.
 #[derive(Debug, Default)]
 pub(super) struct Publish {
     asked_at: Option<Monotonic>,
     retry_at: Option<Monotonic>,
     is_done: bool,
+    is_ready: bool,
+}
+
+impl Publish {
+    /// Whether the member has said that it serves clients.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_ready
+    }
 }
 
 impl Server {
@@ -63,8 +72,8 @@ impl Server {
     /// refuse whatever they ask.
     pub(super) fn say_when_ready(&mut self, out: &mut Outputs) {
         let has_version = self.state.membership.cluster_version().is_some();
-        if !self.is_ready && self.publish.is_done && has_version {
-            self.is_ready = true;
+        if !self.publish.is_ready && self.publish.is_done && has_version {
+            self.publish.is_ready = true;
             self.log(Level::Info, "ready to serve client requests", out);
             out.push(Output::Ready);
         }

@@ -6,9 +6,10 @@
 //! when the entry is applied. An entry that exceeds the quota only then has its effect all the
 //! same, as members would differ otherwise; who asked is told that it has none.
 
+use super::Server;
 use super::apply::Answer;
 use super::io::{Output, Outputs};
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::api::{ApiError, Request, check};
 use crate::config::Config;
 use crate::config::quote::size;
@@ -119,7 +120,7 @@ impl Server {
     pub(super) fn has_just_exceeded(&self, answer: &Answer, index: u64) -> bool {
         matches!(answer, Err(ApiError::NoSpace))
             && !self.state.alarms.is_active(pb::AlarmType::Nospace)
-            && index > self.replayed_to
+            && !self.applied.is_replayed(index)
     }
 
     /// Raises the alarm after an entry was applied; who waits for the entry waits for the alarm.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
+use super::Server;
 use super::io::{Output, Outputs, StreamItem};
-use super::server::{Reader, Server};
+use super::server::Reader;
 use crate::api::{ApiError, check};
 use crate::id::StreamId;
 use crate::planted::Defect;
@@ -39,7 +40,7 @@ impl Server {
         let (rest, room) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
         let room = room.unwrap_or(i64::MAX);
         let stream = RangeStream { rest, keys: FIRST_KEYS, count: None, header: None, room };
-        self.range_streams.0.insert(id, stream);
+        self.waiting.range_streams.0.insert(id, stream);
     }
 
     /// A client says which range it means.
@@ -53,7 +54,7 @@ impl Server {
         if let Err(error) = check::range_stream(&request) {
             return self.range_fail(id, error, out);
         }
-        let Some(stream) = self.range_streams.0.get_mut(&id) else { return };
+        let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
         let is_serializable = request.serializable;
         // Where a range has no order, a target alone would still sort each piece by itself.
         stream.rest = pb::RangeRequest { sort_target: 0, ..request };
@@ -67,7 +68,8 @@ impl Server {
     /// The member may answer from its present state.
     pub(super) fn range_begin(&mut self, id: StreamId, out: &mut Outputs) {
         let header = self.header(self.state.store.revision());
-        let (Some(stream), Some(open)) = (self.range_streams.0.get_mut(&id), self.streams.get(&id))
+        let (Some(stream), Some(credentials)) =
+            (self.waiting.range_streams.0.get_mut(&id), self.streams.credentials(id))
         else {
             return;
         };
@@ -76,14 +78,14 @@ impl Server {
         }
         stream.header = Some(header);
         let (key, end) = (stream.rest.key.clone(), stream.rest.range_end.clone());
-        match self.may_read_keys(&open.credentials, &key, &end) {
+        match self.may_read_keys(credentials, &key, &end) {
             Ok(()) => self.range_go_on(id, out),
             Err(error) => self.range_fail(id, error, out),
         }
     }
 
     pub(super) fn range_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
-        if let Some(stream) = self.range_streams.0.get_mut(&id) {
+        if let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
             stream.room = stream.room.saturating_add_unsigned(bytes);
             self.range_go_on(id, out);
         }
@@ -92,7 +94,7 @@ impl Server {
     /// Reads and sends pieces as long as there is room.
     fn range_go_on(&mut self, id: StreamId, out: &mut Outputs) {
         let small = self.config.max_request_bytes / 2;
-        while let Some(stream) = self.range_streams.0.get_mut(&id) {
+        while let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
             let Some(header) = stream.header.filter(|_| stream.room > 0) else { return };
             let left = stream.rest.limit;
             let limit = if left > 0 { stream.keys.min(left) } else { stream.keys };
@@ -132,13 +134,13 @@ impl Server {
     }
 
     pub(super) fn range_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
-        if self.range_streams.0.contains_key(&id) {
+        if self.waiting.range_streams.0.contains_key(&id) {
             self.stream_close(id, out);
             out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
     }
 
     pub(super) fn range_close(&mut self, id: StreamId) {
-        self.range_streams.0.remove(&id);
+        self.waiting.range_streams.0.remove(&id);
     }
 }

@@ -2,10 +2,11 @@
 
 use prost::Message as _;
 
+use super::Server;
 use super::identity::added_member_id;
 use super::io::{Credentials, Note, Output, Outputs, PeerCall, PeerChange};
 use super::places::Place;
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::config::url;
 use crate::id::{MemberId, RequestId};
@@ -100,8 +101,8 @@ impl Server {
         };
         let call = self.call_member(leader, PeerCall::Promote(member, token), out);
         let call = call.ok_or(ApiError::NoLeader)?;
-        self.places.enter(Some(id), Place::Call(call));
-        self.forwarded.insert(call, id);
+        self.waiting.places.enter(Some(id), Place::Call(call));
+        self.waiting.forwarded.insert(call, id);
         Ok(())
     }
 
@@ -180,7 +181,7 @@ impl Server {
             Ok(change) => change,
             Err(error) => return self.panic(error.to_string()),
         };
-        let waiter = self.proposals.take(entry.id());
+        let waiter = self.waiting.proposals.take(entry.id());
         if self.config.defect().is(Defect::MemberIdReuse) {
             self.state.membership.readmit(change.id());
         }
@@ -198,7 +199,7 @@ impl Server {
             return self.panic(error);
         }
         let (voters, learners) = self.consensus.configuration();
-        let index = self.applied + 1;
+        let index = self.applied.next_index();
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.changed_peers(&change, out);
         let response = self.change_response(&change);

@@ -1,9 +1,9 @@
 //! Old versions of keys go batch by batch, with pauses, once history is compacted; who asked for a
 //! physical compaction waits for the last.
 
+use super::Server;
 use super::io::{Outputs, STEP_BUDGET};
 use super::places::Place;
-use super::server::Server;
 use crate::api::{ApiError, Response};
 use crate::id::RequestId;
 use crate::time::{Monotonic, Now};
@@ -38,7 +38,7 @@ impl Server {
 
     /// When the next batch goes.
     pub(super) fn removal_deadline(&self) -> Option<Monotonic> {
-        self.may_remove().then_some(self.removal.next)
+        self.may_remove().then_some(self.waiting.removal.next)
     }
 
     /// Removes a batch of old versions if one is due, commits it, and pauses.
@@ -51,7 +51,7 @@ impl Server {
         out.spend(spent);
         self.record_rows();
         self.persistence.hurry();
-        self.removal.next = now.monotonic.after(self.config.compaction_sleep_interval);
+        self.waiting.removal.next = now.monotonic.after(self.config.compaction_sleep_interval);
         if done {
             self.compacted(out);
         }
@@ -65,10 +65,10 @@ impl Server {
         response: Response,
         out: &mut Outputs,
     ) {
-        let is_awaited = self.removal.awaited_index == self.applied + 1;
+        let is_awaited = self.waiting.removal.awaited_index == self.applied.next_index();
         if is_awaited && self.state.store.compacting().is_some() {
-            self.places.enter(Some(id), Place::Compaction);
-            self.removal.waiting.push((id, response));
+            self.waiting.places.enter(Some(id), Place::Compaction);
+            self.waiting.removal.waiting.push((id, response));
         } else {
             self.reply(id, Ok(response), out);
         }
@@ -76,14 +76,14 @@ impl Server {
 
     /// Old versions are gone: who waited for that is answered.
     pub(super) fn compacted(&mut self, out: &mut Outputs) {
-        for (id, response) in std::mem::take(&mut self.removal.waiting) {
+        for (id, response) in std::mem::take(&mut self.waiting.removal.waiting) {
             self.reply(id, Ok(response), out);
         }
     }
 
     /// Nobody gets an answer any more but this error.
     pub(super) fn removal_fails(&mut self, error: ApiError, out: &mut Outputs) {
-        for (id, _) in std::mem::take(&mut self.removal.waiting) {
+        for (id, _) in std::mem::take(&mut self.waiting.removal.waiting) {
             self.reply(id, Err(error), out);
         }
     }

@@ -1,11 +1,12 @@
 //! Requests of the client API: which path each takes, and how reads are served.
 
+use super::Server;
 use super::contests::Prize;
 use super::io::{Credentials, Output, Outputs};
 use super::logins::Login;
 use super::places::Place;
-use super::server::{ProposalWaiter, Reader, Server, WorkWaiter};
-use super::work::{Job, Work, WorkDone, WorkId, WorkResult};
+use super::server::{ProposalWaiter, Reader, WorkWaiter};
+use super::work::{Job, Work, WorkDone, WorkResult};
 use crate::api::{ApiError, Request, Response, check};
 use crate::config::CompatVersion;
 use crate::id::RequestId;
@@ -185,7 +186,7 @@ impl Server {
     /// Whether new proposals are refused until more is applied.
     pub(super) fn has_apply_gap(&self) -> bool {
         let is_planted = self.config.defect().is(Defect::RaftNoBacklogLimit);
-        self.consensus.commit() > self.applied + APPLY_GAP_MAX && !is_planted
+        self.consensus.commit() > self.applied.index() + APPLY_GAP_MAX && !is_planted
     }
 
     /// Proposes a write of a client.
@@ -249,7 +250,7 @@ impl Server {
             _ => false,
         };
         let is_leased = self.config.defect().is(Defect::ReadLeaseWallclock)
-            && now.wall < self.reads.leased_until;
+            && now.wall < self.waiting.reads.leased_until;
         let is_planted =
             (self.config.defect().is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
         if is_serializable || is_planted {
@@ -264,13 +265,13 @@ impl Server {
     pub(super) fn extend_read_lease(&mut self, asked: Monotonic, now: Now) {
         let since = now.wall.unix_nanos() - now.monotonic.since(asked).as_nanos() as i64;
         let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
-        self.reads.leased_until = Wall::from_unix_nanos(since + timeout);
+        self.waiting.reads.leased_until = Wall::from_unix_nanos(since + timeout);
     }
 
     pub(super) fn register_read(&mut self, reader: Reader, now: Now, out: &mut Outputs) {
         let client = reader.client();
-        let number = self.reads.register(reader);
-        self.places.enter(client, Place::Read(number));
+        let number = self.waiting.reads.register(reader);
+        self.waiting.places.enter(client, Place::Read(number));
         self.start_reads(now, out);
     }
 
@@ -335,16 +336,15 @@ impl Server {
             Reader::Downgrade(asked) => self.downgrade_refused(asked, error, out),
             Reader::LeaseTask(task) => self.lease_unconfirmed(task),
             // The next scan asks again.
-            Reader::LeaseScan => self.leases.scan_is_confirming = false,
+            Reader::LeaseScan => self.upkeep.lease_scan.unconfirmed(),
             Reader::CorruptionCheck => self.check_failed(error, out),
         }
     }
 
     pub(super) fn start_work(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) {
-        self.work.last += 1;
-        let id = WorkId(self.work.last);
-        self.places.enter(worker.client(), Place::Work(id));
-        self.work.waiting.insert(id, worker);
+        let client = worker.client();
+        let id = self.waiting.work.register(worker);
+        self.waiting.places.enter(client, Place::Work(id));
         out.push(Output::Work(Box::new(Work { id, view: self.state.store.view(), job })));
     }
 
@@ -361,7 +361,7 @@ impl Server {
     }
 
     pub(super) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
-        let Some(worker) = self.work.waiting.remove(&done.id) else { return };
+        let Some(worker) = self.waiting.work.take(done.id) else { return };
         let id = match worker {
             WorkWaiter::PeerHashKv(call) => return self.answer_hash_kv(call, done.result, out),
             WorkWaiter::CorruptionCheck => return self.own_hash(done.result, now, out),
@@ -435,7 +435,7 @@ impl Server {
             leader: view.leader.0,
             raft_index: view.commit,
             raft_term: view.term,
-            raft_applied_index: self.applied,
+            raft_applied_index: self.applied.index(),
             errors,
             is_learner: self.is_learner(),
             storage_version: self

@@ -5,35 +5,31 @@
 //! follows.
 //! Long because it is one state machine.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-use super::arrivals::Arrivals;
+use super::Server;
+use super::apply::AppliedPosition;
 use super::calls::Calls;
-use super::consensus::{Changes, Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
+use super::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
 use super::contests::{Contests, Errand};
-use super::database_tasks::DatabaseTasks;
 use super::ending::Ending;
 use super::identity::RequestIds;
-use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange, StreamKind};
-use super::leases::LeaseTasks;
+use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange};
+use super::leadership::Leadership;
 use super::logins::{Login, Logins};
 use super::neighbours::Neighbours;
 use super::persistence::DatabaseQueue;
-use super::places::{Place, Places};
-use super::proposals::{Proposals, Unsent};
+use super::places::{Place, Waiting};
+use super::proposals::Unsent;
 use super::publish::Publish;
-use super::range_streams::RangeStreams;
-use super::reads::{ReadAction, Reads};
-use super::removal::Removal;
+use super::reads::ReadAction;
 use super::snapshots::Snapshots;
+use super::streams::Streams;
 use super::upkeep::Upkeep;
-use super::versions::VersionMonitor;
-use super::work::WorkId;
 use crate::api::{ApiError, AuthRequest, Request};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
@@ -105,94 +101,19 @@ pub(super) enum WorkWaiter {
     Password(RequestId, Credentials, Box<AuthRequest>),
 }
 
-pub(super) struct Server {
-    pub config: Config,
-    pub identity: Identity,
-    pub ids: RequestIds,
-    pub consensus: Consensus,
-    pub state: State,
-    pub persistence: DatabaseQueue,
-    pub snapshots: Snapshots,
-    pub tasks: DatabaseTasks,
-    pub hub: WatchHub,
-    pub proposals: Proposals<ProposalWaiter>,
-    pub reads: Reads<Reader>,
-    pub work: PendingWork,
-    pub calls: Calls,
-    /// Where clients' requests wait.
-    pub places: Places,
-    pub streams: BTreeMap<StreamId, OpenStream>,
-    pub leases: LeaseTasks,
-    pub logins: Logins,
-    pub contests: Contests,
-    pub range_streams: RangeStreams,
-    pub arrivals: Arrivals,
-    pub publish: Publish,
-    pub versions: VersionMonitor,
-    pub upkeep: Upkeep,
-    /// Promotions that this follower has passed on to the leader.
-    pub forwarded: BTreeMap<CallId, RequestId>,
-    pub neighbours: Neighbours,
-    pub applied: u64,
-    pub applied_term: u64,
-    /// What was committed when the member started: it may have been applied before.
-    pub replayed_to: u64,
-    pub fast_forward: FastForward,
-    pub leadership: Leadership,
-    pub transfers: Vec<Transfer>,
-    pub removal: Removal,
-    pub ending: Ending,
-    pub changes: Changes,
+/// When the next step is due.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
     /// When a timer is due next, as it was after the last step.
-    pub wake_at: Monotonic,
-    pub is_ready: bool,
+    wake_at: Monotonic,
     /// Requests that were taken wait for more: raft hears of all with the next step.
-    pub is_gathering: bool,
+    is_gathering: bool,
 }
 
-/// Work on views that is done elsewhere, and who waits for it.
-#[derive(Debug, Default)]
-pub(super) struct PendingWork {
-    pub waiting: BTreeMap<WorkId, WorkWaiter>,
-    pub last: u64,
-}
-
-/// Who led after the last step, and since when.
-#[derive(Debug, Default)]
-pub(super) struct Leadership {
-    pub leader: Option<MemberId>,
-    /// When the leader was found.
-    pub found: Option<Monotonic>,
-    /// Since when there is none.
-    pub lost: Option<Monotonic>,
-    /// This member led.
-    pub was_own: bool,
-    /// A leader that had not ticked for long must confirm that it leads before it touches leases.
-    pub doubtful_since: Option<Monotonic>,
-}
-
-/// A client's stream that is not a watch keeps its requests here.
-#[derive(Debug)]
-pub(super) struct OpenStream {
-    pub kind: StreamKind,
-    pub require_leader: bool,
-    pub credentials: Credentials,
-}
-
-/// `MoveLeader` under way.
-#[derive(Debug)]
-pub(super) struct Transfer {
-    pub request: Option<RequestId>,
-    pub to: MemberId,
-    pub until: Monotonic,
-}
-
-/// Whether the first election may come sooner (contract-cluster.md, section 4.2).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FastForward {
-    /// Until then, connected peers end the wait.
-    Until(Monotonic),
-    Done,
+impl Pace {
+    pub(super) fn next_deadline(&self) -> Monotonic {
+        if self.is_gathering { Monotonic::ZERO } else { self.wake_at }
+    }
 }
 
 /// What a driver has in the way of a database.
@@ -262,7 +183,6 @@ impl Start {
     }
 }
 
-const FAST_FORWARD_WINDOW: Duration = Duration::from_secs(5);
 /// Entries applied in one step.
 const APPLY_SLICE: usize = 1_000;
 
@@ -289,36 +209,22 @@ impl Server {
             state: State::new(&config),
             persistence: DatabaseQueue::new(is_kept, consistent, size),
             snapshots: Snapshots::new(start.snapshot.index),
-            tasks: DatabaseTasks::default(),
             hub,
-            proposals: Proposals::new(config.request_timeout()),
-            reads: Reads::new(config.request_timeout(), config.defect()),
-            work: PendingWork::default(),
+            waiting: Waiting::new(&config),
             calls: Calls::new(start.next_call),
-            places: Places::default(),
-            streams: BTreeMap::new(),
-            leases: LeaseTasks::default(),
+            streams: Streams::default(),
             logins: Logins::new(&config, logins),
             contests: Contests::default(),
-            range_streams: RangeStreams::default(),
-            arrivals: Arrivals::new(config.request_timeout()),
             publish: Publish::default(),
-            versions: VersionMonitor::default(),
             upkeep,
-            forwarded: BTreeMap::new(),
             neighbours: Neighbours::default(),
-            applied: start.snapshot.index,
-            applied_term: start.snapshot.term,
-            replayed_to: start.hard_state.commit.max(consistent.0),
-            fast_forward: FastForward::Until(now.monotonic.after(FAST_FORWARD_WINDOW)),
-            leadership: Leadership { lost: Some(now.monotonic), ..Leadership::default() },
-            transfers: Vec::new(),
-            removal: Removal::default(),
+            applied: AppliedPosition::new(
+                &start.snapshot,
+                start.hard_state.commit.max(consistent.0),
+            ),
+            leadership: Leadership::new(now.monotonic),
             ending: Ending::default(),
-            changes: Changes::default(),
-            wake_at: Monotonic::ZERO,
-            is_ready: false,
-            is_gathering: false,
+            pace: Pace::default(),
             config,
         };
         if let Some(recovered) = recovered {
@@ -348,7 +254,7 @@ impl Server {
         self.publish_attributes(now, out);
         self.begin_purging(now, out);
         self.settle(now, out);
-        self.wake_at = self.next_timer();
+        self.pace.wake_at = self.next_timer();
     }
 
     /// The only member of a cluster need not wait for others before it stands for election.
@@ -360,7 +266,7 @@ impl Server {
             let line = self.fast_forward_line(text, self.election_ticks() - 1);
             out.push(Output::LogLine(line));
             self.consensus.fast_forward(self.election_ticks() - 1);
-            self.fast_forward = FastForward::Done;
+            self.leadership.end_fast_forward();
         }
     }
 
@@ -407,16 +313,16 @@ impl Server {
 
     /// Takes an input that others follow at once.
     pub(super) fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
-        if !matches!(input, Input::Request { .. }) || self.wake_at <= now.monotonic {
+        if !matches!(input, Input::Request { .. }) || self.pace.wake_at <= now.monotonic {
             return self.step(now, input, out);
         }
-        self.is_gathering = true;
+        self.pace.is_gathering = true;
         self.take(now, input, out);
     }
 
     pub(super) fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         // What was gathered meets the leader that it would have met alone.
-        if std::mem::take(&mut self.is_gathering) {
+        if std::mem::take(&mut self.pace.is_gathering) {
             self.start_reads(now, out);
             self.settle(now, out);
         }
@@ -427,8 +333,8 @@ impl Server {
 
     /// Asks for the read index that readers wait for, unless more of them may come.
     pub(super) fn start_reads(&mut self, now: Now, out: &mut Outputs) {
-        if !self.is_gathering {
-            let action = self.reads.start(now.monotonic);
+        if !self.pace.is_gathering {
+            let action = self.waiting.reads.start(now.monotonic);
             self.read_actions(action, now, out);
         }
     }
@@ -437,16 +343,16 @@ impl Server {
         let tick = Duration::from_millis(self.config.heartbeat_interval_ms);
         let silent = now.monotonic.since(self.consensus.last_tick());
         if self.consensus.is_leader() && silent > 3 * tick {
-            self.leadership.doubtful_since = Some(now.monotonic);
+            self.leadership.doubt(now.monotonic);
         }
         if let Some(input) = self.arrive(input, now, out) {
             self.accept(now, input, out);
         }
-        if self.wake_at <= now.monotonic {
+        if self.pace.wake_at <= now.monotonic {
             self.timers(now, out);
         }
         self.settle(now, out);
-        self.wake_at = self.next_timer();
+        self.pace.wake_at = self.next_timer();
     }
 
     pub(super) fn accept(&mut self, now: Now, input: Input, out: &mut Outputs) {
@@ -510,7 +416,7 @@ impl Server {
     /// Fires what is due.
     fn timers(&mut self, now: Now, out: &mut Outputs) {
         self.consensus.tick_if_due(now.monotonic);
-        while let Some(expired) = self.proposals.expire(now.monotonic) {
+        while let Some(expired) = self.waiting.proposals.expire(now.monotonic) {
             let error = if expired.unsent {
                 ApiError::DeadlineExceeded
             } else {
@@ -518,8 +424,8 @@ impl Server {
             };
             self.fail(expired.waiter, error, now, out);
         }
-        if self.reads.next_deadline().is_some_and(|at| at <= now.monotonic) {
-            let actions = self.reads.deadline(now.monotonic, out);
+        if self.waiting.reads.next_deadline().is_some_and(|at| at <= now.monotonic) {
+            let actions = self.waiting.reads.deadline(now.monotonic, out);
             self.read_actions(actions, now, out);
         }
         self.let_in(now, out);
@@ -551,13 +457,13 @@ impl Server {
         }
         consider(self.removal_deadline());
         consider(self.persistence.next_deadline());
-        consider(self.proposals.next_deadline());
-        consider(self.reads.next_deadline());
-        consider(self.arrivals.next_deadline());
+        consider(self.waiting.proposals.next_deadline());
+        consider(self.waiting.reads.next_deadline());
+        consider(self.waiting.arrivals.next_deadline());
         consider(self.hub.next_deadline());
         consider(self.lease_deadline());
         consider(self.upkeep.storage.next_deadline());
-        consider(self.versions.next_deadline(self.consensus.is_leader()));
+        consider(self.upkeep.versions.next_deadline(self.consensus.is_leader()));
         next
     }
 
@@ -571,8 +477,8 @@ impl Server {
                 // Who was served made room for others, whose question is not to wait for a tick.
                 continue;
             }
-            if self.proposals.has_unsent() && self.may_propose() {
-                let mut batch = self.proposals.take_unsent(MAX_SIZE_PER_MESSAGE as usize);
+            if self.waiting.proposals.has_unsent() && self.may_propose() {
+                let mut batch = self.waiting.proposals.take_unsent(MAX_SIZE_PER_MESSAGE as usize);
                 self.send_proposals(&mut batch, now, out);
                 continue;
             }
@@ -596,24 +502,22 @@ impl Server {
     fn may_apply(&self) -> bool {
         self.consensus.has_to_apply()
             && !self.persistence.is_full()
-            && !self.tasks.is_defragmenting()
+            && !self.waiting.tasks.is_defragmenting()
     }
 
     /// Takes what raft has ready, and lets it have its consequences short of applying entries.
     pub(super) fn pump(&mut self, now: Now, out: &mut Outputs) {
-        self.consensus.pump(now.monotonic, out, &mut self.changes);
+        let changes = self.consensus.pump(now.monotonic, out);
         self.hub.set_header(self.cluster_id(), self.id(), self.consensus.term());
-        let soft_state = std::mem::take(&mut self.changes.soft_state);
-        let read_states = std::mem::take(&mut self.changes.read_states);
         // The change of leader comes first: what the old one confirmed is not taken then.
-        if soft_state {
+        if changes.soft_state {
             self.leadership(now, out);
         }
-        for state in read_states {
+        for state in changes.read_states {
             let (context, index) = (state.context, state.index);
             out.push(Output::Note(Note::ReadConfirmed { context, index }));
-            let applied = self.applied;
-            let actions = self.reads.confirmed(context, index, applied, now.monotonic, out);
+            let applied = self.applied.index();
+            let actions = self.waiting.reads.confirmed(context, index, applied, now.monotonic, out);
             self.read_actions(actions, now, out);
         }
         self.send_snapshots(now, out);
@@ -621,7 +525,7 @@ impl Server {
 
     fn after_settling(&mut self, now: Now, out: &mut Outputs) {
         for id in self.hub.take_ended() {
-            self.streams.remove(&id);
+            self.streams.remove(id);
         }
         if let Some(stop) = self.ending.has_come() {
             if stop.exit_code == 0 {
@@ -642,9 +546,9 @@ impl Server {
             count += 1;
         }
         out.spend(count as u64);
-        self.consensus.applied_to(self.applied);
+        self.consensus.applied_to(self.applied.index());
         self.let_in(now, out);
-        let actions = self.reads.applied(self.applied, now.monotonic);
+        let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
         self.read_actions(actions, now, out);
         self.lease_progress(now, out);
         count
@@ -655,26 +559,18 @@ impl Server {
         let leader = self.consensus.leader();
         let is_leader = self.consensus.is_leader();
         let is_primary_still = self.config.defect().is(Defect::LeaseCkptAfterDemote);
-        if self.leadership.was_own && !is_leader && !is_primary_still {
+        if self.leadership.set_leading(is_leader) && !is_primary_still {
             self.state.lessor.demote();
         }
-        self.leadership.was_own = is_leader;
-        if leader == self.leadership.leader {
+        if !self.leadership.set_leader(leader, now.monotonic) {
             return;
         }
-        self.leadership.leader = leader;
-        self.leadership.doubtful_since = None;
-        match leader {
-            Some(_) => {
-                self.leadership.found = Some(now.monotonic);
-                self.leadership.lost = None;
-                if self.config.defect().is(Defect::LeaseStaleRevoke) && !is_leader {
-                    self.revoke_stale();
-                }
-                let actions = self.reads.leader_changed(now.monotonic);
-                self.read_actions(actions, now, out);
+        if leader.is_some() {
+            if self.config.defect().is(Defect::LeaseStaleRevoke) && !is_leader {
+                self.revoke_stale();
             }
-            None => self.leadership.lost = Some(now.monotonic),
+            let actions = self.waiting.reads.leader_changed(now.monotonic);
+            self.read_actions(actions, now, out);
         }
         self.lease_progress(now, out);
         self.transfer_timers(now, out);
@@ -693,12 +589,12 @@ impl Server {
                         true => self.identity.member.0,
                         false => self.ids.next_id(),
                     };
-                    self.reads.asked(context);
+                    self.waiting.reads.asked(context);
                     out.push(Output::Note(Note::ReadAsked { context }));
                     self.consensus.read_index(context);
                 }
                 ReadAction::Serve { batch, started } => {
-                    self.leadership.doubtful_since.take_if(|since| *since <= started);
+                    self.leadership.confirm(started);
                     if self.config.defect().is(Defect::ReadLeaseWallclock) {
                         self.extend_read_lease(started, now);
                     }
@@ -757,24 +653,24 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.places.enter(waiter.client(), Place::Proposal(id));
-        self.proposals.register(id, waiter, now.monotonic);
+        self.waiting.places.enter(waiter.client(), Place::Proposal(id));
+        self.waiting.proposals.register(id, waiter, now.monotonic);
         let unsent = Unsent { id, kind, data };
         match self.may_propose() {
             true => self.send_proposals(&mut [unsent], now, out),
-            false => self.proposals.hold(unsent),
+            false => self.waiting.proposals.hold(unsent),
         }
     }
 
     fn may_propose(&self) -> bool {
-        self.consensus.leader().is_some() && !self.is_gathering
+        self.consensus.leader().is_some() && !self.pace.is_gathering
     }
 
     fn send_proposals(&mut self, batch: &mut [Unsent], now: Now, out: &mut Outputs) {
         let entries = batch.iter_mut().map(|it| (it.kind, std::mem::take(&mut it.data)));
         if self.consensus.propose(entries).is_err() {
             for unsent in batch {
-                if let Some(waiter) = self.proposals.take(unsent.id) {
+                if let Some(waiter) = self.waiting.proposals.take(unsent.id) {
                     self.fail(waiter, ApiError::ProposalDropped, now, out);
                 }
             }
@@ -803,11 +699,9 @@ impl Server {
 
     /// Which of etcd's words a timeout deserves (contract-cluster.md, section 4.6).
     pub(super) fn timeout_error(&self, since: Monotonic) -> ApiError {
-        if let Some(elected) = self.leadership.found {
-            let lost = Duration::from_millis(2 * self.config.election_timeout_ms);
-            if since < elected && elected.since(since) < lost {
-                return ApiError::TimeoutLeaderFailure;
-            }
+        let election = Duration::from_millis(2 * self.config.election_timeout_ms);
+        if self.leadership.was_elected_within(since, election) {
+            return ApiError::TimeoutLeaderFailure;
         }
         let connected_since = |peer: MemberId| self.neighbours.is_active_since(peer, since);
         match self.consensus.leader() {
@@ -832,31 +726,29 @@ impl Server {
 
     /// Everybody who waits is told, and streams end.
     fn fail_everyone(&mut self, error: ApiError, now: Now, out: &mut Outputs) {
-        for waiter in self.proposals.drain() {
+        for waiter in self.waiting.proposals.drain() {
             if !matches!(waiter, ProposalWaiter::Publish) {
                 self.fail(waiter, error, now, out);
             }
         }
-        for reader in self.reads.drain() {
+        for reader in self.waiting.reads.drain() {
             self.fail_read(reader, error, now, out);
         }
-        for (id, _) in std::mem::take(&mut self.streams) {
+        for id in self.streams.drain() {
             self.export_close(id, out);
             out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
-        for (_, request) in std::mem::take(&mut self.forwarded) {
+        for (_, request) in std::mem::take(&mut self.waiting.forwarded) {
             self.reply(request, Err(error), out);
         }
         self.removal_fails(error, out);
-        for transfer in std::mem::take(&mut self.transfers) {
-            if let Some(id) = transfer.request {
-                self.reply(id, Err(error), out);
-            }
-        }
-        for id in self.tasks.take_waiters() {
+        for id in self.waiting.transfers.drain() {
             self.reply(id, Err(error), out);
         }
-        for (_, waiter) in std::mem::take(&mut self.work.waiting) {
+        for id in self.waiting.tasks.take_waiters() {
+            self.reply(id, Err(error), out);
+        }
+        for waiter in self.waiting.work.drain() {
             self.fail_work(waiter, error, out);
         }
         self.arrivals_fail(error, out);

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::Server;
 use super::consensus::Fatal;
 use super::exports::Exports;
 use super::io::{Note, Output, Outputs, PeerChange};
-use super::server::Server;
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::membership::check_downgrade;
@@ -95,8 +95,8 @@ impl Server {
         if !self.persistence.keeps() {
             return;
         }
-        let is_replaying = self.applied < self.persistence.consistent_index();
-        let since = self.applied.saturating_sub(self.snapshots.saved);
+        let is_replaying = self.applied.index() < self.persistence.consistent_index();
+        let since = self.applied.index().saturating_sub(self.snapshots.saved);
         let is_enough =
             since > self.config.snapshot_count || (self.snapshots.is_forced && since > 0);
         let is_due = is_enough && !is_replaying;
@@ -104,9 +104,9 @@ impl Server {
             self.begin_saving(out);
         }
         self.save_covered(out);
-        let applied = self.applied.saturating_sub(self.snapshots.compacted_at);
+        let applied = self.applied.index().saturating_sub(self.snapshots.compacted_at);
         if self.config.compat >= CompatVersion::V3_6 && applied > COMPACT_AFTER {
-            self.compact_log(self.applied, now, out);
+            self.compact_log(self.applied.index(), now, out);
         }
     }
 
@@ -134,7 +134,7 @@ impl Server {
     fn begin_saving(&mut self, out: &mut Outputs) {
         let mut line = LogLine::new(Level::Info, "triggering snapshot")
             .with("local-member-id", self.id().to_string())
-            .with("local-member-applied-index", self.applied.to_string())
+            .with("local-member-applied-index", self.applied.index().to_string())
             .with("local-member-snapshot-index", self.snapshots.saved.to_string())
             .with("local-member-snapshot-count", self.config.snapshot_count.to_string());
         if self.config.compat >= CompatVersion::V3_6 {
@@ -143,7 +143,8 @@ impl Server {
         self.snapshots.is_forced = false;
         out.push(Output::LogLine(line));
         let conf_state = Some(self.consensus.conf_state());
-        let mark = SnapshotMark { index: self.applied, term: self.applied_term, conf_state };
+        let mark =
+            SnapshotMark { index: self.applied.index(), term: self.applied.term(), conf_state };
         let members = Some(Box::new(MembersImage::at(&mark, &self.state.membership)));
         self.snapshots.saving = Some(Saving { mark, members });
         if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
@@ -154,7 +155,7 @@ impl Server {
     /// Tells the driver of a snapshot once the database covers it.
     fn save_covered(&mut self, out: &mut Outputs) {
         let durable = match self.config.defect().is(Defect::SnapRecordBeforeDb) {
-            true => self.applied,
+            true => self.applied.index(),
             false => self.persistence.durable_index(),
         };
         if let Some(saving) = &mut self.snapshots.saving
@@ -183,7 +184,7 @@ impl Server {
 
     /// Cuts the log so far behind an index as slow followers are given.
     fn compact_log(&mut self, index: u64, now: Now, out: &mut Outputs) {
-        self.snapshots.compacted_at = self.applied;
+        self.snapshots.compacted_at = self.applied.index();
         if self.snapshots.holds_log(now.monotonic) {
             let text = "skip compaction since there is an inflight snapshot";
             return self.log(Level::Info, text, out);
@@ -311,7 +312,7 @@ impl Server {
     ) {
         let Some(snapshot) = message.snapshot() else { return };
         let defect = self.config.defect();
-        let is_racing = self.tasks.is_defragmenting() && !defect.is(Defect::SnapDefragRace);
+        let is_racing = self.waiting.tasks.is_defragmenting() && !defect.is(Defect::SnapDefragRace);
         let is_busy = self.consensus.is_installing() || is_racing;
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
         if !self.persistence.keeps() || is_busy || is_foreign {
@@ -334,7 +335,7 @@ impl Server {
             return self.panic(reason);
         }
         self.pump(now, out);
-        if let Some(mark) = self.changes.installed.take() {
+        if let Some(mark) = self.consensus.take_accepted() {
             self.install(&mark, state, now, out);
         } else if is_old && !is_void {
             self.install_old(&snapshot, state, now, out);
@@ -350,9 +351,9 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let reached = (self.applied, self.applied_term);
+        let reached = self.applied;
         self.install(mark, recovered, now, out);
-        (self.applied, self.applied_term) = reached;
+        self.applied = reached;
     }
 
     /// The leader's state takes the place of the member's own.
@@ -364,7 +365,7 @@ impl Server {
                 .with("incoming-leader-snapshot-index", mark.index.to_string())
                 .with("incoming-leader-snapshot-term", mark.term.to_string())
         };
-        let applied = self.applied;
+        let applied = self.applied.index();
         out.push(Output::LogLine(told("applying snapshot", &self.snapshots, applied)));
         let consistent = (recovered.mark.index, recovered.mark.term);
         out.push(Output::LogLine(
@@ -378,7 +379,7 @@ impl Server {
             self.write_changes(out);
             self.persistence.advance(consistent.0, consistent.1);
         }
-        (self.applied, self.applied_term) = (mark.index, mark.term);
+        self.applied.skip_to(mark);
         self.snapshots.saving = None;
         // Whoever lost a right while this member was behind is not known by an old token.
         self.logins.tokens.forget(None);
@@ -390,7 +391,7 @@ impl Server {
         out.push(Output::LogLine(told("applied snapshot", &self.snapshots, applied)));
         self.snapshots.saved = mark.index;
         self.snapshots.compacted_at = mark.index;
-        let actions = self.reads.applied(self.applied, now.monotonic);
+        let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
         self.read_actions(actions, now, out);
     }
 

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use super::Server;
 use super::io::{Output, Outputs};
-use super::server::Server;
 use crate::config::CompatVersion;
 use crate::report::{Level, LogLine};
 use crate::storage::schema;

@@ -1,15 +1,49 @@
 //! Client streams: opening, messages, and the end of those that insist on a leader.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{CallOptions, Credentials, Output, Outputs, StreamKind, StreamMessage};
-use super::server::{OpenStream, Server};
 use crate::api::ApiError;
 use crate::config::CompatVersion;
 use crate::id::StreamId;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
+
+/// What a stream was opened with.
+#[derive(Debug)]
+struct OpenStream {
+    kind: StreamKind,
+    require_leader: bool,
+    credentials: Credentials,
+}
+
+/// The open streams of clients, of all kinds.
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    open: BTreeMap<StreamId, OpenStream>,
+}
+
+impl Streams {
+    /// Who opened a stream.
+    pub fn credentials(&self, id: StreamId) -> Option<&Credentials> {
+        self.open.get(&id).map(|stream| &stream.credentials)
+    }
+
+    pub fn remove(&mut self, id: StreamId) {
+        self.open.remove(&id);
+    }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = StreamId> + use<> {
+        std::mem::take(&mut self.open).into_keys()
+    }
+
+    fn requiring_leader(&self) -> Vec<StreamId> {
+        self.open.iter().filter(|(_, stream)| stream.require_leader).map(|(id, _)| *id).collect()
+    }
+}
 
 impl Server {
     pub(super) fn stream_open(
@@ -43,7 +77,7 @@ impl Server {
             StreamKind::KeepAlive => self.keep_alive_open(id, window_bytes),
         }
         let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
-        self.streams.insert(id, OpenStream { kind, require_leader, credentials });
+        self.streams.open.insert(id, OpenStream { kind, require_leader, credentials });
     }
 
     /// Only who may do everything may have the whole database. What else a stream is for is asked
@@ -78,7 +112,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let Some(stream) = self.streams.get(&id) else { return };
+        let Some(stream) = self.streams.open.get(&id) else { return };
         self.logins.touch(&stream.credentials, &self.state.auth, now, out);
         match (stream.kind, message) {
             (StreamKind::Watch, StreamMessage::Watch(request)) => {
@@ -116,7 +150,7 @@ impl Server {
 
     /// The client has taken so much.
     pub(super) fn stream_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
-        match self.streams.get(&id).map(|stream| stream.kind) {
+        match self.streams.open.get(&id).map(|stream| stream.kind) {
             Some(StreamKind::Watch) => self.hub.window(id, bytes, now.monotonic, out),
             Some(StreamKind::Snapshot) => self.export_window(id, bytes, out),
             Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
@@ -127,7 +161,7 @@ impl Server {
     }
 
     pub(super) fn stream_close(&mut self, id: StreamId, out: &mut Outputs) {
-        if let Some(stream) = self.streams.remove(&id) {
+        if let Some(stream) = self.streams.open.remove(&id) {
             match stream.kind {
                 StreamKind::Watch => self.hub.close(id),
                 StreamKind::KeepAlive => self.keep_alive_close(id),
@@ -147,18 +181,11 @@ impl Server {
             out.spend(spent);
         }
         let patience = Duration::from_millis(3 * self.config.election_timeout_ms);
-        let is_hopeless =
-            self.leadership.lost.is_some_and(|since| now.monotonic >= since.after(patience));
+        let is_hopeless = self.leadership.is_leaderless_for(patience, now.monotonic);
         if !is_hopeless || self.config.defect().is(Defect::WatchNoRequireLeader) {
             return;
         }
-        let ended: Vec<StreamId> = self
-            .streams
-            .iter()
-            .filter(|(_, stream)| stream.require_leader)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ended {
+        for id in self.streams.requiring_leader() {
             self.stream_close(id, out);
             out.push(Output::StreamEnd { id, result: Err(ApiError::NoLeader.into()) });
         }

@@ -1,15 +1,44 @@
 //! Handing leadership over: `MoveLeader`, and the graceful stop that begins with it
 //! (contract-cluster.md, section 4.8).
 
+use super::Server;
 use super::io::{Output, Outputs};
 use super::places::Place;
-use super::server::{Server, Transfer};
 use crate::api::{ApiError, Response};
 use crate::id::{MemberId, RequestId};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
-use crate::time::Now;
+use crate::time::{Monotonic, Now};
+
+#[derive(Debug)]
+struct Transfer {
+    /// `None` for the transfer that begins a graceful stop.
+    request: Option<RequestId>,
+    to: MemberId,
+    until: Monotonic,
+}
+
+/// The leadership transfers under way.
+#[derive(Debug, Default)]
+pub(super) struct Transfers(Vec<Transfer>);
+
+impl Transfers {
+    /// A client does not wait any more.
+    pub fn forget(&mut self, id: RequestId) {
+        self.0.retain(|transfer| transfer.request != Some(id));
+    }
+
+    /// Ends all transfers, and returns the requests that waited for them.
+    pub fn drain(&mut self) -> Vec<RequestId> {
+        self.0.drain(..).filter_map(|transfer| transfer.request).collect()
+    }
+
+    /// Takes those that have succeeded or timed out.
+    fn take_ended(&mut self, leader: Option<MemberId>, now: Monotonic) -> Vec<Transfer> {
+        self.0.extract_if(.., |it| leader == Some(it.to) || now >= it.until).collect()
+    }
+}
 
 impl Server {
     pub(super) fn move_leader(
@@ -36,28 +65,20 @@ impl Server {
             self.consensus.transfer_leader(to);
         }
         let until = now.monotonic.after(self.request_timeout());
-        self.places.enter(request, Place::Transfer);
-        self.transfers.push(Transfer { request, to, until });
+        self.waiting.places.enter(request, Place::Transfer);
+        self.waiting.transfers.0.push(Transfer { request, to, until });
     }
 
     /// Ends transfers that are done, or take too long; then the stop that waits for one.
     pub(super) fn transfer_timers(&mut self, now: Now, out: &mut Outputs) {
-        if self.transfers.is_empty() && self.ending.leaves_by().is_none() {
+        if self.waiting.transfers.0.is_empty() && self.ending.leaves_by().is_none() {
             return;
         }
         let leader = self.consensus.leader();
-        let mut ended = Vec::new();
-        self.transfers.retain(|transfer| {
-            let is_done = leader == Some(transfer.to);
-            let is_late = now.monotonic >= transfer.until;
-            if is_done || is_late {
-                ended.push((transfer.request, is_done));
-            }
-            !is_done && !is_late
-        });
-        for (request, is_done) in ended {
+        for Transfer { request, to, .. } in self.waiting.transfers.take_ended(leader, now.monotonic)
+        {
             let Some(id) = request else { continue };
-            let result = if is_done {
+            let result = if leader == Some(to) {
                 Ok(Response::MoveLeader(pb::MoveLeaderResponse::default()))
             } else {
                 Err(ApiError::TimeoutLeaderTransfer)
@@ -65,7 +86,7 @@ impl Server {
             self.reply(id, result, out);
         }
         let Some(leaves_by) = self.ending.leaves_by() else { return };
-        let is_over = self.transfers.iter().all(|transfer| transfer.request.is_some());
+        let is_over = self.waiting.transfers.0.iter().all(|transfer| transfer.request.is_some());
         if is_over || now.monotonic >= leaves_by {
             self.ending.stop(0, "received signal");
         }

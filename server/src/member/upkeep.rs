@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use super::Server;
 use super::compactor::Compactor;
 use super::corruption::{CompactCheck, PeriodicCheck};
 use super::downgrade::DowngradeMonitor;
 use super::io::{Output, Outputs};
-use super::server::Server;
+use super::lease_expiry::LeaseScan;
 use super::storage_version::StorageVersion;
+use super::versions::VersionMonitor;
 use crate::config::Config;
 use crate::membership::Identity;
 use crate::mvcc::Store;
@@ -27,6 +29,8 @@ pub(super) struct Upkeep {
     pub compact: CompactCheck,
     pub storage: StorageVersion,
     pub downgrades: DowngradeMonitor,
+    pub versions: VersionMonitor,
+    pub lease_scan: LeaseScan,
     /// When files are purged next, if the member keeps any and not all.
     purge_at: Option<Monotonic>,
 }
@@ -49,6 +53,8 @@ impl Upkeep {
             compact: CompactCheck::new(compact, now),
             storage: StorageVersion::default(),
             downgrades: DowngradeMonitor::default(),
+            versions: VersionMonitor::default(),
+            lease_scan: LeaseScan::default(),
             purge_at: None,
         };
         out.extend_lines(upkeep.periodic.line(identity.member));

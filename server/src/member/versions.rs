@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Server;
 use super::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
 use super::publish::v2_put;
-use super::server::Server;
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId};
 use crate::state::Command;
@@ -49,23 +49,23 @@ impl VersionMonitor {
 impl Server {
     pub(super) fn version_timer(&mut self, now: Now, out: &mut Outputs) {
         if !self.consensus.is_leader() {
-            if !self.versions.is_at_rest() {
-                self.versions = VersionMonitor::default();
+            if !self.upkeep.versions.is_at_rest() {
+                self.upkeep.versions = VersionMonitor::default();
             }
             return;
         }
-        let next_at = *self.versions.next_at.get_or_insert(now.monotonic.after(INTERVAL));
-        if !self.versions.is_due && now.monotonic < next_at {
+        let next_at = *self.upkeep.versions.next_at.get_or_insert(now.monotonic.after(INTERVAL));
+        if !self.upkeep.versions.is_due && now.monotonic < next_at {
             return;
         }
-        self.versions.is_due = false;
-        self.versions.next_at = Some(now.monotonic.after(INTERVAL));
+        self.upkeep.versions.is_due = false;
+        self.upkeep.versions.next_at = Some(now.monotonic.after(INTERVAL));
         let own = Version::parse(self.config.compat.server_version());
-        self.versions.answers = Some(own.into_iter().collect());
+        self.upkeep.versions.answers = Some(own.into_iter().collect());
         let (asked, unreachable) = self.ask_versions(out);
-        self.versions.asked = asked;
+        self.upkeep.versions.asked = asked;
         if !unreachable.is_empty() {
-            self.versions.answers = None;
+            self.upkeep.versions.answers = None;
         }
         self.decide_version();
     }
@@ -93,16 +93,16 @@ impl Server {
         call: CallId,
         result: &Result<PeerAnswer, PeerCallError>,
     ) -> bool {
-        if self.versions.asked.remove(&call).is_none() {
+        if self.upkeep.versions.asked.remove(&call).is_none() {
             return false;
         }
         let version = match result {
             Ok(PeerAnswer::Version { server, .. }) => Version::parse(server).ok(),
             _ => None,
         };
-        match (version, &mut self.versions.answers) {
+        match (version, &mut self.upkeep.versions.answers) {
             (Some(version), Some(answers)) => answers.push(version),
-            _ => self.versions.answers = None,
+            _ => self.upkeep.versions.answers = None,
         }
         self.decide_version();
         true
@@ -110,10 +110,11 @@ impl Server {
 
     /// When all have answered, or cannot, decides.
     fn decide_version(&mut self) {
-        if !self.versions.asked.is_empty() || !self.consensus.is_leader() {
+        if !self.upkeep.versions.asked.is_empty() || !self.consensus.is_leader() {
             return;
         }
-        let lowest = self.versions.answers.take().and_then(|answers| answers.into_iter().min());
+        let lowest =
+            self.upkeep.versions.answers.take().and_then(|answers| answers.into_iter().min());
         let downgrade = self.state.membership.downgrade();
         let target = match (self.state.membership.cluster_version(), lowest) {
             // 3.5 follows the lowest, one version down as well as up.

@@ -1,8 +1,11 @@
 //! Long reads, taken out of the step: each is a job on an immutable view of the store, which the
 //! driver runs wherever it likes and hands back as `Input::WorkDone`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
+use super::server::WorkWaiter;
 use crate::api::ApiError;
 use crate::auth::password;
 use crate::mvcc::View;
@@ -89,5 +92,29 @@ impl Work {
             }
         };
         WorkDone { id: self.id, result }
+    }
+}
+
+/// Work that the driver has, and who waits for it.
+#[derive(Debug, Default)]
+pub(super) struct PendingWork {
+    waiters: BTreeMap<WorkId, WorkWaiter>,
+    last: u64,
+}
+
+impl PendingWork {
+    pub fn register(&mut self, waiter: WorkWaiter) -> WorkId {
+        self.last += 1;
+        let id = WorkId(self.last);
+        self.waiters.insert(id, waiter);
+        id
+    }
+
+    pub fn take(&mut self, id: WorkId) -> Option<WorkWaiter> {
+        self.waiters.remove(&id)
+    }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = WorkWaiter> + use<> {
+        std::mem::take(&mut self.waiters).into_values()
     }
 }

@@ -18,6 +18,11 @@ use crate::storage::log::{LogEntry, LogWrite};
 use crate::time::Monotonic;
 
 impl Consensus {
+    /// The snapshot that was stepped, if raft has accepted it.
+    pub(in crate::member) fn take_accepted(&mut self) -> Option<SnapshotMark> {
+        self.accepted.take()
+    }
+
     /// Takes a message with a snapshot whose database is at hand. What raft makes of it shows in
     /// the next `Changes`; nothing, if the snapshot is older than what is committed here.
     pub(in crate::member) fn step_snapshot(&mut self, message: RaftMessage) -> Result<(), Fatal> {

@@ -15,8 +15,9 @@ pub(super) use initial::{InitialCheck, Progress};
 pub(super) use periodic::PeriodicCheck;
 
 use self::survey::Survey;
+use super::Server;
 use super::io::{Outputs, PeerAnswer, PeerCallError};
-use super::server::{ProposalWaiter, Server};
+use super::server::ProposalWaiter;
 use crate::id::{CallId, MemberId};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;

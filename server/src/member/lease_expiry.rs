@@ -1,0 +1,107 @@
+//! What the leader proposes about leases without being asked: revocations of those that have
+//! expired, and checkpoints of the time that others have left.
+
+use super::Server;
+use super::io::Outputs;
+use super::server::Reader;
+use crate::lease::{LeaseId, SCAN_INTERVAL, SCAN_LIMIT};
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use crate::state::Command;
+use crate::time::{Monotonic, Now};
+
+/// Leases per checkpoint entry.
+const CHECKPOINTS_MAX: usize = 1_000;
+
+/// The search for expired leases.
+#[derive(Debug, Default)]
+pub(super) struct LeaseScan {
+    next: Monotonic,
+    /// It waits for a read index, which shows whether this member still leads.
+    is_confirming: bool,
+    /// What a planted defect revoked while nobody confirmed that this member leads.
+    stale: Vec<LeaseId>,
+}
+
+impl LeaseScan {
+    /// The read index did not come.
+    pub fn unconfirmed(&mut self) {
+        self.is_confirming = false;
+    }
+}
+
+impl Server {
+    pub(super) fn expiry_timers(&mut self, now: Now, out: &mut Outputs) {
+        let is_due = self.state.lessor.next_expiry().is_some_and(|expiry| expiry <= now.monotonic);
+        if is_due
+            && now.monotonic >= self.upkeep.lease_scan.next
+            && !self.upkeep.lease_scan.is_confirming
+        {
+            let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
+            if self.leadership.is_doubtful() && !is_reckless {
+                self.upkeep.lease_scan.is_confirming = true;
+                self.register_read(Reader::LeaseScan, now, out);
+            } else {
+                self.lease_scan(now, out);
+            }
+        }
+        if self.state.lessor.next_checkpoint().is_some_and(|at| at <= now.monotonic) {
+            let due = self.state.lessor.due_checkpoints(now.monotonic, CHECKPOINTS_MAX);
+            self.propose_checkpoint(&due);
+        }
+    }
+
+    /// Proposes the end of expired leases. Only what this leader appends itself counts: nothing is
+    /// forwarded, so a deposed leader's opinion dies with its term.
+    pub(super) fn lease_scan(&mut self, now: Now, out: &mut Outputs) {
+        self.upkeep.lease_scan.is_confirming = false;
+        self.upkeep.lease_scan.next = now.monotonic.after(SCAN_INTERVAL);
+        if !self.consensus.is_leader() {
+            return;
+        }
+        let expired = self.state.lessor.expired(now.monotonic, SCAN_LIMIT);
+        out.spend(expired.len() as u64);
+        let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
+        if is_reckless && self.leadership.is_doubtful() {
+            self.upkeep.lease_scan.stale.extend(&expired);
+        }
+        for id in expired {
+            self.propose_revoke(id);
+        }
+    }
+
+    fn propose_revoke(&mut self, id: LeaseId) {
+        // If it is refused now, the lease is due again after the request timeout.
+        self.submit_unawaited(Command::LeaseRevoke(pb::LeaseRevokeRequest { id }));
+    }
+
+    /// What a planted defect does when there is another leader: its revocations go there.
+    pub(super) fn revoke_stale(&mut self) {
+        for id in std::mem::take(&mut self.upkeep.lease_scan.stale) {
+            self.propose_revoke(id);
+        }
+    }
+
+    pub(super) fn propose_checkpoint(&mut self, checkpoints: &[(LeaseId, i64)]) {
+        let is_deposed =
+            !self.consensus.is_leader() && !self.config.defect().is(Defect::LeaseCkptAfterDemote);
+        if is_deposed || checkpoints.is_empty() {
+            return;
+        }
+        let checkpoints = checkpoints
+            .iter()
+            .map(|&(id, remaining_ttl)| pb::LeaseCheckpoint { id, remaining_ttl })
+            .collect();
+        self.submit_unawaited(Command::LeaseCheckpoint(pb::LeaseCheckpointRequest { checkpoints }));
+    }
+
+    pub(super) fn expiry_deadline(&self) -> Option<Monotonic> {
+        let scan = self
+            .state
+            .lessor
+            .next_expiry()
+            .filter(|_| !self.upkeep.lease_scan.is_confirming)
+            .map(|expiry| expiry.max(self.upkeep.lease_scan.next));
+        scan.into_iter().chain(self.state.lessor.next_checkpoint()).min()
+    }
+}

@@ -349,3 +349,24 @@ fn nothing_of_a_forced_cluster_reaches_the_database_before_the_log_has_it() {
     assert!(outputs.iter().any(|output| matches!(output, Output::Log(_))));
     assert!(!outputs.iter().any(|output| matches!(output, Output::Database(_))));
 }
+
+#[test]
+fn a_learner_that_is_forced_to_be_a_new_cluster_stops_as_etcd_does() {
+    for writes in [0, 30] {
+        let mut cluster = ready(3);
+        let (learner, _) = cluster.add(true);
+        cluster.start(learner);
+        cluster.run(4 * SECOND);
+        puts(&mut cluster, 0, writes);
+        cluster.run(SECOND);
+        assert!(cluster.host(learner).is_ready);
+        cluster.isolate(learner);
+        // The removals stay in its log, so later starts end alike.
+        for is_forced in [true, true, false] {
+            cluster.configs[learner].force_new_cluster = is_forced;
+            cluster.restart(learner);
+            let stop = cluster.host(learner).stop.clone().expect("it stops");
+            assert_eq!((stop.exit_code, &*stop.reason), (2, "removed all voters"));
+        }
+    }
+}

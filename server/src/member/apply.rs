@@ -127,7 +127,8 @@ impl Server {
             self.log(Level::Info, text, out);
         }
         self.read_actions(action, now, out);
-        if self.consensus.is_leader() {
+        // A leader may commit its own removal together with the first entry of its term.
+        if self.consensus.is_leader() && !self.ending.is_removed() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, extend);
             self.upkeep.versions.check_now();

@@ -278,6 +278,9 @@ impl Server {
     /// This member was removed: it lingers for a second, so that others hear of it, and stops.
     pub(super) fn removed(&mut self, now: Now, out: &mut Outputs) {
         if self.ending.removed(now.monotonic) {
+            // Raft lets it lead on, but its successor would not hear of what it renews. etcd goes
+            // on renewing.
+            self.state.lessor.demote();
             self.removed_lines(out);
         }
     }

@@ -1,4 +1,4 @@
-//! Keep-alive streams that are asked faster than they answer.
+//! Keep-alive streams that are asked faster than they answer, or while the leader changes.
 
 use super::SECOND;
 use super::cluster::Cluster;
@@ -46,4 +46,27 @@ fn who_reads_no_answers_gets_no_more_and_may_not_ask_for_ever() {
     assert_eq!(cluster.ends.get(&id), None);
     renew(&mut cluster, id, 200);
     assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::TooManyRequests)));
+}
+
+/// Three members with lease 1, led by the one at this place.
+fn led_by(leader: usize) -> Cluster {
+    let mut cluster = Cluster::ready(3);
+    let target_id = cluster.host(leader).member.id().expect("running").0;
+    let old = cluster.leader().expect("elected");
+    cluster.ask(old, Request::MoveLeader(pb::MoveLeaderRequest { target_id })).expect("moved");
+    cluster.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 60 })).expect("a lease");
+    cluster
+}
+
+#[test]
+fn a_removed_leader_renews_no_lease() {
+    let mut cluster = led_by(0);
+    let stream = cluster.open(0, StreamKind::KeepAlive);
+    renew(&mut cluster, stream, 1);
+    let id = cluster.host(0).member.id().expect("running").0;
+    cluster.ask(0, Request::MemberRemove(pb::MemberRemoveRequest { id })).expect("removed");
+    renew(&mut cluster, stream, 1);
+    cluster.run(2 * SECOND);
+    assert_eq!(cluster.items[&stream].len(), 1, "only the renewal before the removal");
+    assert_eq!(cluster.ends[&stream], Err(ApiError::Stopped));
 }

@@ -18,7 +18,7 @@ use super::server::Reader;
 use crate::api::{ApiError, Response};
 use crate::auth::Caller;
 use crate::config::CompatVersion;
-use crate::id::{CallId, RequestId, StreamId};
+use crate::id::{CallId, MemberId, RequestId, StreamId};
 use crate::lease::{LeaseId, RenewError};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -61,8 +61,8 @@ enum Stage {
     /// A checkpoint says how long the lease has left, and the entry that clears it is on the way:
     /// a later leader would otherwise end a lease early whose renewal was acknowledged.
     Clearing,
-    /// The leader is asked.
-    Calling(CallId),
+    /// This leader is asked.
+    Calling(CallId, MemberId),
     /// Until another try.
     Pausing(Monotonic),
 }
@@ -260,6 +260,13 @@ impl Server {
             }
             Stage::Expiring | Stage::Clearing if !self.consensus.is_leader() => Stage::Start,
             Stage::Pausing(until) if now.monotonic >= until => Stage::Start,
+            // The lease could expire at the new leader before the call to the old one times out.
+            Stage::Calling(_, asked)
+                if task.question == Question::Renew
+                    && self.consensus.leader().is_some_and(|leader| leader != asked) =>
+            {
+                Stage::Start
+            }
             other => other,
         };
         if stage == task.stage {
@@ -305,7 +312,7 @@ impl Server {
                 PeerCall::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: task.lease, keys })
             }
         };
-        self.call_member(leader, call, out).map_or(pause, Stage::Calling)
+        self.call_member(leader, call, out).map_or(pause, |call| Stage::Calling(call, leader))
     }
 
     /// Whether a lease that is known is renewed without waiting for what is committed.
@@ -394,8 +401,12 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let asked =
-            self.waiting.leases.tasks.iter().find(|(_, task)| task.stage == Stage::Calling(call));
+        let asked = self
+            .waiting
+            .leases
+            .tasks
+            .iter()
+            .find(|(_, task)| matches!(task.stage, Stage::Calling(id, _) if id == call));
         let Some((&id, task)) = asked else { return };
         let lease = task.lease;
         let answer = match result {

@@ -41,6 +41,8 @@ pub(super) struct Cluster {
     pub now: Duration,
     /// Pairs of places between which nothing passes.
     pub cut: Vec<(usize, usize)>,
+    /// Calls that cannot arrive hang, as they do when packets are dropped, instead of failing.
+    pub calls_hang: bool,
     /// Messages of this type never arrive.
     pub lost: Option<MessageType>,
     /// Whether members started from now on have a database.
@@ -81,6 +83,7 @@ impl Cluster {
             hosts: (0..size).map(|_| None).collect(),
             now: Duration::ZERO,
             cut: Vec::new(),
+            calls_hang: false,
             lost: None,
             keeps_database: false,
             arrived: Vec::new(),
@@ -348,6 +351,7 @@ impl Cluster {
                 self.calls.insert(call_id, (from, id));
                 self.inputs.push_back((target, Input::PeerCall { id: call_id, call }));
             }
+            None if self.calls_hang => {}
             None => {
                 let result = Err(PeerCallError::Unreachable("connection refused".to_owned()));
                 self.inputs.push_back((from, Input::PeerCallDone { id, result: Box::new(result) }));

@@ -70,3 +70,15 @@ fn a_removed_leader_renews_no_lease() {
     assert_eq!(cluster.items[&stream].len(), 1, "only the renewal before the removal");
     assert_eq!(cluster.ends[&stream], Err(ApiError::Stopped));
 }
+
+#[test]
+fn a_forwarded_renewal_goes_to_the_new_leader_when_the_old_one_is_silent() {
+    let mut cluster = led_by(1);
+    cluster.calls_hang = true;
+    cluster.isolate(1);
+    let stream = cluster.open(0, StreamKind::KeepAlive);
+    renew(&mut cluster, stream, 1);
+    cluster.run(4 * SECOND);
+    let items = cluster.items.remove(&stream).unwrap_or_default();
+    assert!(matches!(&items[..], [StreamItem::KeepAlive(it)] if it.ttl == 60), "{items:?}");
+}

@@ -36,6 +36,7 @@ mod observers;
 mod peers;
 mod persistence;
 mod places;
+mod promotions;
 mod proposals;
 mod publish;
 mod quota;

@@ -9,18 +9,17 @@ use super::io::{
 };
 use super::server::{ProposalWaiter, WorkWaiter};
 use super::work::{Job, WorkResult};
-use crate::api::{ApiError, Response};
+use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::planted::Defect;
-use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::time::Now;
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// How members tell each other what clients know as `ApiError::NotLearner`.
-const NOT_LEARNER: &str = "membership: can only promote a learner member";
+pub(super) const NOT_LEARNER: &str = "membership: can only promote a learner member";
 
 impl Server {
     pub(super) fn peer_dial(&mut self, id: CallId, header: &PeerHeader, out: &mut Outputs) {
@@ -256,46 +255,14 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(id) = self.call_ended(id, &result, out) else { return };
-        if let Some(request) = self.waiting.forwarded.remove(&id) {
-            let result = self.promote_answer(result);
-            return self.reply(request, result, out);
-        }
-        if self.version_answer(id, &result)
+        if self.promotion_answer(id, &result, now, out)
+            || self.version_answer(id, &result)
             || self.downgrade_answer(id, &result, now, out)
             || self.corruption_answer(id, &result, now, out)
         {
             return;
         }
         self.lease_answer(id, result, now, out);
-    }
-
-    fn promote_answer(
-        &self,
-        result: Result<PeerAnswer, PeerCallError>,
-    ) -> Result<Response, ApiError> {
-        match result {
-            Ok(PeerAnswer::Promoted(members)) => {
-                let members = members.iter().map(|member| pb::Member {
-                    id: member.id.0,
-                    name: member.name.clone(),
-                    peer_ur_ls: member.peer_urls.clone(),
-                    client_ur_ls: member.client_urls.clone(),
-                    is_learner: member.is_learner,
-                });
-                Ok(Response::MemberPromote(pb::MemberPromoteResponse {
-                    header: Some(self.header(0)),
-                    members: members.collect(),
-                }))
-            }
-            Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
-            Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
-                Err(ApiError::NotLearner)
-            }
-            Err(PeerCallError::Refused { body, .. }) => {
-                Err(ApiError::from_text(&body).unwrap_or(ApiError::Timeout))
-            }
-            _ => Err(ApiError::Timeout),
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use super::arrivals::Arrivals;
 use super::database_tasks::DatabaseTasks;
 use super::io::{Output, Outputs};
 use super::leases::LeaseTasks;
+use super::promotions::Promotions;
 use super::proposals::Proposals;
 use super::range_streams::RangeStreams;
 use super::reads::Reads;
@@ -17,7 +18,7 @@ use super::transfer::Transfers;
 use super::work::{PendingWork, WorkId};
 use crate::api::{ApiError, CallError, Response};
 use crate::config::Config;
-use crate::id::{CallId, RequestId};
+use crate::id::RequestId;
 use crate::planted::Defect;
 use crate::storage::database::DatabaseTaskId;
 use crate::time::Now;
@@ -34,8 +35,8 @@ pub(super) enum Place {
     Read(u64),
     /// Work on a view.
     Work(WorkId),
-    /// The leader's answer.
-    Call(CallId),
+    /// The leader's answer to a promotion.
+    Promotion,
     /// A task of the leases.
     Lease(u64),
     /// The removal of old versions.
@@ -73,8 +74,7 @@ pub(super) struct Waiting {
     pub reads: Reads<Reader>,
     pub range_streams: RangeStreams,
     pub work: PendingWork,
-    /// Promotions that this follower has passed on to the leader.
-    pub forwarded: BTreeMap<CallId, RequestId>,
+    pub promotions: Promotions,
     pub leases: LeaseTasks,
     pub removal: Removal,
     pub transfers: Transfers,
@@ -91,7 +91,7 @@ impl Waiting {
             reads: Reads::new(timeout, config.defect()),
             range_streams: RangeStreams::default(),
             work: PendingWork::default(),
-            forwarded: BTreeMap::new(),
+            promotions: Promotions::default(),
             leases: LeaseTasks::default(),
             removal: Removal::default(),
             transfers: Transfers::default(),
@@ -106,7 +106,7 @@ impl Waiting {
             Some(Place::Proposal(entry)) => drop(self.proposals.take(entry)),
             Some(Place::Arrival) => self.arrivals.forget(id),
             Some(Place::Work(work)) => drop(self.work.take(work)),
-            Some(Place::Call(call)) => drop(self.forwarded.remove(&call)),
+            Some(Place::Promotion) => self.promotions.forget(id),
             Some(Place::Lease(task)) => self.leases.forget(task),
             Some(Place::Compaction) => self.removal.forget(id),
             Some(Place::Transfer) => self.transfers.forget(id),

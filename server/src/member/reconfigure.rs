@@ -4,8 +4,7 @@ use prost::Message as _;
 
 use super::Server;
 use super::identity::added_member_id;
-use super::io::{Credentials, Note, Output, Outputs, PeerCall, PeerChange};
-use super::places::Place;
+use super::io::{Credentials, Note, Output, Outputs, PeerChange};
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::config::url;
@@ -93,16 +92,12 @@ impl Server {
         if self.consensus.is_leader() {
             return self.promote(member, ProposalWaiter::Client(id), now, out);
         }
-        let leader = self.consensus.leader().ok_or(ApiError::NoLeader)?;
         // As with etcd, who is known by a certificate alone has to ask the leader itself.
         let token = match credentials {
             Credentials::Token(token) if self.state.auth.is_enabled() => Some(token.clone()),
             _ => None,
         };
-        let call = self.call_member(leader, PeerCall::Promote(member, token), out);
-        let call = call.ok_or(ApiError::NoLeader)?;
-        self.waiting.places.enter(Some(id), Place::Call(call));
-        self.waiting.forwarded.insert(call, id);
+        self.forward_promotion(id, member, token, now, out);
         Ok(())
     }
 
@@ -300,7 +295,7 @@ pub(super) fn parse_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     urls.map(|urls| url::print(&urls)).map_err(|_| ApiError::BadMemberUrls)
 }
 
-fn to_proto(member: &MemberInfo) -> pb::Member {
+pub(super) fn to_proto(member: &MemberInfo) -> pb::Member {
     pb::Member {
         id: member.id.0,
         name: member.name.clone(),

@@ -432,6 +432,7 @@ impl Server {
         self.publish_timer(now, out);
         self.version_timer(now, out);
         self.lease_timers(now, out);
+        self.promotion_timers(now, out);
         self.transfer_timers(now, out);
         self.stream_timers(now, out);
         self.snapshot_timers(now, out);
@@ -462,6 +463,7 @@ impl Server {
         consider(self.waiting.arrivals.next_deadline());
         consider(self.hub.next_deadline());
         consider(self.lease_deadline());
+        consider(self.waiting.promotions.next_deadline());
         consider(self.upkeep.storage.next_deadline());
         consider(self.upkeep.versions.next_deadline(self.consensus.is_leader()));
         next
@@ -738,7 +740,7 @@ impl Server {
             self.export_close(id, out);
             out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
-        for (_, request) in std::mem::take(&mut self.waiting.forwarded) {
+        for request in self.waiting.promotions.drain() {
             self.reply(request, Err(error), out);
         }
         self.removal_fails(error, out);

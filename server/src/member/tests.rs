@@ -9,6 +9,7 @@ mod hostile;
 mod maintenance;
 mod nested;
 mod persistence;
+mod promotions;
 mod questions;
 mod quota;
 mod ranges;

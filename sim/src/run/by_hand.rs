@@ -19,6 +19,9 @@ use crate::language::ast::{self, Answer, Operation, Request, Target};
 /// What members answer before the cluster has decided its version; without effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";
 
+/// What the promotion of a voter is answered.
+const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
+
 /// How an operation by hand ended.
 pub struct Ended {
     /// Its number, if it was ever sent.
@@ -275,6 +278,11 @@ impl Runner<'_> {
                 }
             }
             Outcome::Unknown(_) => self.is_config_doubtful = true,
+            // A follower retries a promotion: an earlier attempt may be why the last was refused.
+            Outcome::Fail(text) if text == NOT_LEARNER => {
+                let is_learner = |place: usize| self.members[place].role == Role::Learner;
+                self.is_config_doubtful |= self.place(name).is_ok_and(is_learner);
+            }
             Outcome::Fail(_) => {}
         }
     }

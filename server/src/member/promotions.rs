@@ -1,0 +1,145 @@
+//! Promotions that a follower forwards to the leader. As in etcd, it tries until the request
+//! timeout, unless the leader says that the member is unknown, no learner, or not in sync.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Server;
+use super::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use super::peers::NOT_LEARNER;
+use super::places::Place;
+use super::reconfigure::to_proto;
+use super::server::ProposalWaiter;
+use crate::api::{ApiError, Response};
+use crate::id::{CallId, MemberId, RequestId};
+use crate::proto::etcdserverpb as pb;
+use crate::time::{Monotonic, Now};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+struct Promotion {
+    learner: MemberId,
+    token: Option<Bytes>,
+    /// The latest attempt, if there has been a leader to ask.
+    call: Option<CallId>,
+    /// `None` while an attempt is under way.
+    retry_at: Option<Monotonic>,
+    until: Monotonic,
+}
+
+impl Promotion {
+    fn deadline(&self) -> Monotonic {
+        self.retry_at.map_or(self.until, |at| at.min(self.until))
+    }
+}
+
+/// The forwarded promotions that have no answer yet.
+#[derive(Debug, Default)]
+pub(super) struct Promotions(BTreeMap<RequestId, Promotion>);
+
+impl Promotions {
+    pub fn forget(&mut self, id: RequestId) {
+        self.0.remove(&id);
+    }
+
+    pub fn drain(&mut self) -> impl Iterator<Item = RequestId> + use<> {
+        std::mem::take(&mut self.0).into_keys()
+    }
+
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.0.values().map(Promotion::deadline).min()
+    }
+}
+
+impl Server {
+    pub(super) fn forward_promotion(
+        &mut self,
+        id: RequestId,
+        learner: MemberId,
+        token: Option<Bytes>,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let until = now.monotonic.after(self.request_timeout());
+        let promotion = Promotion { learner, token, call: None, retry_at: None, until };
+        self.waiting.places.enter(Some(id), Place::Promotion);
+        self.attempt_promotion(id, promotion, now, out);
+    }
+
+    pub(super) fn promotion_timers(&mut self, now: Now, out: &mut Outputs) {
+        for (id, promotion) in std::mem::take(&mut self.waiting.promotions.0) {
+            if promotion.deadline() <= now.monotonic {
+                self.attempt_promotion(id, promotion, now, out);
+            } else {
+                self.waiting.promotions.0.insert(id, promotion);
+            }
+        }
+    }
+
+    fn attempt_promotion(
+        &mut self,
+        id: RequestId,
+        mut promotion: Promotion,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if now.monotonic >= promotion.until {
+            // Clients take "no leader" to mean that nothing happened.
+            let error =
+                if promotion.call.is_some() { ApiError::Timeout } else { ApiError::NoLeader };
+            return self.reply(id, Err(error), out);
+        }
+        // Raft ignores a change of members until a new leader has applied an entry of its term.
+        if self.consensus.is_leader() && self.applied.term() == self.consensus.term() {
+            let proposed = self.promote(promotion.learner, ProposalWaiter::Client(id), now, out);
+            return proposed.unwrap_or_else(|error| self.reply(id, Err(error), out));
+        }
+        let leader = self.consensus.leader().filter(|leader| *leader != self.id());
+        let question = PeerCall::Promote(promotion.learner, promotion.token.clone());
+        let call = leader.and_then(|leader| self.call_member(leader, question, out));
+        promotion.call = call.or(promotion.call);
+        promotion.retry_at = call.is_none().then(|| now.monotonic.after(RETRY_PAUSE));
+        self.waiting.promotions.0.insert(id, promotion);
+    }
+
+    /// Takes the result of a call. False if no promotion waits for it.
+    pub(super) fn promotion_answer(
+        &mut self,
+        call: CallId,
+        result: &Result<PeerAnswer, PeerCallError>,
+        now: Now,
+        out: &mut Outputs,
+    ) -> bool {
+        let mut all = self.waiting.promotions.0.iter_mut();
+        let Some((&id, promotion)) = all.find(|(_, it)| it.call == Some(call)) else {
+            return false;
+        };
+        let answer = match result {
+            Ok(PeerAnswer::Promoted(members)) => {
+                Ok(Response::MemberPromote(pb::MemberPromoteResponse {
+                    header: Some(self.header(0)),
+                    members: members.iter().map(to_proto).collect(),
+                }))
+            }
+            Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
+            Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
+                Err(ApiError::NotLearner)
+            }
+            Err(PeerCallError::Refused { body, .. })
+                if ApiError::from_text(body) == Some(ApiError::LearnerNotReady) =>
+            {
+                Err(ApiError::LearnerNotReady)
+            }
+            _ => {
+                promotion.retry_at = Some(now.monotonic.after(RETRY_PAUSE));
+                return true;
+            }
+        };
+        self.waiting.promotions.forget(id);
+        self.reply(id, answer, out);
+        true
+    }
+}

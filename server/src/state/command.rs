@@ -7,7 +7,7 @@
 use prost::Message as _;
 use serde::Deserialize;
 
-use super::nested;
+use super::nested::DeepTxn;
 use crate::api::{AuthRequest, check};
 use crate::auth::Caller;
 use crate::id::MemberId;
@@ -24,6 +24,8 @@ pub enum Command {
     Put(pb::PutRequest),
     DeleteRange(pb::DeleteRangeRequest),
     Txn(pb::TxnRequest),
+    /// Only an etcd peer proposes one: it is never encoded here, and nobody here awaits its answer.
+    DeepTxn(DeepTxn),
     Compact(pb::CompactionRequest),
     LeaseGrant(pb::LeaseGrantRequest),
     LeaseRevoke(pb::LeaseRevokeRequest),
@@ -70,22 +72,25 @@ impl From<Unreadable> for Stop {
 impl Proposal {
     /// Reads the data of an entry.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
-        match pb::InternalRaftRequest::decode(data.clone()).ok().or_else(|| nested::decode(data)) {
-            Some(mut request) if request.v2.is_none() => {
+        let read = match pb::InternalRaftRequest::decode(data.clone()) {
+            Ok(request) if request.v2.is_some() => None,
+            Ok(mut request) => {
                 let header = request.header.take().unwrap_or_default();
                 let id = if request.id == 0 { header.id } else { request.id };
-                if id == 0 {
-                    let text = "applyEntryNormal, could not find a header";
-                    return Err(Unreadable(text.to_owned()));
-                }
-                let caller = Caller { user: header.username, revision: header.auth_revision };
-                Ok(Proposal { id, caller, command: Command::of(request) })
+                Some((id, header, Command::of(request)))
             }
-            _ => {
-                let (id, command) = Command::decode_v2(data)?;
-                Ok(Proposal { id, caller: Caller::default(), command })
-            }
+            Err(_) => DeepTxn::decode(data)
+                .map(|(header, txn)| (header.id, header, Command::DeepTxn(txn))),
+        };
+        let Some((id, header, command)) = read else {
+            let (id, command) = Command::decode_v2(data)?;
+            return Ok(Proposal { id, caller: Caller::default(), command });
+        };
+        if id == 0 {
+            return Err(Unreadable("applyEntryNormal, could not find a header".to_owned()));
         }
+        let caller = Caller { user: header.username, revision: header.auth_revision };
+        Ok(Proposal { id, caller, command })
     }
 
     /// The version of etcd that an entry needs, as `Command::needs` tells it.
@@ -200,7 +205,7 @@ impl Command {
             }
             Command::Authenticate(login) => request.authenticate = Some(Box::new(login)),
             Command::Auth(asked) => put_auth(&mut request, *asked),
-            Command::Idle | Command::Unknown => {}
+            Command::DeepTxn(_) | Command::Idle | Command::Unknown => {}
         }
         request
     }
@@ -210,6 +215,7 @@ impl Command {
         match self {
             Command::Put(put) => check::put_cost(put),
             Command::Txn(txn) => check::txn_cost(txn),
+            Command::DeepTxn(txn) => txn.cost(),
             Command::LeaseGrant(_) => check::LEASE_GRANT_COST,
             _ => 0,
         }

@@ -202,6 +202,10 @@ impl State {
                 Ok(()) => return Applied::nothing(),
                 Err(error) => Err(error),
             },
+            Command::DeepTxn(txn) => {
+                let flat = Command::Txn(txn.taken_path(store));
+                return self.apply_allowed(flat, by);
+            }
             Command::Compact(pb::CompactionRequest { revision, physical }) => {
                 match store.compact(revision) {
                     Ok(response) => {
@@ -338,7 +342,7 @@ impl State {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::Compact(_) => {
                 !is_read
             }
-            Command::LeaseGrant(_) | Command::LeaseRevoke(_) => true,
+            Command::DeepTxn(_) | Command::LeaseGrant(_) | Command::LeaseRevoke(_) => true,
             _ => false,
         };
         if changes_keys && self.alarms.is_active(pb::AlarmType::Corrupt) {

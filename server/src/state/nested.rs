@@ -1,15 +1,17 @@
 //! Entries whose transactions are nested deeper than `prost` reads. No client of this member gets
 //! one into the log, but etcd commits as many levels as its `--max-txn-ops` says. They are read
-//! level by level, so that all other messages keep the limit that guards the stack.
+//! level by level into a flat list, and nothing that handles the list recurses: no depth exhausts
+//! the stack, and all other messages keep the limit that guards it.
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use prost::Message;
 
+use crate::api::check;
+use crate::mvcc::Store;
 use crate::proto::etcdserverpb as pb;
-
-/// Four times what etcd commits unless it is told otherwise. Each level takes stack, here and
-/// where it is applied.
-const LEVELS_MAX: usize = 512;
+use pb::request_op::Request;
 
 /// An `InternalRaftRequest` whose transaction is not read yet.
 #[derive(Message)]
@@ -38,29 +40,94 @@ struct Op {
     txn: Option<Bytes>,
 }
 
-/// The request of an entry, if that is a transaction.
-pub(super) fn decode(data: &Bytes) -> Option<pb::InternalRaftRequest> {
-    let entry = Entry::decode(data.clone()).ok()?;
-    let (header, txn) = (Some(entry.header?), Some(*txn(entry.txn?, LEVELS_MAX)?));
-    Some(pb::InternalRaftRequest { header, txn, ..pb::InternalRaftRequest::default() })
+/// A transaction and all that are nested in it, each after its parent.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeepTxn(Vec<Node>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct Node {
+    compare: Vec<pb::Compare>,
+    success: Vec<Step>,
+    failure: Vec<Step>,
 }
 
-fn txn(data: Bytes, levels: usize) -> Option<Box<pb::TxnRequest>> {
-    let Txn { compare, success, failure } = Txn::decode(data).ok()?;
-    let (success, failure) = (ops(success, levels)?, ops(failure, levels)?);
-    Some(Box::new(pb::TxnRequest { compare, success, failure }))
+#[derive(Clone, Debug, PartialEq)]
+enum Step {
+    /// A range, a put or a delete.
+    Leaf(pb::RequestOp),
+    /// The transaction at this position of the list.
+    Nested(usize),
 }
 
-fn ops(unread: Vec<Bytes>, levels: usize) -> Option<Vec<pb::RequestOp>> {
-    let mut ops = Vec::new();
-    for data in unread {
-        ops.push(match Op::decode(data.clone()).ok()?.txn {
-            Some(nested) => {
-                let nested = txn(nested, levels.checked_sub(1)?)?;
-                pb::RequestOp { request: Some(pb::request_op::Request::RequestTxn(nested)) }
-            }
-            None => pb::RequestOp::decode(data).ok()?,
-        });
+impl DeepTxn {
+    /// Reads an entry, if it is a transaction.
+    pub(super) fn decode(data: &Bytes) -> Option<(pb::RequestHeader, DeepTxn)> {
+        let entry = Entry::decode(data.clone()).ok()?;
+        let mut nodes = Vec::new();
+        let mut unread = VecDeque::from([entry.txn?]);
+        while let Some(data) = unread.pop_front() {
+            let Txn { compare, success, failure } = Txn::decode(data).ok()?;
+            let mut step = |data: Bytes| match Op::decode(data.clone()).ok()?.txn {
+                Some(nested) => {
+                    unread.push_back(nested);
+                    Some(Step::Nested(nodes.len() + unread.len()))
+                }
+                None => pb::RequestOp::decode(data).ok().map(Step::Leaf),
+            };
+            let success = success.into_iter().map(&mut step).collect::<Option<_>>()?;
+            let failure = failure.into_iter().map(&mut step).collect::<Option<_>>()?;
+            nodes.push(Node { compare, success, failure });
+        }
+        Some((entry.header?, DeepTxn(nodes)))
     }
-    Some(ops)
+
+    /// What it counts against the quota, by the rule of `check::txn_cost`.
+    pub(super) fn cost(&self) -> u64 {
+        let mut costs = vec![0; self.0.len()];
+        for (position, node) in self.0.iter().enumerate().rev() {
+            let of_step = |step: &Step| match step {
+                Step::Leaf(pb::RequestOp { request: Some(Request::RequestPut(put)) }) => {
+                    check::put_cost(put)
+                }
+                Step::Leaf(_) => 0,
+                Step::Nested(child) => costs[*child],
+            };
+            let of_branch = |steps: &[Step]| steps.iter().map(of_step).sum::<u64>();
+            costs[position] = of_branch(&node.success).max(of_branch(&node.failure));
+        }
+        costs[0]
+    }
+
+    /// A flat transaction that needs the same permissions: all comparisons and operations.
+    pub(super) fn all_paths(&self) -> pb::TxnRequest {
+        let mut flat = pb::TxnRequest::default();
+        for node in &self.0 {
+            flat.compare.extend_from_slice(&node.compare);
+            for step in node.success.iter().chain(&node.failure) {
+                if let Step::Leaf(op) = step {
+                    flat.success.push(op.clone());
+                }
+            }
+        }
+        flat
+    }
+
+    /// A flat transaction that has the same effect on this store. There is one because comparisons
+    /// at all levels see the state before the first operation.
+    pub(super) fn taken_path(&self, store: &Store) -> pb::TxnRequest {
+        let mut flat = pb::TxnRequest::default();
+        let mut pending = vec![&Step::Nested(0)];
+        while let Some(step) = pending.pop() {
+            match step {
+                Step::Leaf(op) => flat.success.push(op.clone()),
+                Step::Nested(position) => {
+                    let Node { compare, success, failure } = &self.0[*position];
+                    let test = pb::TxnRequest { compare: compare.clone(), ..Default::default() };
+                    let holds = store.read_txn(&test).is_ok_and(|response| response.succeeded);
+                    pending.extend(if holds { success } else { failure }.iter().rev());
+                }
+            }
+        }
+        flat
+    }
 }

@@ -26,6 +26,7 @@ impl State {
             Command::Put(put) => self.allows_put(put, caller),
             Command::DeleteRange(delete) => self.allows_delete(delete, caller),
             Command::Txn(txn) => self.allows_txn(txn, caller),
+            Command::DeepTxn(txn) => self.allows_txn(&txn.all_paths(), caller),
             Command::LeaseRevoke(_)
                 if self.store.defect().is(Defect::AuthLeaseVersion)
                     && compat == CompatVersion::V3_5 =>

@@ -206,7 +206,7 @@ fn the_deepest_transaction_can_be_read_from_the_log() {
     assert_eq!(txn(&nest(NESTED_MAX + 1), 128), Err(ApiError::TooManyOps));
     let command = Command::Txn(deepest);
     let entry = Bytes::from(Proposal { id: 1, caller: Caller::default(), command }.encode());
-    assert!(Proposal::decode(&entry).is_ok());
+    assert!(matches!(Proposal::decode(&entry), Ok(Proposal { command: Command::Txn(_), .. })));
 }
 
 #[test]

@@ -48,7 +48,7 @@ fn login(cluster: &mut Cluster, place: usize, name: &str) -> Result<Credentials,
 }
 
 /// A cluster with root, and with anna, who may read and write what begins with `a`.
-fn guarded(size: usize, configure: impl Fn(&mut Cluster)) -> Cluster {
+pub(super) fn guarded(size: usize, configure: impl Fn(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::new(size);
     for config in &mut cluster.configs {
         config.bcrypt_cost = 4;

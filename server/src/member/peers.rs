@@ -1,25 +1,25 @@
 //! What passes between members beside raft messages: dials, calls and their answers
 //! (contract-cluster.md, sections 5.1 to 5.3).
 
+use super::Server;
 use super::dial::{Local, check_dial, refusal_line, refused_line};
 use super::io::{
     Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange,
     PeerHeader,
 };
-use super::server::{FastForward, ProposalWaiter, Server, WorkWaiter};
+use super::server::{ProposalWaiter, WorkWaiter};
 use super::work::{Job, WorkResult};
-use crate::api::{ApiError, Response};
+use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::planted::Defect;
-use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine};
 use crate::time::Now;
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
 /// How members tell each other what clients know as `ApiError::NotLearner`.
-const NOT_LEARNER: &str = "membership: can only promote a learner member";
+pub(super) const NOT_LEARNER: &str = "membership: can only promote a learner member";
 
 impl Server {
     pub(super) fn peer_dial(&mut self, id: CallId, header: &PeerHeader, out: &mut Outputs) {
@@ -89,7 +89,7 @@ impl Server {
 
     /// Ends a removed member. Before it serves clients that is a failed start.
     pub(super) fn stop_removed(&mut self, out: &mut Outputs) {
-        if self.is_ready {
+        if self.publish.is_ready() {
             return self.ending.stop(0, REMOVED);
         }
         let reason = "server is stopping";
@@ -104,11 +104,12 @@ impl Server {
                 LogLine::new(Level::Info, "peer became active").with("peer-id", peer.to_string()),
             ));
         }
-        let FastForward::Until(until) = self.fast_forward else { return };
-        if now.monotonic > until || !self.config.initial_election_tick_advance {
-            self.fast_forward = FastForward::Done;
-        } else if self.neighbours.active_since().len() > 1 && self.consensus.leader().is_none() {
-            self.fast_forward = FastForward::Done;
+        if self.config.initial_election_tick_advance
+            && self.leadership.may_fast_forward(now.monotonic)
+            && self.neighbours.active_since().len() > 1
+            && self.consensus.leader().is_none()
+        {
+            self.leadership.end_fast_forward();
             let text = "initialized peer connections; fast-forwarding election ticks";
             let line = self.fast_forward_line(text, self.election_ticks() - 2);
             let active = self.neighbours.active_since().len().to_string();
@@ -254,46 +255,14 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(id) = self.call_ended(id, &result, out) else { return };
-        if let Some(request) = self.forwarded.remove(&id) {
-            let result = self.promote_answer(result);
-            return self.reply(request, result, out);
-        }
-        if self.version_answer(id, &result)
+        if self.promotion_answer(id, &result, now, out)
+            || self.version_answer(id, &result)
             || self.downgrade_answer(id, &result, now, out)
             || self.corruption_answer(id, &result, now, out)
         {
             return;
         }
         self.lease_answer(id, result, now, out);
-    }
-
-    fn promote_answer(
-        &self,
-        result: Result<PeerAnswer, PeerCallError>,
-    ) -> Result<Response, ApiError> {
-        match result {
-            Ok(PeerAnswer::Promoted(members)) => {
-                let members = members.iter().map(|member| pb::Member {
-                    id: member.id.0,
-                    name: member.name.clone(),
-                    peer_ur_ls: member.peer_urls.clone(),
-                    client_ur_ls: member.client_urls.clone(),
-                    is_learner: member.is_learner,
-                });
-                Ok(Response::MemberPromote(pb::MemberPromoteResponse {
-                    header: Some(self.header(0)),
-                    members: members.collect(),
-                }))
-            }
-            Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
-            Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
-                Err(ApiError::NotLearner)
-            }
-            Err(PeerCallError::Refused { body, .. }) => {
-                Err(ApiError::from_text(&body).unwrap_or(ApiError::Timeout))
-            }
-            _ => Err(ApiError::Timeout),
-        }
     }
 }
 

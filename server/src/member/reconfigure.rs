@@ -2,10 +2,10 @@
 
 use prost::Message as _;
 
+use super::Server;
 use super::identity::added_member_id;
-use super::io::{Credentials, Note, Output, Outputs, PeerCall, PeerChange};
-use super::places::Place;
-use super::server::{ProposalWaiter, Server};
+use super::io::{Credentials, Note, Output, Outputs, PeerChange};
+use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::config::url;
 use crate::id::{MemberId, RequestId};
@@ -92,16 +92,12 @@ impl Server {
         if self.consensus.is_leader() {
             return self.promote(member, ProposalWaiter::Client(id), now, out);
         }
-        let leader = self.consensus.leader().ok_or(ApiError::NoLeader)?;
         // As with etcd, who is known by a certificate alone has to ask the leader itself.
         let token = match credentials {
             Credentials::Token(token) if self.state.auth.is_enabled() => Some(token.clone()),
             _ => None,
         };
-        let call = self.call_member(leader, PeerCall::Promote(member, token), out);
-        let call = call.ok_or(ApiError::NoLeader)?;
-        self.places.enter(Some(id), Place::Call(call));
-        self.forwarded.insert(call, id);
+        self.forward_promotion(id, member, token, now, out);
         Ok(())
     }
 
@@ -180,7 +176,7 @@ impl Server {
             Ok(change) => change,
             Err(error) => return self.panic(error.to_string()),
         };
-        let waiter = self.proposals.take(entry.id());
+        let waiter = self.waiting.proposals.take(entry.id());
         if self.config.defect().is(Defect::MemberIdReuse) {
             self.state.membership.readmit(change.id());
         }
@@ -198,7 +194,7 @@ impl Server {
             return self.panic(error);
         }
         let (voters, learners) = self.consensus.configuration();
-        let index = self.applied + 1;
+        let index = self.applied.next_index();
         out.push(Output::Note(Note::Configured { index, voters, learners }));
         self.changed_peers(&change, out);
         let response = self.change_response(&change);
@@ -277,6 +273,9 @@ impl Server {
     /// This member was removed: it lingers for a second, so that others hear of it, and stops.
     pub(super) fn removed(&mut self, now: Now, out: &mut Outputs) {
         if self.ending.removed(now.monotonic) {
+            // Raft lets it lead on, but its successor would not hear of what it renews. etcd goes
+            // on renewing.
+            self.state.lessor.demote();
             self.removed_lines(out);
         }
     }
@@ -296,7 +295,7 @@ pub(super) fn parse_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     urls.map(|urls| url::print(&urls)).map_err(|_| ApiError::BadMemberUrls)
 }
 
-fn to_proto(member: &MemberInfo) -> pb::Member {
+pub(super) fn to_proto(member: &MemberInfo) -> pb::Member {
     pb::Member {
         id: member.id.0,
         name: member.name.clone(),

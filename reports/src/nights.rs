@@ -44,7 +44,7 @@ pub struct Night {
 }
 
 /// What is said of a night that is blind.
-const BLIND: &str = "the harness does not find the defect that is planted for it";
+const BLIND: &str = "the harness did not find its planted defect";
 
 impl Night {
     /// What was tested.
@@ -177,7 +177,7 @@ impl State {
             State::Back => "back".to_owned(),
             State::Ongoing => "ongoing".to_owned(),
             State::Rare => "rare".to_owned(),
-            State::Silent(missing) => format!("silent, sure after {missing} seeds"),
+            State::Silent(missing) => format!("silent, resolved after {missing} more seeds"),
             State::Resolved => "resolved".to_owned(),
         }
     }
@@ -200,7 +200,7 @@ pub fn markdown(nights: &[Night]) -> String {
     let standings = standings(nights);
     let last = tonight.first_seed + tonight.seeds.max(1) - 1;
     let mut text = format!(
-        "# {}\n\n{} seeds from {} to {last}, {} s of processor time, {}\n",
+        "# {}\n\n{} seeds from {} to {last}, {} s of CPU time, {}\n",
         heading(nights),
         tonight.seeds,
         tonight.first_seed,
@@ -208,14 +208,10 @@ pub fn markdown(nights: &[Night]) -> String {
         tonight.build()
     );
     if !tonight.found_defect.is_empty() {
-        let _ = writeln!(
-            text,
-            "\nThe harness found the defect that is planted for it: {}",
-            tonight.found_defect
-        );
+        let _ = writeln!(text, "\nThe harness found its planted defect: {}", tonight.found_defect);
     }
     if !standings.is_empty() {
-        text.push_str("\n| failure | is | nights | seeds | needs |\n|---|---|---|---|---|\n");
+        text.push_str("\n| failure | status | nights | seeds | needs |\n|---|---|---|---|---|\n");
     }
     for it in &standings {
         let nights = if it.first == it.last {
@@ -305,7 +301,7 @@ fn failures_by_night(text: &mut String, nights: &[Night]) {
         return;
     }
     let shown = &nights[nights.len().saturating_sub(COLUMNS_MAX)..];
-    text.push_str("<h2>Failures by night</h2>\n<table><thead><tr><th>failure<th>is");
+    text.push_str("<h2>Failures by night</h2>\n<table><thead><tr><th>failure<th>status");
     for night in shown {
         let _ = write!(text, "<th class=\"n\">{}", night.number);
     }
@@ -338,8 +334,8 @@ fn trends(text: &mut String, nights: &[Night]) {
     }
     let cost = |night: &Night| night.cpu_ns as f64 / night.seeds.max(1) as f64 / 1e9;
     for (what, lines) in [
-        ("failed seeds of a thousand, by night", failures),
-        ("processor seconds for a seed, by night", vec![line("", nights, cost)]),
+        ("failures per 1000 seeds, by night", failures),
+        ("CPU seconds per seed, by night", vec![line("", nights, cost)]),
     ] {
         if !lines.is_empty() {
             let _ = writeln!(text, "<h2>{what}</h2>\n{}", trend(what, nights, lines).svg());
@@ -380,9 +376,9 @@ fn trend<'a>(label: &'a str, nights: &[Night], mut lines: Vec<Line>) -> Plot<'a>
 
 /// The nights as tables for a page, the newest first.
 pub fn section(nights: &[Night]) -> String {
-    let mut text = "<section>\n<h2>Nights</h2>\n<table><thead><tr><th class=\"n\">night\
-                    <th>build<th class=\"n\">seeds<th class=\"n\">cpu s a seed\
-                    <th>failures (seeds)</tr></thead><tbody>\n"
+    let mut text = "<section>\n<h2>Nights</h2>\n<table><thead><tr><th class=\"n\">night<th>build\
+                    <th class=\"n\">seeds<th class=\"n\">cpu s per seed<th>failures \
+                    (seeds)</tr></thead><tbody>\n"
         .to_owned();
     for night in nights.iter().rev() {
         let failures = night.failures.iter().map(|(name, it)| format!("{name} ({})", it.runs));
@@ -534,7 +530,10 @@ mod tests {
         let told = markdown(&nights);
         assert!(told.starts_with("# Night 2: 1 new failure\n\n1000 seeds from 1001 to 2000, "));
         let place = |text: &str| told.find(text).unwrap_or_else(|| panic!("no {text} in {told}"));
-        assert!(place("| new | new | 2 | 1 |") < place("| old | silent, sure after 500 seeds |"));
+        assert!(
+            place("| new | new | 2 | 1 |")
+                < place("| old | silent, resolved after 500 more seeds |")
+        );
         assert!(told.contains("    detsim replay swarm --seed 7\n"));
         assert!(!told.contains("## old"));
         assert!(told.ends_with("## Not checked\n\n* the tester\n"));

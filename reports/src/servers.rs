@@ -132,7 +132,7 @@ impl Load {
         };
         let across = scale.marks().map(|it| (scale.place(it), format!("{} ms", it as f64 / 1e6)));
         Plot {
-            label: "share of the calls by their latency",
+            label: "latency distribution",
             across: across.collect(),
             upwards: vec![(0.0, "0 %".to_owned()), (1.0, format!("{top} %"))],
             lines: servers.iter().zip(&shares).map(line).collect(),
@@ -181,9 +181,8 @@ impl Report {
         let mut body = format!(
             "<header>\n<h1>{title}</h1>\n<p class=\"command\"><code>{}</code></p>\n\
              <p class=\"advice\">Medians of the rounds; ratios are to the first server. CPU is \
-             that of all members, memory that of the largest; the last two columns are the load \
-             generator's. Plots show which share of the calls took how long.</p>\n</header>\n\
-             <main>\n",
+             summed over all members, memory is the largest member's; the last two columns are \
+             the load generator's. Plots show the latency distribution.</p>\n</header>\n<main>\n",
             escape(command)
         );
         for load in &self.loads {

@@ -252,7 +252,7 @@ mod tests {
     fn runs() -> Vec<Outline> {
         let mut runs: Vec<Outline> = (1..=3).map(|seed| run("quiet", seed, &healthy())).collect();
         runs[2].verdict = Verdict::Undecided;
-        runs[2].explanation = "a checker ran out of its bound".to_owned();
+        runs[2].explanation = "a checker reached its search limit".to_owned();
         runs.push(Outline { operations: 900, ..run("cut", 8, &stale_read()) });
         runs.push(run("cut", 7, &stale_read()));
         runs
@@ -265,7 +265,7 @@ mod tests {
 scenario  world  seeds  runs  verdict                          operations  simulated s  cpu s
 cut       loop   7..8      2  safety                                  906         24.0   0.50
 quiet     loop   1..3      3  1 undecided, 2 passed                     6         30.0   0.00
-  a checker ran out of its bound
+  a checker reached its search limit
 all                        5  2 safety, 1 undecided, 2 passed         912         54.0   0.50
 ";
         assert_eq!(text, expected);

@@ -179,7 +179,7 @@ fn range(range: &Range) -> String {
         text.push_str(&format!(" limit {}", range.limit));
     }
     if range.streamed {
-        text.push_str(" in pieces");
+        text.push_str(" streamed");
     }
     text
 }

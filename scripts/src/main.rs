@@ -13,9 +13,9 @@ usage: cargo run -p scripts -- VERB
   full    the same with every peer, longer sweeps and client libraries of several languages; with
           `--without java` it needs no Java, and so on for each folder of scripts/clients; with
           `--without advisories` it needs no network but for packages; with
-          `--from planted` before all others it goes on from the stage of this name
-  tidy    the house rules alone
-  bless   runs the tests and writes their expected texts anew; read the diff";
+          `--from planted` before all others it resumes at that stage
+  tidy    checks only the repository's style rules
+  bless   runs the tests and regenerates their expected output; review the diff";
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");

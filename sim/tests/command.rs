@@ -78,7 +78,7 @@ fn an_interrupted_run_ends_with_what_it_has() {
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{rest}");
     let table = text(&output.stdout);
-    assert!(table.contains("interrupted: not all was run"), "{table}");
+    assert!(table.contains("interrupted: some runs were not started"), "{table}");
     assert!(place.0.join("detsim-out/run/1/index.html").is_file());
 }
 
@@ -103,7 +103,7 @@ fn what_a_failed_run_leaves_behind_is_whole_apart_and_replays() {
     assert_eq!(std::fs::read_link(place.0.join("detsim-out/run/latest")).unwrap(), Path::new("2"));
     let refused = place.run(&["run", "it", "--seed", "3", "--out", "detsim-out/run/1"]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused.stderr).contains("holds files already"));
+    assert!(text(&refused.stderr).contains("already contains files"));
 }
 
 #[test]
@@ -129,10 +129,10 @@ fn a_report_that_cannot_be_written_fails_the_command() {
     std::fs::write(place.0.join("it"), "cluster n1\nstart all\nput k v\n").unwrap();
     let at_once = place.run(&["run", "it", "--seed", "1", "--out", "it/below"]);
     assert_eq!(at_once.status.code(), Some(2));
-    assert!(text(&at_once.stderr).starts_with("reports cannot be written to it/below: "));
+    assert!(text(&at_once.stderr).starts_with("cannot write reports to it/below: "));
     let late = place.run(&["run", "it", "--seed", "1", "--junit", "it/below.xml"]);
     assert_eq!(late.status.code(), Some(5), "{}", text(&late.stderr));
-    assert!(text(&late.stderr).contains("reports could not be kept: it/below.xml"));
+    assert!(text(&late.stderr).contains("reports could not be saved: it/below.xml"));
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn a_drill_tells_whether_a_snapshot_of_a_real_etcd_can_be_relied_on() {
         assert!(text(&output.stderr).starts_with(&told), "{}", text(&output.stderr));
     };
     let mut damaged = std::fs::read(saved).unwrap();
-    refused("bare.db", &damaged[..damaged.len() - 32], "no snapshot, but a copy of a database");
+    refused("bare.db", &damaged[..damaged.len() - 32], "a copy of a database, not a snapshot");
     let middle = damaged.len() / 2;
     damaged[middle] ^= 1;
     refused("damaged.db", &damaged, "damaged");
@@ -220,7 +220,7 @@ fn a_run_is_compared_with_itself_without_one_of_its_lines() {
     let output = place.run(&["diff", "it", "--seed", "3", "--without", "kill"]);
     let told = text(&output.stdout);
     assert!(told.starts_with("without `at 2s kill leader`\n"), "{told}");
-    assert!(told.contains("\nequal until 2.0"), "{told}");
+    assert!(told.contains("\nidentical until 2.0"), "{told}");
     let output = place.run(&["diff", "it", "--seed", "3"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("--without"), "{}", text(&output.stderr));
@@ -238,7 +238,7 @@ fn a_size_tells_how_long_nobody_writes() {
         figures.starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
     );
     let after = |election: &str| -> Vec<f64> {
-        let begins = format!("the leader's process ends,{election},");
+        let begins = format!("the leader is killed,{election},");
         let rows = figures.lines().filter(|line| line.starts_with(&begins));
         rows.map(|row| row.rsplit(',').next().unwrap().parse::<f64>().unwrap() / 1e9).collect()
     };
@@ -246,7 +246,7 @@ fn a_size_tells_how_long_nobody_writes() {
     assert!(after("500").iter().all(|s| (0.4..1.5).contains(s)), "{told}");
     assert!(after("1000").iter().all(|s| (0.8..3.0).contains(s)), "{told}");
     assert_eq!((after("500").len(), after("1000").len()), (2, 2));
-    assert!(told.contains("\nTake election timeout 500ms, "), "{told}");
+    assert!(told.contains("\nUse election timeout 500ms, "), "{told}");
     assert!(place.0.join("detsim-out/size/1/index.html").exists());
 }
 

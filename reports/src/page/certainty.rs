@@ -10,7 +10,8 @@ use crate::story::{Event, Story, certainty};
 /// The section; nothing if nobody asked.
 pub fn section(run: &RunRecord, story: &Story) -> String {
     let Some(found) = &run.certainty else { return String::new() };
-    let mut text = String::from("<section class=\"certainty\">\n<h2>When was it certain?</h2>\n");
+    let mut text =
+        String::from("<section class=\"certainty\">\n<h2>When did it become certain?</h2>\n");
     for line in certainty::verdict(found) {
         let _ = writeln!(text, "<p>{}</p>", escape(&line));
     }
@@ -28,11 +29,11 @@ fn plot(found: &Certainty) -> String {
     let place = |at: u64| at as f64 / ended as f64;
     let points = found.moments.iter().map(|odds| Point {
         at: (place(odds.at), f64::from(odds.per_mille()) / 1_000.0),
-        told: format!("from {} s on {} fail", seconds(odds.at, 3), certainty::share(*odds)),
+        told: format!("branching at {} s, {} fail", seconds(odds.at, 3), certainty::share(*odds)),
     });
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
     Plot {
-        label: "how many branches fail, by when they are left to chance",
+        label: "share of failing branches, by branch time",
         across: quarters.map(|at| (place(at), format!("{} s", seconds(at, 1)))).collect(),
         upwards: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
             .map(|(place, label)| (place, label.to_owned()))
@@ -47,8 +48,8 @@ fn kinds(text: &mut String, found: &Certainty) {
     let Some((_, first)) = found.kinds.first() else { return };
     let _ = writeln!(
         text,
-        "<div><h3>Left to chance alone from {} s on</h3>\n<table><thead><tr><th>what<th>fail \
-         alike<th></tr></thead><tbody>",
+        "<div><h3>Reseeding one source at {} s</h3>\n<table><thead><tr><th>source<th>same failure\
+         <th></tr></thead><tbody>",
         seconds(first.at, 3)
     );
     for (kind, odds) in &found.kinds {

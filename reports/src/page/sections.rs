@@ -84,7 +84,7 @@ pub fn story(story: &Story) -> String {
         many => {
             let _ = writeln!(
                 text,
-                "<p class=\"rest\">{} more below, which seem to matter less</p>",
+                "<p class=\"rest\">{} less relevant events below</p>",
                 grouped(many as u64)
             );
         }
@@ -114,7 +114,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> String {
     if run.findings.is_empty() {
         let what = match run.expected.len() {
             0 => "Nothing was found.",
-            _ => "Nothing was found but what was expected.",
+            _ => "Only expected findings.",
         };
         let _ = writeln!(text, "<p class=\"nothing\">{what}</p>");
     }
@@ -180,11 +180,11 @@ fn is_known(run: &RunRecord, op: OpId) -> bool {
 /// How bad a finding is, when it shows, and whom it concerns; escaped.
 fn what(run: &RunRecord, finding: &Finding, place: usize) -> String {
     let severity = match finding.severity {
-        Severity::Safety => "a promise was broken",
+        Severity::Safety => "a safety property was violated",
         Severity::Liveness => "the cluster did not recover though it could have",
-        Severity::Crash => "a member crashed by its own fault",
-        Severity::Unmet => "the scenario expects something else",
-        Severity::Harness => "the harness is wrong, or the run did not repeat",
+        Severity::Crash => "a member crashed unexpectedly",
+        Severity::Unmet => "an expectation of the scenario was not met",
+        Severity::Harness => "the harness failed, or the run was not deterministic",
     };
     let members: BTreeSet<usize> = finding.members.iter().copied().collect();
     let members: Vec<&str> = members.into_iter().map(|place| name(run, place)).collect();
@@ -210,8 +210,8 @@ fn proof(text: &mut String, run: &RunRecord, finding: &Finding, story: &Story) {
         return;
     }
     text.push_str(
-        "<div class=\"proof\"><table><thead><tr><th>op<th>client<th>from, s<th>to, s\
-         <th>call<th>outcome</tr></thead><tbody>\n",
+        "<div class=\"proof\"><table><thead><tr><th>op<th>client<th>start (s)<th>end (s)<th>call\
+         <th>outcome</tr></thead><tbody>\n",
     );
     for operation in known.iter().take(PROOF_ROWS) {
         row(text, run, operation, story);
@@ -278,7 +278,7 @@ fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
     let faults: Vec<String> =
         faults.map(|band| format!("{} since {} s", band.what, seconds(band.from, 3))).collect();
     let faults = match faults.as_slice() {
-        [] => "nothing else is broken".to_owned(),
+        [] => "no other fault is active".to_owned(),
         faults => faults.join(", "),
     };
     let members = if words.is_empty() { String::new() } else { format!("{}; ", words.join(", ")) };
@@ -294,7 +294,7 @@ pub fn checks(run: &RunRecord) -> String {
     let mut text = String::from("<section class=\"checks\">\n");
     let undecided = run.checks.iter().filter(|check| check.undecided);
     let undecided: Vec<String> = undecided
-        .map(|check| format!("{}: ran out of its bound, neither passed nor failed", check.checker))
+        .map(|check| format!("{}: search limit reached, neither passed nor failed", check.checker))
         .collect();
     let not_checked = [run.not_checked.as_slice(), &undecided].concat();
     for (title, class, lines) in

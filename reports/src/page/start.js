@@ -17,7 +17,7 @@ function showSelected() {
   const op = state.selected;
   if (op < 0) return;
   const facts = element("dl");
-  const took = neverEnded(op) ? "never ended" : span(endOf(op) - ops.invoked[op]);
+  const took = neverEnded(op) ? "never completed" : span(endOf(op) - ops.invoked[op]);
   const end = neverEnded(op) ? "" : ` to ${seconds(endOf(op), 9)} s`;
   facts.append(
     fact("operation", `#${op}`),
@@ -27,7 +27,7 @@ function showSelected() {
   if (ops.term[op] > 0) facts.append(fact("term of the reply", String(ops.term[op])));
   const around = [["before", neighbour(op, -1)], ["after", neighbour(op, 1)]];
   for (const [name, other] of around) if (other !== undefined) facts.append(fact(name, opLink(other)));
-  const closer = element("button", "", "show it closely");
+  const closer = element("button", "", "zoom to it");
   closer.addEventListener("click", () => showWithMargin(ops.invoked[op], Math.min(endOf(op), ops.invoked[op] + 6e10)));
   facts.append(closer);
   byId("selected").hidden = false;

@@ -25,7 +25,7 @@ pub struct Setting {
 /// What broke.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// In words: `the leader's process ends`.
+    /// In words: `the leader is killed`.
     pub told: String,
     /// A member was away and came back: what counts is when it serves again.
     pub is_absence: bool,
@@ -115,12 +115,12 @@ type Measure = (&'static str, Unit, fn(&Figures) -> &[u64]);
 const REQUESTS: [Measure; 3] = [
     ("a write", Unit::Nanoseconds, |it| &it.writes),
     ("a linearizable read", Unit::Nanoseconds, |it| &it.reads),
-    ("an event at a watcher, since the write was asked", Unit::Nanoseconds, |it| &it.events),
+    ("a watch event, from the start of the write", Unit::Nanoseconds, |it| &it.events),
 ];
 
 const COSTS: [Measure; 2] = [
-    ("messages between members, for a request", Unit::Milli, |it| it.messages.as_slice()),
-    ("syncs of all disks, for a write", Unit::Milli, |it| it.syncs.as_slice()),
+    ("peer messages per request", Unit::Milli, |it| it.messages.as_slice()),
+    ("disk syncs per write, all members", Unit::Milli, |it| it.syncs.as_slice()),
 ];
 
 impl Report {
@@ -143,8 +143,8 @@ impl Report {
         let faults = self.faults.iter().enumerate().map(|(place, fault)| {
             let after = self.after(setting, place);
             let what = match fault.is_absence {
-                true => format!("serves again, {}", fault.told),
-                false => format!("writes again after {}", fault.told),
+                true => format!("catch-up of {}", fault.told),
+                false => format!("write outage after {}", fault.told),
             };
             let never = after.iter().filter(|it| it.is_none()).count();
             let values = after.into_iter().flatten().collect();
@@ -161,7 +161,7 @@ impl Report {
         let many = self.of(setting).count();
         let calm = show_time(self.calm);
         format!(
-            "{} needless elections in {many} times {calm} without a fault",
+            "{} spurious elections in {many} fault-free periods of {calm}",
             self.elections(setting)
         )
     }
@@ -174,9 +174,9 @@ impl Report {
                 text,
                 "\n{:<56}{:>11}{:>13}{:>11}",
                 setting.told(),
-                "half within",
-                "95% within",
-                "all within"
+                "median",
+                "p95",
+                "max"
             );
             for row in self.rows(place) {
                 let cells = row.cells();
@@ -232,8 +232,8 @@ impl Report {
         let best = quiet.filter_map(|place| Some((outage(place)?, place))).min();
         let Some((outage, best)) = best else {
             return Some(
-                "With each of these settings, leaders were elected for nothing, or nobody wrote \
-                 again: try longer election timeouts."
+                "Every setting had spurious elections or never resumed writes: try longer \
+                 election timeouts."
                     .to_owned(),
             );
         };
@@ -242,9 +242,9 @@ impl Report {
         // The rule of three.
         let rare = show_time(Duration::from_secs(calm.as_secs() / 3));
         let mut text = format!(
-            "Take {setting}: after {fault}, half of the clusters write again within {}, the \
-             soonest of these without a needless election. With a certainty of 95 %, such an \
-             election comes at most every {rare}.",
+            "Use {setting}: after {fault}, the median write outage is {}, the shortest of the \
+             settings without a spurious election. With 95% confidence, such an election occurs \
+             at most once every {rare}.",
             Unit::Nanoseconds.show(outage)
         );
         let others = (0..self.settings.len()).filter(|place| *place != best);
@@ -254,7 +254,7 @@ impl Report {
         {
             let _ = write!(
                 text,
-                " It costs {} messages between members for a request; {} would cost {}.",
+                " It costs {} peer messages per request; {} would cost {}.",
                 Unit::Milli.show(costs),
                 self.settings[other].told(),
                 Unit::Milli.show(least)
@@ -297,8 +297,8 @@ impl Report {
         };
         let _ = writeln!(
             text,
-            "<section>\n<h2>{}</h2>\n<table><thead><tr><th><th class=\"n\">half within\
-             <th class=\"n\">95 % within<th class=\"n\">all within</tr></thead><tbody>",
+            "<section>\n<h2>{}</h2>\n<table><thead><tr><th><th class=\"n\">median\
+             <th class=\"n\">p95<th class=\"n\">max</tr></thead><tbody>",
             escape(&first.what)
         );
         for (setting, row) in self.settings.iter().zip(rows) {
@@ -315,8 +315,10 @@ impl Report {
     /// How many of a hundred were not above a figure, over that figure.
     fn curves(&self, rows: &[&Row]) -> String {
         let values = || rows.iter().flat_map(|row| &row.values).map(|it| (*it).max(1));
-        let Some((least, most)) = values().min().zip(values().max()) else { return String::new() };
-        let scale = Scale::new(least, most);
+        let Some((least, largest)) = values().min().zip(values().max()) else {
+            return String::new();
+        };
+        let scale = Scale::new(least, largest);
         let line = |(setting, row): (&Setting, &&Row)| {
             let mut sorted = row.values.clone();
             sorted.sort_unstable();
@@ -402,19 +404,19 @@ mod tests {
             line.split("  ").map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
         };
         assert_eq!(
-            line("writes again")[1..],
+            line("write outage")[1..],
             ["505.0 ms".to_owned(), "510.0 ms".to_owned(), "510.0 ms".to_owned()]
         );
-        assert_eq!(line("serves again")[1..], ["40.0 ms", "never", "never"]);
+        assert_eq!(line("catch-up")[1..], ["40.0 ms", "never", "never"]);
         assert!(!text.contains("linearizable read"), "none was measured");
     }
 
     #[test]
     fn the_soonest_is_advised_unless_it_elects_leaders_for_nothing() {
         let advice = |needless| report(needless).advice().expect("there is a choice");
-        assert!(advice(0).starts_with("Take election timeout 500ms"), "{}", advice(0));
-        assert!(advice(0).contains("costs 3.00 messages") && advice(0).contains("cost 2.00"));
-        assert!(advice(1).starts_with("Take election timeout 1s"), "{}", advice(1));
+        assert!(advice(0).starts_with("Use election timeout 500ms"), "{}", advice(0));
+        assert!(advice(0).contains("costs 3.00 peer messages") && advice(0).contains("cost 2.00"));
+        assert!(advice(1).starts_with("Use election timeout 1s"), "{}", advice(1));
         // 20 times 5 s without one.
         assert!(advice(1).contains("every 33s"), "{}", advice(1));
         let mut one = report(0);

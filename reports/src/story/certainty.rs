@@ -8,11 +8,11 @@ use crate::record::{Certainty, Odds, RunRecord};
 
 /// What each kind of chance decides.
 const KINDS: [(&str, &str); 5] = [
-    ("network", "how long messages take, and which are lost"),
-    ("disk", "how long disks take, and what a power loss leaves"),
-    ("clocks", "election timeouts, and how long processes work"),
-    ("workload", "what clients ask, and when"),
-    ("faults", "what breaks, and when"),
+    ("network", "message latency and loss"),
+    ("disk", "disk latency, and what survives a power loss"),
+    ("clocks", "election timeouts and processing times"),
+    ("workload", "client requests and their timing"),
+    ("faults", "faults and their timing"),
 ];
 
 /// What is certain only so shortly before a failure shows was not certain before, in nanoseconds.
@@ -37,15 +37,13 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let at = |odds: Odds| format!("{} s", seconds(odds.at, 3));
     let find = |at: u64| certainty.moments.iter().find(|odds| odds.at == at).copied();
     let Some(from) = certainty.certain_from().and_then(find) else {
-        return vec![
-            "It was certain at no moment: what clients and faults did last decided.".into(),
-        ];
+        return vec!["It never became certain: the last requests and faults decided it.".into()];
     };
     let first = certainty.moments.first().copied().unwrap_or_default();
     if from == first {
         return vec![format!(
-            "It was certain from the beginning: {} branches from {} on fail alike, whatever chance \
-             decides.",
+            "It was certain from the beginning: {} branches from {} fail the same way, whatever \
+             the random choices.",
             share(from),
             at(from)
         )];
@@ -55,7 +53,8 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         let earlier = certainty.moments.iter().rfind(|odds| odds.at < from.at);
         let earlier = earlier.copied().unwrap_or_default();
         told.push(format!(
-            "It was not certain before it happened, at {} s: {} branches from {} on fail alike.",
+            "It was not certain before it happened, at {} s: {} branches from {} fail the same \
+             way.",
             seconds(certainty.at, 3),
             share(earlier),
             at(earlier)
@@ -64,13 +63,13 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         return told;
     }
     told.push(format!(
-        "It was certain from {} on: {} branches from there fail alike.",
+        "It was certain from {} on: {} branches from there fail the same way.",
         at(from),
         share(from)
     ));
     let decided = certainty.decided.and_then(|(from, to)| Some((find(from)?, find(to)?)));
     let Some((before, behind)) = decided else {
-        told.push("Its likelihood rose little by little, at no moment by much.".to_owned());
+        told.push("Its probability rose gradually, with no decisive moment.".to_owned());
         return told;
     };
     told.push(format!(
@@ -91,17 +90,17 @@ fn decisive(certainty: &Certainty, before: Odds) -> Option<String> {
     let (kind, odds) = least;
     if most - odds.per_mille() < 300 && !certainty.untried.is_empty() {
         let untried = certainty.untried.join(" and ");
-        return Some(format!("There was no time to leave {untried} to chance alone."));
+        return Some(format!("There was no time to reseed {untried} separately."));
     }
     if most - odds.per_mille() < 300 {
         let what = match odds.per_mille() > before.per_mille() + 300 {
-            true => "No kind of chance decided it alone",
-            false => "Each kind of chance could have averted it",
+            true => "No single source of randomness decided it",
+            false => "Any source of randomness could have averted it",
         };
         return Some(format!("{what}."));
     }
     Some(format!(
-        "What decided was the {kind}: {}. With only this left to chance from {} s on, {} fail.",
+        "The deciding source was the {kind}: {}. With only this source reseeded at {} s, {} fail.",
         meaning(kind),
         seconds(before.at, 3),
         share(*odds)
@@ -129,17 +128,17 @@ fn show(at: u64) -> String {
 pub fn tell(run: &RunRecord) -> String {
     let Some(certainty) = &run.certainty else { return String::new() };
     let story = Story::of(run);
-    let mut text = format!("when was {} certain?\n", certainty.signature);
+    let mut text = format!("when did {} become certain?\n", certainty.signature);
     for line in verdict(certainty) {
         let _ = writeln!(text, "  {line}");
     }
-    text.push_str("\n  branches from     fail alike\n");
+    text.push_str("\n  branches from  same failure\n");
     for odds in &certainty.moments {
         let bar = "#".repeat(odds.per_mille() as usize / 50);
         let _ = writeln!(text, "  {:>11} s  {:>11}  {bar}", seconds(odds.at, 3), share(*odds));
     }
     if !certainty.kinds.is_empty() {
-        text.push_str("\n  left to chance alone  fail alike\n");
+        text.push_str("\n  reseeded source     same failure\n");
         for (kind, odds) in &certainty.kinds {
             let _ = writeln!(text, "  {kind:<20}  {:>10}  {}", share(*odds), meaning(kind));
         }
@@ -190,11 +189,11 @@ mod tests {
         let told = verdict(&of(&moments, &kinds)).join("\n");
         assert_eq!(
             told,
-            "It was certain from 5.000 s on: 8 of 8 branches from there fail alike.\n\
+            "It was certain from 5.000 s on: 8 of 8 branches from there fail the same way.\n\
              It was decided between 4.000 s and 5.000 s: 2 of 8 branches fail from the first, 8 of \
              8 from the second.\n\
-             What decided was the network: how long messages take, and which are lost. With only \
-             this left to chance from 4.000 s on, 1 of 12 fail."
+             The deciding source was the network: message latency and loss. With only this source \
+             reseeded at 4.000 s, 1 of 12 fail."
         );
     }
 
@@ -204,8 +203,8 @@ mod tests {
         let told = verdict(&of(&moments, &[("workload", odds(5_990, 2, 12))]));
         assert_eq!(
             told[0],
-            "It was not certain before it happened, at 6.000 s: 3 of 8 branches from 5.990 s on fail \
-             alike."
+            "It was not certain before it happened, at 6.000 s: 3 of 8 branches from 5.990 s fail \
+             the same way."
         );
         assert_eq!(told.len(), 2);
     }
@@ -220,7 +219,7 @@ mod tests {
     #[test]
     fn a_failure_that_may_stay_away_to_the_last_was_never_certain() {
         let told = verdict(&of(&[odds(0, 1, 8), odds(4_000, 7, 8)], &[]));
-        assert!(told[0].starts_with("It was certain at no moment"), "{told:?}");
+        assert!(told[0].starts_with("It never became certain"), "{told:?}");
     }
 
     #[test]
@@ -230,7 +229,7 @@ mod tests {
         run.certainty = Some(of(&moments, &[("disk", odds(4_000, 6, 8))]));
         let text = tell(&run);
         let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
-        assert!(place("8 of 8  ####################") < place("left to chance alone"));
+        assert!(place("8 of 8  ####################") < place("reseeded source"));
         assert!(place("disk") < place("what happened around that moment"));
         assert_eq!(tell(&stale_read()), "");
     }

@@ -25,17 +25,13 @@ pub fn tell([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> String
     row(&mut text, "", &verdict(one), &verdict(other));
     let Some(at) = (0..longest).find(|&at| left.get(at) != right.get(at)) else {
         let many = grouped(longest as u64);
-        let _ =
-            writeln!(text, "\nall {many} things that clients, faults and members did are equal");
+        let _ = writeln!(text, "\nall {many} client, fault and member events are identical");
         return text;
     };
     let times = [left.get(at), right.get(at)].into_iter().flatten().map(|(time, _)| *time);
     let parted = times.min().unwrap_or_default();
     let (many, when) = (grouped(at as u64), seconds(parted, 6));
-    let _ = writeln!(
-        text,
-        "\nequal until {when} s: {many} things that clients, faults and members did"
-    );
+    let _ = writeln!(text, "\nidentical until {when} s: {many} client, fault and member events");
     for at in at..(at + ROWS_MAX).min(longest) {
         let told = |moments: &[(u64, String)]| {
             let moment = moments.get(at);
@@ -94,7 +90,7 @@ mod tests {
     fn equal_runs_are_told_to_be_equal() {
         let run = stale_read();
         let text = tell([&run, &run], ["before", "after"]);
-        assert!(text.contains("did are equal"), "{text}");
+        assert!(text.contains("events are identical"), "{text}");
     }
 
     #[test]
@@ -110,7 +106,7 @@ mod tests {
             let line = text.lines().find(|line| line.contains(what));
             line.unwrap_or_else(|| panic!("no {what} in {text}"))
         };
-        assert!(line("equal until").starts_with("equal until 2.000000 s"), "{text}");
+        assert!(line("identical until").starts_with("identical until 2.000000 s"), "{text}");
         assert!(line("put k = one").contains("put k = other"), "{text}");
         assert!(!text.contains("same"), "{text}");
     }

@@ -113,7 +113,7 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
                 Mark::Restored(place) => restored.push(*place),
                 Mark::Copied { from, to } => {
                     let (of, copy) = (names(run, &[*from]), names(run, &[*to]));
-                    let text = format!("the disk of {copy} is a copy of that of {of}");
+                    let text = format!("the disk of {copy} is copied from {of}");
                     let (at, members) = (incident.at.0, vec![*to, *from]);
                     events.push(Event {
                         from: at,
@@ -128,12 +128,7 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
         }
         let told = [
             (Topic::Disk, "is wiped", "are wiped", wiped),
-            (
-                Topic::Disk,
-                "is made anew from a snapshot",
-                "are made anew from a snapshot",
-                restored,
-            ),
+            (Topic::Disk, "is restored from a snapshot", "are restored from a snapshot", restored),
             (Topic::Beginning, "starts", "start", first),
         ];
         for (topic, one, many, members) in told {

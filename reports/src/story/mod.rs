@@ -107,7 +107,7 @@ impl Event {
     pub fn told(&self) -> String {
         match self.to {
             None if self.topic == Topic::Finding => self.text.clone(),
-            None if self.topic == Topic::Process => format!("{}, for good", self.text),
+            None if self.topic == Topic::Process => format!("{}, permanently", self.text),
             None => format!("{}, to the end", self.text),
             Some(to) if to <= self.from => self.text.clone(),
             Some(to) if self.topic == Topic::Process => {

@@ -8,12 +8,12 @@ use crate::record::RunRecord;
 
 /// Faults by what is wrong, as one and as several.
 const WORDS: [(&str, &str, &str); 6] = [
-    ("network", "fault of the network", "faults of the network"),
+    ("network", "network fault", "network faults"),
     ("down", "process down", "processes down"),
-    ("pause", "frozen process", "frozen processes"),
+    ("pause", "paused process", "paused processes"),
     ("process", "slow process", "slow processes"),
-    ("disk", "fault of a disk", "faults of disks"),
-    ("clock", "wrong clock", "wrong clocks"),
+    ("disk", "disk fault", "disk faults"),
+    ("clock", "clock fault", "clock faults"),
 ];
 
 /// `3 members, one fault of the network for 1.2 s, 4 operations`.

@@ -91,6 +91,6 @@ fn a_healthy_run_has_a_short_story() {
 fn what_a_failure_takes_is_counted_by_kind() {
     assert_eq!(
         needs(&stale_read()),
-        "3 members, one fault of the network for 6.0 s, one process down for 1.0 s, 6 operations"
+        "3 members, one network fault for 6.0 s, one process down for 1.0 s, 6 operations"
     );
 }

@@ -44,7 +44,7 @@ impl Asked {
         match table.requests.len() * table.endings.len() {
             0 => String::new(),
             all => {
-                format!("{} of {all} ways in which requests can end reached\n", self.0.len())
+                format!("{} of {all} request outcomes covered\n", self.0.len())
             }
         }
     }
@@ -55,9 +55,9 @@ impl Asked {
             return String::new();
         }
         let mut text =
-            "<section>\n<h2>Requests</h2>\n<p class=\"rest\">What clients asked and how \
-                        it ended: the number of runs, and the first of them. What never happened \
-                        was not tested.</p>\n<table><thead><tr><th>request"
+            "<section>\n<h2>Requests</h2>\n<p class=\"rest\">Requests by outcome: the number of \
+                        runs, and the first such run. An outcome that never occurred was not \
+                        tested.</p>\n<table><thead><tr><th>request"
                 .to_owned();
         for ending in &table.endings {
             let _ = write!(text, "<th class=\"n\">{}", escape(ending));

@@ -175,12 +175,11 @@ fn scenarios(text: &mut String, runs: &[Outline]) {
         rows.entry((&run.scenario, &run.world)).or_default().push(run);
     }
     text.push_str(
-        "<section>\n<div class=\"bar\"><h2>Scenarios</h2>\
-         <input type=\"search\" id=\"by-name\" placeholder=\"name\" aria-label=\"name\">\
-         <label><input type=\"checkbox\" id=\"only-failed\"> only what did not pass</label></div>\n\
-         <table class=\"scenarios\"><thead><tr><th>scenario<th>world<th>verdict<th>seeds\
-         <th class=\"n\">runs<th class=\"n\">operations<th class=\"n\">simulated s\
-         <th class=\"n\">cpu s</tr></thead><tbody>\n",
+        "<section>\n<div class=\"bar\"><h2>Scenarios</h2><input type=\"search\" id=\"by-name\" \
+         placeholder=\"name\" aria-label=\"name\"><label><input type=\"checkbox\" \
+         id=\"only-failed\"> hide passed</label></div>\n<table class=\"scenarios\"><thead><tr>\
+         <th>scenario<th>world<th>verdict<th>seeds<th class=\"n\">runs<th class=\"n\">operations\
+         <th class=\"n\">simulated s<th class=\"n\">cpu s</tr></thead><tbody>\n",
     );
     for ((scenario, world), mut runs) in rows {
         runs.sort_by_key(|run| run.seed);
@@ -260,7 +259,7 @@ fn slowest(text: &mut String, runs: &[Outline]) {
     text.push_str(
         "<section>\n<h2>Slowest</h2>\n<table><thead><tr><th>scenario<th>world<th class=\"n\">seed\
          <th>verdict<th class=\"n\">cpu s<th class=\"n\">simulated s<th class=\"n\">operations\
-         <th>again</tr></thead><tbody>\n",
+         <th>replay</tr></thead><tbody>\n",
     );
     for run in costly {
         let verdict = run.verdict.name();

@@ -112,12 +112,11 @@ pub fn section(runs: &[Swept]) -> String {
     if shared.is_empty() {
         return String::new();
     }
-    let mut text =
-        "<section>\n<h2>What failures share</h2>\n<p class=\"rest\">What their runs have \
-                    more often than those that passed, where that is no accident.</p>\n\
-                    <table><thead><tr><th>failure<th>has<th class=\"n\">of its runs\
-                    <th class=\"n\">of those that passed</tr></thead><tbody>\n"
-            .to_owned();
+    let mut text = "<section>\n<h2>What failures share</h2>\n<p class=\"rest\">Features that are \
+                    significantly more common in failing runs than in passing runs.</p>\n<table>\
+                    <thead><tr><th>failure<th>feature<th class=\"n\">failing runs\
+                    <th class=\"n\">passing runs</tr></thead><tbody>\n"
+        .to_owned();
     for Shared { signature, failed, passed, common } in &shared {
         for (number, it) in common.iter().enumerate() {
             let _ = writeln!(

@@ -95,7 +95,7 @@ pub fn summary(runs: &[Swept], aims: &Aims<'_>) -> String {
     }
     let repeated = runs.iter().filter(|run| run.repeated).count();
     if repeated > 0 {
-        let _ = writeln!(text, "{repeated} of {} runs done twice and compared", runs.len());
+        let _ = writeln!(text, "{repeated} of {} runs repeated and compared", runs.len());
     }
     let reached = reached(runs, &aims.goals);
     let met = reached.iter().filter(|(_, many)| *many > 0).count();
@@ -149,7 +149,7 @@ pub fn page(title: &str, runs: &[Swept], aims: &Aims<'_>, last: &str) -> String 
     let mut more = Vec::new();
     more.extend(per_core_hour(runs).map(|rate| ("seeds per core-hour", grouped(rate))));
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;
-    more.extend((repeated > 0).then(|| ("done twice", grouped(repeated))));
+    more.extend((repeated > 0).then(|| ("repeated", grouped(repeated))));
     more.push(("nothing new since seed no.", grouped(learned_until(runs) as u64)));
     let mut own = resemblance::section(runs);
     own.push_str("<div class=\"pair\">\n");
@@ -165,10 +165,10 @@ fn goals(text: &mut String, reached: &[(Aim<'_>, u64)], runs: usize) {
         return;
     }
     text.push_str(
-        "<section>\n<h2>Goals</h2>\n<p class=\"rest\">What a long sweep reaches now and then. A \
-         goal that no run reaches is no failure: it says where the sweep did not go.</p>\n\
-         <table><thead><tr><th>goal<th>meaning<th class=\"n\">runs<th class=\"n\">per 1000</tr>\
-         </thead><tbody>\n",
+        "<section>\n<h2>Goals</h2>\n<p class=\"rest\">Conditions that a long sweep should \
+         sometimes reach. A goal that no run reaches is a coverage gap, not a failure.</p>\n\
+         <table><thead><tr><th>goal<th>meaning<th class=\"n\">runs<th class=\"n\">per \
+         1000</tr></thead><tbody>\n",
     );
     for (aim, many) in reached {
         let class = if *many == 0 { " class=\"never\"" } else { "" };
@@ -209,10 +209,10 @@ fn features(text: &mut String, runs: &[Swept]) {
         return;
     }
     text.push_str(
-        "<section>\n<h2>Features</h2>\n<p class=\"rest\">What runs had in them, and how many of \
-         these failed: what stands out is where to look.</p>\n\
-         <table><thead><tr><th>feature<th class=\"n\">runs<th class=\"n\">failed\
-         <th class=\"n\">per 1000<th class=\"n\">cpu s a run</tr></thead><tbody>\n",
+        "<section>\n<h2>Features</h2>\n<p class=\"rest\">Failure rate by feature. Look at the \
+         outliers first.</p>\n<table><thead><tr><th>feature<th class=\"n\">runs\
+         <th class=\"n\">failed<th class=\"n\">per 1000<th class=\"n\">cpu s per \
+         run</tr></thead><tbody>\n",
     );
     for ((.., feature), (many, failed, cpu_ns)) in rows {
         let _ = writeln!(
@@ -267,9 +267,9 @@ mod tests {
     #[test]
     fn goals_are_counted_and_those_never_reached_are_named() {
         let text = summary(&runs(), &aims());
-        let expected = "7200 seeds per core-hour\n1 of 3 runs done twice and compared\n\
+        let expected = "7200 seeds per core-hour\n1 of 3 runs repeated and compared\n\
                         1 of 2 goals reached\n  never: torn-tail (a tail was torn <off>)\n\
-                        1 of 4 ways in which requests can end reached\n\
+                        1 of 4 request outcomes covered\n\
                         nothing new in the last 2 of 3 seeds\n";
         assert_eq!(text, expected);
         let line: serde_json::Value = serde_json::from_str(&json(&runs(), &aims())).unwrap();

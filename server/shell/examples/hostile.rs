@@ -173,8 +173,9 @@ fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) 
     let wait = |part: usize| seen.waits.get(count * part / 100).copied().unwrap_or_default();
     let (half, most, worst) = (wait(50), wait(99), seen.waits.last().copied().unwrap_or_default());
     println!(
-        "{name:<28} {mib:>5} MiB   {count:>5} puts, {failures} failed: half within {half:.1?}, \
-         99 of 100 within {most:.1?}, the slowest {worst:.1?}"
+        "{name:<28} {mib:>5} MiB   {count:>5} puts, {failures} failed: median {half:.1?}, \
+         \
+         p99 {most:.1?}, max {worst:.1?}"
     );
     thread::sleep(Duration::from_millis(500));
 }

@@ -15,12 +15,12 @@ use crate::log::{Form, Log};
 
 /// The command line.
 #[derive(Debug, Parser)]
-#[command(name = "detcdutl", about = "Looks at snapshots and data directories, and restores them")]
+#[command(name = "detcdutl", about = "Inspects and restores snapshots and data directories")]
 pub struct Arguments {
-    /// How results are printed.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t = WriteOut::Simple)]
     write_out: WriteOut,
-    /// Which etcd's files and texts: 3.5, 3.6 or 3.7.
+    /// The etcd version whose file formats and messages to use: 3.5, 3.6 or 3.7.
     #[arg(long, global = true, value_parser = version,
           default_value = CompatVersion::NEWEST.name())]
     compat_version: CompatVersion,
@@ -33,7 +33,7 @@ fn version(text: &str) -> Result<CompatVersion, String> {
         "3.5" => Ok(CompatVersion::V3_5),
         "3.6" => Ok(CompatVersion::V3_6),
         "3.7" => Ok(CompatVersion::V3_7),
-        _ => Err("there are 3.5, 3.6 and 3.7".to_owned()),
+        _ => Err("expected 3.5, 3.6 or 3.7".to_owned()),
     }
 }
 
@@ -47,24 +47,24 @@ enum WriteOut {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Snapshots as files.
+    /// Manage snapshot files.
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Rewrite the database of a member that does not run, without what is free in it.
+    /// Defragment the database of a stopped member.
     Defrag {
-        /// The member's directory.
+        /// The member's data directory.
         #[arg(long)]
         data_dir: String,
     },
-    /// Make the directory of a member that does not run one of another version.
+    /// Migrate a stopped member's data directory to another version.
     Migrate {
-        /// The member's directory.
+        /// The member's data directory.
         #[arg(long)]
         data_dir: String,
-        /// The version that is to start from it, such as 3.5.
+        /// The target version, such as 3.5.
         #[arg(long)]
         target_version: String,
-        /// Also where the log holds what that version does not know.
+        /// Migrate even if the WAL has entries that the target version does not support.
         #[arg(long)]
         force: bool,
     },
@@ -72,27 +72,27 @@ enum Command {
     Hashkv {
         /// The file.
         file: String,
-        /// At which revision; 0 is the newest.
+        /// The revision to hash at; 0 means the latest.
         #[arg(long, default_value_t = 0)]
         rev: i64,
     },
     /// Print the version.
     Version,
-    /// Print a script that completes command lines.
+    /// Print a shell completion script.
     Completion {
-        /// For which shell.
+        /// The shell.
         shell: Shell,
     },
 }
 
 #[derive(Debug, Subcommand)]
 enum Snapshot {
-    /// What a snapshot holds.
+    /// Print a snapshot's hash, revision, key count and size.
     Status {
         /// The file.
         file: String,
     },
-    /// Make a data directory of a snapshot.
+    /// Restore a data directory from a snapshot.
     Restore(Restore),
 }
 
@@ -100,10 +100,10 @@ enum Snapshot {
 struct Restore {
     /// The snapshot.
     file: String,
-    /// The directory to make; `<name>.etcd` when not said.
+    /// The data directory to create. Default: `<name>.etcd`.
     #[arg(long)]
     data_dir: Option<String>,
-    /// A directory of its own for the log.
+    /// A separate directory for the WAL.
     #[arg(long)]
     wal_dir: Option<String>,
     /// The member's name.
@@ -115,16 +115,16 @@ struct Restore {
     /// The new cluster's token.
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// Where others reach this member.
+    /// The peer URLs that this member advertises.
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
-    /// Take a file that does not end in its hash, such as a copy of a member's database.
+    /// Accept a file without an integrity hash, such as a copy of a member's database.
     #[arg(long)]
     skip_hash_check: bool,
-    /// Raise all revisions by so much, so that no watcher sees one go back.
+    /// Increase the revision by this amount, so that no watcher sees it decrease.
     #[arg(long, default_value_t = 0)]
     bump_revision: u64,
-    /// Make watchers from before begin anew; goes with --bump-revision.
+    /// Mark earlier revisions compacted, so that watchers resync. Use with --bump-revision.
     #[arg(long)]
     mark_compacted: bool,
 }

@@ -12,8 +12,8 @@ use crate::planted::Defect;
 use crate::storage::database::DatabaseTaskId;
 use crate::time::Now;
 
-/// What a request waits for. Clients that contend for a lock or an office are known to `contests`
-/// besides, for what they leave in the store is taken back.
+/// What a request waits for. `contests` also tracks clients that contend for a lock or an
+/// election, because their keys must be removed when they give up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// That its token is known here.

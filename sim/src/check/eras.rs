@@ -124,7 +124,7 @@ pub(super) fn eras(history: &History, internals: Option<&Internals>) -> Vec<Era>
             let parent = origin(history, restored, &owners).filter(|(parent, _)| *parent < number);
             let inherited = match parent {
                 Some((parent, index)) => inherit(history, &mut era, restored, &eras[parent], index),
-                None => Err("nobody knows which cluster its snapshot is of".to_owned()),
+                None => Err("the source cluster of its snapshot is unknown".to_owned()),
             };
             era.unknown = inherited.err();
         }

@@ -31,7 +31,7 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
             for operation in &reads {
                 local_read(operation, timeline, &mut report);
             }
-            let what = format!("local reads held against {}", timeline.basis.name());
+            let what = format!("local reads checked against {}", timeline.basis.name());
             report.checked(reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(

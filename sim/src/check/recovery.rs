@@ -37,7 +37,8 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
     let mut report = Report::new(Checker::Recovery);
     let within = Duration::from_millis(history.settings.recovery_within_ms);
     let Some(healed) = history.healed.filter(|_| !history.survivors.is_empty()) else {
-        report.not_checked("recovery: the run did not end healed, with members that owe it");
+        report
+            .not_checked("recovery: the run did not end healed, with members that must provide it");
         return report.finish();
     };
     let due = healed.after(within);
@@ -57,7 +58,8 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
             recovery.lag(internals, &mut report);
         }
         None => report.not_checked(
-            "recovery: who leads and how far members have applied, for the world shows no internals",
+            "recovery: who leads and how far members have applied, because the world shows no \
+             internals",
         ),
     }
     report.finish()
@@ -122,16 +124,17 @@ impl Recovery<'_> {
                 report.find(Severity::Liveness, "not-serving", evidence, text);
             }
         }
-        report.checked(count, "operations held to success after recovery was due");
+        report.checked(count, "operations required to succeed after recovery was due");
         if full > 0 {
             report.not_checked(format!(
-                "recovery: {full} refusals of a full database, for enough was put to fill {} bytes",
+                "recovery: {full} refusals of a full database, because enough was put to fill {} \
+                 bytes",
                 self.history.settings.quota_bytes
             ));
         }
         for &member in self.history.survivors.iter().filter(|member| !asked.contains(member)) {
             report.not_checked(format!(
-                "recovery: whether {} serves, for nobody asked it after recovery was due",
+                "recovery: whether {} serves, because it got no request after recovery was due",
                 describe::member(self.history, member)
             ));
         }
@@ -204,8 +207,9 @@ impl Recovery<'_> {
         let committed = internals.committed.iter().filter(|entry| entry.at <= before);
         let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
         if internals.committed.iter().any(|entry| entry.cluster != last.cluster) {
-            report
-                .not_checked("recovery: how far members have applied, for there are two clusters");
+            report.not_checked(
+                "recovery: how far members have applied, because there are two clusters",
+            );
             return;
         }
         for &member in &self.history.survivors {
@@ -223,6 +227,9 @@ impl Recovery<'_> {
                 report.find(Severity::Liveness, "lagging", evidence, text);
             }
         }
-        report.checked(self.history.survivors.len(), "survivors held to the committed index");
+        report.checked(
+            self.history.survivors.len(),
+            "survivors required to reach the committed index",
+        );
     }
 }

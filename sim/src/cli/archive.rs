@@ -88,5 +88,5 @@ impl Archive {
 }
 
 fn fail(place: &str, error: &dyn std::fmt::Display) -> Usage {
-    Usage(format!("the archive in {place} cannot be used: {error}"))
+    Usage(format!("cannot use the archive in {place}: {error}"))
 }

@@ -29,7 +29,9 @@ pub fn find(
 ) -> Result<Certainty, Usage> {
     let Some(first) = story::first_finding(record) else {
         let (name, seed, verdict) = (&loaded.name, record.seed, record.verdict.name());
-        return Err(Usage(format!("{name} with seed {seed} is {verdict}: nothing became certain")));
+        return Err(Usage(format!(
+            "{name} with seed {seed} is {verdict}: there is no failure to analyze"
+        )));
     };
     let signature = first.signature();
     let interrupt = Interrupt::catch()?;
@@ -60,7 +62,7 @@ pub fn find(
     let certainty = certainty::find(&signature, at, &kinds, &mut judge);
     progress.end();
     if certainty.moments.is_empty() {
-        let what = "there was no time for its branches: allow more, with `--certainty=5m`";
+        let what = "there was no time to run branches: allow more with `--certainty=5m`";
         return Err(Usage(what.to_owned()));
     }
     Ok(certainty)

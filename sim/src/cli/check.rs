@@ -67,8 +67,8 @@ fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdi
     println!("{}: {format}, {operations} operations", shown(path));
     let is_judged = parts.iter().any(|part| part.evidence.is_judged());
     let open = match (is_judged, ignored) {
-        (_, 1..) => Some(format!("{ignored} events of clients were not understood")),
-        (false, _) => Some("no operation was judged".to_owned()),
+        (_, 1..) => Some(format!("{ignored} client events were not understood")),
+        (false, _) => Some("no operation was checked".to_owned()),
         _ => None,
     };
     let mut worst = if open.is_some() { Verdict::Undecided } else { Verdict::Passed };
@@ -149,7 +149,7 @@ fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
         verdict: findings.first().map_or(least, |finding| finding.severity.into()),
         signature: findings.first().map(Finding::signature).unwrap_or_default(),
         findings,
-        reason: if is_open { "a checker ran out of its bound".into() } else { String::new() },
+        reason: if is_open { "a checker reached its search limit".into() } else { String::new() },
         simulated_ns: history.ended.0,
         operations: history.operations.len() as u64,
         checked: gather(|report| &report.checked),
@@ -232,7 +232,7 @@ fn as_shown(history: objects::History, system: &str) -> History {
             outcome: Some(match operation.end {
                 End::Done => Outcome::Ok(Reply { header, body: Body::Foreign }),
                 End::Failed => Outcome::Fail(String::new()),
-                End::Unknown => Outcome::Unknown("nobody knows whether it took effect".to_owned()),
+                End::Unknown => Outcome::Unknown("outcome unknown".to_owned()),
             }),
         }
     };

@@ -25,10 +25,12 @@ enum Compared {
 /// Checks all jobs of a campaign.
 pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
     if !matches!(campaign.choice, Choice::Loop) {
-        return Err(Usage("--check-determinism: only runs in the loop world repeat".to_owned()));
+        return Err(Usage(
+            "--check-determinism: only runs in the loop world are deterministic".to_owned(),
+        ));
     }
     let program = std::env::current_exe()
-        .map_err(|error| Usage(format!("this program cannot be found: {error}")))?;
+        .map_err(|error| Usage(format!("cannot locate this executable: {error}")))?;
     let mut worst = Verdict::Skipped;
     let mut failed: Vec<(Verdict, String)> = Vec::new();
     let (mut equal, mut all) = (0, 0);
@@ -126,7 +128,7 @@ fn once(program: &Path, job: &Job<'_>, trace: Option<&Path>) -> Result<(String, 
     let _ = std::fs::remove_dir_all(scratch(job, "out"));
     found.ok_or_else(|| {
         let complaint = String::from_utf8_lossy(&output.stderr);
-        format!("a run in a fresh process told no trace: {}", complaint.trim())
+        format!("a run in a fresh process reported no trace: {}", complaint.trim())
     })
 }
 
@@ -140,16 +142,16 @@ fn difference(program: &Path, job: &Job<'_>) -> String {
         let _ = std::fs::remove_file(file);
         match lines {
             Ok(text) => traces.push(text.lines().map(str::to_owned).collect::<Vec<String>>()),
-            Err(what) => return format!("the events could not be had: {what}"),
+            Err(what) => return format!("cannot get the events: {what}"),
         }
     }
     match first_difference(&traces[0], &traces[1]) {
         Some((number, one, other)) => {
-            let show = |line: Option<&str>| line.unwrap_or("nothing: it ended before").to_owned();
+            let show = |line: Option<&str>| line.unwrap_or("nothing: the run had ended").to_owned();
             let (one, other) = (show(one), show(other));
             format!("the first event that differs is number {number}\n  {one}\n  {other}")
         }
-        None => "the same two runs done again did not differ in any event that is told".to_owned(),
+        None => "on a second attempt the two runs did not differ in any traced event".to_owned(),
     }
 }
 

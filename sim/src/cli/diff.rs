@@ -22,10 +22,9 @@ const EVENT_CHARS_MAX: usize = 300;
 pub struct Diff {
     /// A record, a plan, a page of a run, or a scenario's name or file.
     one: String,
-    /// Another one.
+    /// The run to compare with.
     other: Option<String>,
-    /// The same run without the lines in which this stands, in place of another one: a fault of its
-    /// plan, or part of one.
+    /// Compare with the same run without the plan lines that contain this text, such as a fault.
     #[arg(long, value_name = "TEXT", conflicts_with = "other")]
     without: Vec<String>,
     /// The seed, when a file does not name it.
@@ -57,10 +56,10 @@ pub fn diff(command: &Diff) -> Result<u8, Usage> {
     }
     if let Some((number, left, right)) = first_difference(&one.trace, &other.trace) {
         println!(
-            "\nwithin the cluster, where clients see nothing of it, event {number} is the first that differs"
+            "\ninside the cluster, invisible to clients, event {number} is the first that differs"
         );
         for line in [left, right] {
-            let line = line.unwrap_or("nothing: the run was over by then").trim_start();
+            let line = line.unwrap_or("nothing: the run had ended").trim_start();
             println!("  {}", detsim_reports::words::cut(line, EVENT_CHARS_MAX));
         }
     }
@@ -80,7 +79,7 @@ fn find(named: &str, seed: Option<u64>, without: &[String]) -> Result<Run, Usage
     for text in without {
         let (rest, gone) = leave_out(&script, text);
         if gone.is_empty() || text.trim().is_empty() {
-            return Err(Usage(format!("no line of {named} has `{text}` in it")));
+            return Err(Usage(format!("no line of {named} contains `{text}`")));
         }
         gone.iter().for_each(|line| println!("without `{line}`"));
         script = rest;

@@ -28,18 +28,18 @@ const OF_THE_PAST: [&str; 2] = ["restores/", "informers/"];
 pub struct Drill {
     /// A snapshot that `etcdctl snapshot save` wrote.
     backup: PathBuf,
-    /// How many members the new cluster has.
+    /// Number of members in the new cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     members: u64,
-    /// Seeds: each breaks something else.
+    /// Seeds; each injects different faults.
     #[arg(long, value_name = "A..B", default_value = "1..10", value_parser = seeds::ending)]
     seeds: Seeds,
-    /// How many runs side by side; all cores when not said. Each keeps several copies of the
-    /// snapshot in memory.
+    /// Number of parallel runs. Default: one per core. Each keeps several copies of the snapshot in
+    /// memory.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// Where scenarios and pages go: an empty folder. When not said, a new one below
-    /// `reports/out/drill` in the project, and `detsim-out/drill` elsewhere.
+    /// Where scenarios and pages go: an empty folder. Default: a new one under `reports/out/drill`
+    /// in the project, and `detsim-out/drill` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -87,11 +87,11 @@ fn refuse_damaged(snapshot: &[u8]) -> Result<(), String> {
     let why = match verify(snapshot) {
         Ok(()) => return Ok(()),
         Err(BackupError::HashMissing) => {
-            "no snapshot, but a copy of a database: the hash at its end is missing, without which \
-             nobody can tell whether it is whole"
+            "a copy of a database, not a snapshot: it has no trailing hash, so its integrity \
+             cannot be verified"
         }
         Err(BackupError::HashMismatch { .. }) => {
-            "damaged: its content is not what was saved, by the hash at its end. Do not rely on it"
+            "damaged: its content does not match its trailing hash. Do not rely on it"
         }
         Err(error) => return Err(error.to_string()),
     };
@@ -108,8 +108,7 @@ pub fn drill(command: &Drill) -> Result<u8, Usage> {
     refuse_damaged(&bytes).map_err(fail)?;
     let held = backup::import(bytes).map_err(fail)?;
     println!(
-        "{}: {kilobytes} kB, revision {}, {} changes of keys since its last compaction, {} \
-         leases",
+        "{}: {kilobytes} kB, revision {}, {} key changes since its last compaction, {} leases",
         shown(&command.backup),
         held.revision,
         held.changes.len(),
@@ -117,12 +116,14 @@ pub fn drill(command: &Drill) -> Result<u8, Usage> {
     );
     if !held.alarms.is_empty() {
         println!(
-            "an alarm is active in it: clusters that begin from it refuse writes until `etcdctl alarm \
-             disarm`, which the drill does"
+            "it has an active alarm: restored clusters refuse writes until `etcdctl alarm \
+             disarm`, which the drill runs"
         );
     }
     if held.is_guarded {
-        println!("authentication is on in it: clients show a certificate of the user `root`");
+        println!(
+            "it has authentication enabled: clients present a certificate for the user `root`"
+        );
     }
     let mut folder = Folder::open(command.out.as_deref(), "drill")?;
     let path = file.to_string_lossy();
@@ -130,7 +131,7 @@ pub fn drill(command: &Drill) -> Result<u8, Usage> {
     for way in Way::ALL {
         let text = scenario(&path, command.members, way, &held);
         let kept = folder.put(&format!("{}.scenario", way.name()), &text);
-        kept.map_err(|error| fail(format!("the scenario cannot be written: {error}")))?;
+        kept.map_err(|error| fail(format!("cannot write the scenario: {error}")))?;
         scenarios.push((way, Loaded::new(way.name(), read(way.name(), &text)?)));
     }
     drop(held);
@@ -256,7 +257,7 @@ impl Tally {
         {
             let ms = |nanos: &u64| nanos / 1_000_000;
             text.push_str(&format!(
-                "  all members served {} ms after the restore in the median, {} ms at most, on \
+                "  time from the restore until all members served: median {} ms, max {} ms, on \
                  simulated disks\n",
                 ms(middle),
                 ms(last)
@@ -268,8 +269,8 @@ impl Tally {
         }
         if !self.of_the_past.is_empty() {
             text.push_str(
-                "  clients and caches that knew the cluster before are misled, which raised revisions \
-                 prevent:\n",
+                "  clients and caches of the old cluster are misled, which a revision bump \
+                 prevents:\n",
             );
         }
         for (signature, many) in &self.of_the_past {

@@ -44,38 +44,38 @@ pub struct Enumerate {
     /// The seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Members whose operations are taken; all when none is named.
+    /// Members to crash. Default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     members: Vec<String>,
-    /// How a member ends.
+    /// How a member crashes.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Ending::ALL)]
     ending: Vec<Ending>,
-    /// Take one operation in so many.
+    /// Crash only at every nth operation.
     #[arg(long, value_name = "N", default_value_t = 1)]
     every: u64,
-    /// Take this operation alone, counted from the first.
+    /// Crash only at the operation with this number.
     #[arg(long, value_name = "N", conflicts_with = "every")]
     at: Option<u32>,
     /// How long a member stays down.
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = time)]
     back: Duration,
-    /// How many runs side by side; all cores when not said.
+    /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// Where pages, records and plans of failed points go: an empty folder. When not said, a new
-    /// one below `reports/out/enumerate` in the project, and `detsim-out/enumerate` elsewhere.
+    /// Where pages, records and plans of failed points go: an empty folder. Default: a new one
+    /// under `reports/out/enumerate` in the project, and `detsim-out/enumerate` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
-/// How a member ends at an operation.
+/// How a member crashes at an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Ending {
-    /// Its process is killed after it.
+    /// The process is killed after the operation.
     Kill,
-    /// Its machine loses power after it.
+    /// The host loses power after the operation.
     Power,
-    /// Its machine loses power half-way through it.
+    /// The host loses power halfway through the operation.
     Torn,
 }
 
@@ -142,7 +142,7 @@ pub fn enumerate(command: &Enumerate) -> Result<u8, Usage> {
         return Err(Usage(format!("{} is not for the loop world", scenario.name)));
     }
     if command.every == 0 {
-        return Err(Usage("--every: expected a number from 1".to_owned()));
+        return Err(Usage("--every: expected a positive number".to_owned()));
     }
     let whole = uninterrupted(&scenario, command)?;
     let operations = operations(&scenario, command)?;
@@ -183,12 +183,16 @@ pub fn enumerate(command: &Enumerate) -> Result<u8, Usage> {
     })?;
     let seconds = began.elapsed().as_secs_f64().max(0.001);
     let failed = failures.tell();
-    println!("{} of {done} points held, {:.0} a second", done - failed, done as f64 / seconds);
+    println!(
+        "{} of {done} crash points passed, {:.0} per second",
+        done - failed,
+        done as f64 / seconds
+    );
     if interrupt.has_come() {
         println!("interrupted: there are {} points", points.len());
     }
     if healed > 0 {
-        println!("{healed} of them came to nothing: the script had healed everything by then");
+        println!("{healed} of them had no effect: the script had healed all faults by then");
     }
     failures.tell_replay();
     Ok(interrupt.code(with_complaint(worst.exit_code(), failures.complaint.as_deref())))
@@ -239,7 +243,7 @@ fn uninterrupted(scenario: &Loaded, command: &Enumerate) -> Result<RunRecord, Us
             "" => record.signature.clone(),
             reason => reason.to_owned(),
         };
-        let what = format!("{} does not pass as it is with seed {}", scenario.name, command.seed);
+        let what = format!("{} does not pass unmodified with seed {}", scenario.name, command.seed);
         return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
     }
     Ok(record)

@@ -30,7 +30,7 @@ pub fn explain(command: &Explain) -> Result<u8, Usage> {
             folder.put(&name, &text)
         }
     };
-    let out = out.map_err(|error| Usage(format!("the page cannot be written: {error}")))?;
+    let out = out.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
     println!("{}", shown(&out));
     Ok(0)
 }
@@ -44,7 +44,7 @@ pub fn is_record(path: &Path) -> bool {
 pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
     let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
     let bytes = std::fs::read(path).map_err(|error| fail(error.to_string()))?;
-    serde_json::from_slice(&bytes).map_err(|error| fail(format!("it is no record: {error}")))
+    serde_json::from_slice(&bytes).map_err(|error| fail(format!("not a run record: {error}")))
 }
 
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {

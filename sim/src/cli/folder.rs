@@ -52,7 +52,7 @@ impl Folder {
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
         let place = named.map_or_else(|| usual(command), Path::to_owned);
         let fail = |error: io::Error| {
-            let why = format!("reports cannot be written to {}: {error}", shown(&place));
+            let why = format!("cannot write reports to {}: {error}", shown(&place));
             Usage(if named.is_none() {
                 format!("{why}; `--out` names another folder")
             } else {
@@ -67,7 +67,7 @@ impl Folder {
         fs::create_dir_all(directory).map_err(fail)?;
         let folder = Folder::of(directory.to_owned(), origin)?;
         if fs::read_dir(directory).map_err(fail)?.next().is_some() {
-            let what = format!("--out: {} holds files already", shown(directory));
+            let what = format!("--out: {} already contains files", shown(directory));
             return Err(Usage(format!("{what}: remove them, or name another folder")));
         }
         Ok(folder)
@@ -79,7 +79,7 @@ impl Folder {
         let newest = || Some(place.join(newest(&place)?.to_string()));
         match named.map(Path::to_owned).or_else(newest) {
             Some(directory) => Folder::of(directory, Origin::Found),
-            None => Err(Usage(format!("--resume: there is none in {}", shown(&place)))),
+            None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&place)))),
         }
     }
 
@@ -117,7 +117,7 @@ impl Folder {
     pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
         let words: Vec<String> = std::env::args().skip(1).collect();
         let page = self.put("index.html", page(&format!("detsim {}", words.join(" "))));
-        let page = page.map_err(|error| Usage(format!("the page cannot be written: {error}")))?;
+        let page = page.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
         println!("\n{}", shown(&page));
         Ok(())
     }

@@ -27,7 +27,7 @@ impl Interrupt {
             // In this order: the first signal finds the flag down, and puts it up.
             register_conditional_shutdown(signal, i32::from(INTERRUPTED), flag.clone())
                 .and_then(|_| register(signal, flag.clone()))
-                .map_err(|error| Usage(format!("signals cannot be caught: {error}")))?;
+                .map_err(|error| Usage(format!("cannot install signal handlers: {error}")))?;
         }
         Ok(Interrupt(flag))
     }

@@ -98,7 +98,7 @@ impl Library {
     pub fn one(&self, wanted: &str) -> Result<Loaded, Usage> {
         match self.matching(wanted)?.as_slice() {
             [one] => Ok(one.clone()),
-            many => Err(Usage(format!("`{wanted}` names {} scenarios: name one", many.len()))),
+            many => Err(Usage(format!("`{wanted}` matches {} scenarios: choose one", many.len()))),
         }
     }
 
@@ -166,7 +166,7 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
         _ => return Ok(text),
     };
     let plan = plan.filter(|plan| !plan.is_empty());
-    plan.ok_or_else(|| Usage(format!("{}: it is no {what} of a run with a plan", shown(path))))
+    plan.ok_or_else(|| Usage(format!("{}: not a {what} of a run with a plan", shown(path))))
 }
 
 /// Reads a script; what is wrong with it is told line by line.
@@ -178,7 +178,7 @@ pub fn read(name: &str, text: &str) -> Result<Script, Usage> {
 fn told(name: &str, errors: &[SyntaxError]) -> Usage {
     let mut shown: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
     if errors.len() > ERRORS_MAX {
-        shown.push(format!("{name}: and {} errors more", errors.len() - ERRORS_MAX));
+        shown.push(format!("{name}: and {} more errors", errors.len() - ERRORS_MAX));
     }
     Usage(shown.join("\n"))
 }
@@ -199,7 +199,7 @@ mod tests {
         let Usage(told) = read("it", &text).expect_err("it is not legal");
         let lines: Vec<&str> = told.lines().collect();
         assert_eq!(lines.len(), ERRORS_MAX + 1);
-        assert_eq!(lines[ERRORS_MAX], "it: and 190 errors more");
+        assert_eq!(lines[ERRORS_MAX], "it: and 190 more errors");
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
         let record = serde_json::json!({"scenario": "it", "plan": plan});
         assert_eq!(planned(record.to_string()).as_deref(), Ok(plan));
         let refused = planned("{}".to_owned()).unwrap_err();
-        assert_eq!(refused, "run.any: it is no record of a run with a plan");
+        assert_eq!(refused, "run.any: not a record of a run with a plan");
         assert!(planned("<!doctype html>".to_owned()).is_err());
     }
 }

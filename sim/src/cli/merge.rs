@@ -12,7 +12,7 @@ use super::sweep;
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Merge {
-    /// Folders of sweeps.
+    /// Output folders of the sweeps.
     #[arg(required = true)]
     folders: Vec<PathBuf>,
     #[command(flatten)]
@@ -22,13 +22,12 @@ pub struct Merge {
 /// Tells what came of all of them, with the exit code that one sweep would have had.
 pub fn merge(command: &Merge) -> Result<u8, Usage> {
     if let Some(other) = command.folders.iter().find(|folder| !folder.is_dir()) {
-        return Err(Usage(format!("{} is no folder of a sweep", shown(other))));
+        return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));
     }
     let folder = Folder::open(command.report.out.as_deref(), "sweep")?;
     for from in &command.folders {
-        copy(from, folder.path()).map_err(|(path, error)| {
-            Usage(format!("{} cannot be copied: {error}", shown(&path)))
-        })?;
+        copy(from, folder.path())
+            .map_err(|(path, error)| Usage(format!("cannot copy {}: {error}", shown(&path))))?;
     }
     let keeper = sweep::Keeper::merged(&command.folders, folder)?;
     let worst = detsim_reports::sweep::swarm::worst(&keeper.runs);

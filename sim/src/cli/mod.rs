@@ -72,7 +72,7 @@ struct Usage(String);
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Print the version, and which build this is.
+    /// Print the version and build ID.
     #[arg(long, short = 'V')]
     version: bool,
     #[command(flatten)]
@@ -83,81 +83,80 @@ struct Cli {
 enum Command {
     /// Run scenarios with seeds.
     Run(run::Run),
-    /// Swarm testing: run a configuration that is drawn anew for each seed, for a budget of seeds
-    /// or time.
+    /// Swarm testing: run a random configuration for each seed, within a seed or time budget.
     ///
-    /// Cluster size, flags, links, workloads and nemeses are drawn as a scenario, which `--show`
-    /// prints; `detsim replay swarm --seed N` draws and runs it again. The output folder gets a
-    /// line for each seed (`sweep.jsonl`), figures (`sweep.json`), a page (`index.html`), and what
-    /// is known of each run that failed.
+    /// Each seed generates a scenario (cluster size, flags, links, workloads and nemeses), which
+    /// `--show` prints and `detsim replay swarm --seed N` reruns. The output folder gets one line
+    /// per seed (`sweep.jsonl`), statistics (`sweep.json`), a page (`index.html`), and the details
+    /// of each failed run.
     Sweep(sweep::Sweep),
-    /// Join the sweeps of several machines: one report, one exit code.
+    /// Merge the sweeps of several machines into one report and one exit code.
     Merge(merge::Merge),
-    /// Sweep seeds that no night has run, for a budget, and tell what is new.
+    /// Sweep fresh seeds within a time budget, and report new failures.
     ///
-    /// An archive keeps what every night ran and found. What failed before is done again first. The
-    /// exit code is that of what is new: a failure that is known does not fail a night.
+    /// An archive keeps the seeds and failures of every nightly run. Earlier failures are replayed
+    /// first. Only new failures affect the exit code.
     Nightly(nightly::Nightly),
     /// Replay one run: a plan, or a scenario with its seed.
     Replay(Replay),
-    /// Make a run that fails small: the fewest members, faults, operations and lines.
+    /// Shrink a failing run to the fewest members, faults, operations and lines.
     ///
-    /// The result is a scenario, which is printed and kept: it names its seed, and `detsim replay`
-    /// repeats it. Lines, members and flags are left out, times and numbers become smaller, and
-    /// what clients ask is written out where that is short, as long as the same rule is broken.
+    /// The result is a scenario with its seed, which is printed and saved; `detsim replay` reruns
+    /// it. As long as the same rule is violated, shrinking removes lines, members and flags,
+    /// reduces times and numbers, and replaces short workloads with explicit requests.
     Shrink(shrink::Shrink),
-    /// Test the tester: find every planted defect, and nothing where its trigger is off.
+    /// Test the harness: find every planted defect, and nothing when its trigger is off.
     Planted(Planted),
     /// Kill a member, or cut its power, at every disk operation of a scenario in turn.
     ///
-    /// The scenario is run once as it is, and its disk operations are counted. Then it is run for
-    /// each operation of each member, which ends right after it or half-way through it, and is
-    /// started again a little later. Every run must hold all that the scenario's checkers ask for.
+    /// The scenario runs once unmodified to count its disk operations, then once per operation of
+    /// each member. The member crashes right after the operation or halfway through it, and
+    /// restarts a little later. Every run must pass the scenario's checkers.
     Enumerate(enumerate::Enumerate),
-    /// Try whether a snapshot of yours can be relied on.
+    /// Run a disaster recovery drill with your own snapshot.
     ///
-    /// Clusters begin from it in the simulation, are lost, and begin from it once more, under
-    /// clients and faults. Everything that is checked of other runs is checked of these.
+    /// Simulated clusters are restored from it, destroyed and restored again, under load and
+    /// faults. All the usual checks apply.
     Drill(drill::Drill),
-    /// Make the page of one run, from its record or by doing it again.
+    /// Generate the HTML page of one run, from its record or by replaying it.
     Explain(Explain),
     /// Show two runs side by side, from the first event that differs.
     ///
     /// Two plans, or one with and without a fault: `detsim diff fail-3.plan --without "kill n2"`.
     /// Records may come from different builds: before and after a change.
     Diff(diff::Diff),
-    /// Tell which failures something preceded, and which it did not.
+    /// Report which failures were preceded by an event, and which were not.
     ///
-    /// `detsim query "n2 leads" reports/out/sweep/latest --within 5s` looks through what clients,
-    /// faults and members did before each failure.
+    /// `detsim query "n2 leads" reports/out/sweep/latest --within 5s` searches the client, fault
+    /// and member events before each failure.
     Query(query::Query),
-    /// Judge histories in files: records of runs, reports of etcd's robustness tests, Jepsen's EDN,
+    /// Check history files: run records, reports of etcd's robustness tests, Jepsen's EDN,
     /// Porcupine's JSON.
     ///
-    /// Of Jepsen's histories, registers (read, write, cas), sets (add, read) and Elle's
-    /// transactions (append, r, w) are understood. Of Porcupine's, operations with ClientId, Input,
-    /// Call, Output and Return, one a line or in an array: those of etcd's robustness tests, those
-    /// of key-value stores ({"Op":"get","Key":"k"}, {"Op":"put","Key":"k","Value":"v"}, also 0 and
-    /// 1, {"Op":"cas","Key":"k","From":"v","To":"w"}, {"Op":"delete","Key":"k"}; a get's output is
-    /// the value, or {"Value":"v"}), and those of registers ({"Op":true} reads,
-    /// {"Op":false,"Value":5} writes). A file of which nothing was judged, or of whose clients
-    /// something was not understood, is undecided: exit code 6.
+    /// Jepsen: registers (read, write, cas), sets (add, read) and Elle's transactions (append, r,
+    /// w) are supported. Porcupine: operations with ClientId, Input, Call, Output and Return, one
+    /// per line or in an array: those of etcd's robustness tests, those of key-value stores
+    /// ({"Op":"get","Key":"k"}, {"Op":"put","Key":"k","Value":"v"}, also 0 and 1,
+    /// {"Op":"cas","Key":"k","From":"v","To":"w"}, {"Op":"delete","Key":"k"}; a get's output is the
+    /// value, or {"Value":"v"}), and those of registers ({"Op":true} reads, {"Op":false,"Value":5}
+    /// writes). A file with no checkable operation, or with unsupported client events, is
+    /// undecided: exit code 6.
     Check(Check),
-    /// Print completions for a shell, with the scenarios that are there now.
+    /// Print shell completions, including the current scenario names.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Tell what a cluster would do for its clients: how long requests take, and how long nobody
-    /// writes after a leader, a host or a zone is gone.
+    /// Size a cluster: measure request latency, and the write outage after losing a leader, a host
+    /// or a zone.
     ///
     /// `--world process --server etcd=PATH` measures the same with real processes.
     Size(size::Size),
-    /// Measure what the loop world costs in processor time, or what real servers do.
+    /// Benchmark the loop world's CPU cost, or real servers.
     Bench(Bench),
-    /// List scenarios, or the words that scripts can use.
+    /// List scenarios, or the vocabulary of the scenario language.
     List(List),
-    /// Bring scenarios and plans into their canonical form.
+    /// Format scenarios and plans canonically.
     Fmt(Fmt),
 }
 
@@ -170,10 +169,10 @@ struct Replay {
     seed: Option<u64>,
     #[command(flatten)]
     place: Where,
-    /// One JSON object instead of the story.
+    /// Print one JSON object instead of the summary.
     #[arg(long)]
     json: bool,
-    /// Write each event, as a line, into this file.
+    /// Write the event trace to this file, one event per line.
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
 }
@@ -183,8 +182,8 @@ struct Check {
     /// Records, histories, or folders of reports.
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Where pages of failures go: an empty folder. When not said, a new one below
-    /// `reports/out/check` in the project, and `detsim-out/check` elsewhere.
+    /// Where pages of failures go: an empty folder. Default: a new one under `reports/out/check` in
+    /// the project, and `detsim-out/check` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -194,32 +193,32 @@ struct Check {
 struct Bench {
     #[command(subcommand)]
     other: Option<Other>,
-    /// What: idle, paced, logical, pages, saturated, crowded; all when none is named.
+    /// Benchmarks: idle, paced, logical, pages, saturated, crowded. Default: all.
     #[arg(value_parser = clap::builder::PossibleValuesParser::new(crate::bench::MEASURES))]
     measures: Vec<String>,
-    /// A hundredth of the full size.
+    /// Run at 1% of the full size.
     #[arg(long)]
     quick: bool,
 }
 
-/// What is measured beside the loop world.
+/// Benchmarks outside the loop world.
 #[derive(Subcommand, Debug)]
 enum Other {
-    /// Real servers, one beside the other: processor time, speed and memory.
+    /// Compare real servers: CPU time, speed and memory.
     Process(load::Servers),
 }
 
 #[derive(Args, Debug)]
 struct Planted {
-    /// Scenarios of defects; all of `planted` when none is named.
+    /// Scenarios with planted defects. Default: all of `planted`.
     scenarios: Vec<String>,
-    /// Time for each of them: `10m`, `90s`.
+    /// Time budget per scenario: `10m`, `90s`.
     #[arg(long, default_value = "2m", value_parser = time)]
     budget: Duration,
-    /// Look for their defects with what a sweep draws instead, for this time in all.
+    /// Look for the defects with a sweep instead, within this total time.
     #[arg(long, value_name = "TIME", value_parser = time)]
     sweep: Option<Duration>,
-    /// Measure how small `detsim shrink` makes what finds them, with this time for each.
+    /// Measure how far `detsim shrink` reduces each failing run, with this time budget per run.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
     shrink: Option<Duration>,
 }
@@ -233,20 +232,20 @@ struct Explain {
     seed: Option<u64>,
     #[command(flatten)]
     place: Where,
-    /// Find out when the failure became certain, and what chance decided it: for this time, or a
-    /// minute, run branches of it, which are the same until some moment and left to chance then.
+    /// Find when the failure became certain, and which source of randomness decided it. Runs
+    /// branches (identical up to some moment, reseeded from there) for this long, or for a minute.
     #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
           default_missing_value = "1m")]
     certainty: Option<Duration>,
-    /// The page's file. When not said, it lies in a new folder below `reports/out/explain` in the
-    /// project, and `detsim-out/explain` elsewhere.
+    /// The page's file. Default: in a new folder under `reports/out/explain` in the project, and
+    /// `detsim-out/explain` elsewhere.
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 struct List {
-    /// What.
+    /// What to list.
     #[arg(value_enum, default_value = "scenarios")]
     what: words::Words,
     /// One JSON object per line.
@@ -256,9 +255,9 @@ struct List {
 
 #[derive(Args, Debug)]
 struct Fmt {
-    /// Files; all scenarios when none is named; `-` for standard input to standard output.
+    /// Files, or `-` to format standard input to standard output. Default: all scenarios.
     files: Vec<PathBuf>,
-    /// Change nothing; tell what would change.
+    /// Report what would change, without changing it.
     #[arg(long)]
     check: bool,
 }
@@ -353,7 +352,7 @@ fn unlike(before: &RunRecord, now: &RunRecord) -> String {
         signature => format!("{} {signature}", record.verdict.name()),
     };
     let build = if before.binary == now.binary { "this build" } else { "another build" };
-    format!("it went otherwise than when {build} recorded it: {} then\n", found(before))
+    format!("the run differs from when {build} recorded it: {} then\n", found(before))
 }
 
 fn replay(command: Replay) -> Result<u8, Usage> {

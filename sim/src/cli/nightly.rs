@@ -23,18 +23,17 @@ const DEFECT: &str = "planted/read-local";
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Nightly {
-    /// Time for new seeds: `8h`, `30m`.
+    /// Time budget for new seeds: `8h`, `30m`.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Duration,
-    /// The folder in which nights are kept, made when it is not there: keep it from one night to
-    /// the next.
+    /// The archive folder, created if missing. Keep it between nightly runs.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     archive: PathBuf,
-    /// How many runs side by side; all cores when not said.
+    /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// Where the report goes: an empty folder. When not said, a new one below `reports/out/sweep`
-    /// in the project, and `detsim-out/sweep` elsewhere.
+    /// Where the report goes: an empty folder. Default: a new one under `reports/out/sweep` in the
+    /// project, and `detsim-out/sweep` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -62,7 +61,7 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     }
     night.seeds = keeper.runs.len() as u64;
     if interrupt.has_come() {
-        night.remarks.push("what was left of the budget: the night was interrupted".to_owned());
+        night.remarks.push("the rest of the budget: the nightly run was interrupted".to_owned());
     }
     found(&archive, &keeper, &mut night)?;
     archive.keep_night(&night)?;
@@ -147,7 +146,7 @@ fn known(
 }
 
 fn unwritten(error: std::io::Error) -> Usage {
-    Usage(format!("the night cannot be written: {error}"))
+    Usage(format!("cannot write the nightly report: {error}"))
 }
 
 /// Adds what the sweep found, and keeps a script that shows each.

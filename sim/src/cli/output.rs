@@ -25,10 +25,10 @@ use crate::swarm::requests;
 /// Scenarios that get a row each when nobody says so.
 const ROWS_MAX: usize = 40;
 
-/// How a command is told whether to use colours.
+/// Colour options.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Look {
-    /// Colours: `auto` is in a terminal, unless `NO_COLOR` is set.
+    /// Colours: `auto` uses them in a terminal, unless `NO_COLOR` is set.
     #[arg(
         long,
         visible_alias = "color",
@@ -253,7 +253,7 @@ fn at_once(outline: &Outline) -> String {
 /// Complains that reports are missing; a command whose reports are has not ended well.
 pub fn with_complaint(code: u8, complaint: Option<&str>) -> u8 {
     let Some(complaint) = complaint else { return code };
-    eprintln!("reports could not be kept: {complaint}");
+    eprintln!("reports could not be saved: {complaint}");
     if code == 0 { HARNESS } else { code }
 }
 

@@ -51,7 +51,7 @@ pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -
 pub fn need_defects() -> Result<(), Usage> {
     match HOLDS_DEFECTS {
         true => Ok(()),
-        false => Err(Usage(format!("this build holds no defects; run `{COMMAND}`"))),
+        false => Err(Usage(format!("this build has no planted defects; run `{COMMAND}`"))),
     }
 }
 
@@ -168,8 +168,8 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
             Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
         }
         _ => Err(Usage(format!(
-            "the story of {} does not say `Mechanism: same.` or `Mechanism: analogue, REASON.`, \
-             `Seen by: CHECKERS.` and `Within: N seeds.`",
+            "the header comment of {} does not say `Mechanism: same.` or `Mechanism: analogue, \
+             REASON.`, `Seen by: CHECKERS.` and `Within: N seeds.`",
             scenario.name
         ))),
     }

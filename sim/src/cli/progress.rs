@@ -93,7 +93,7 @@ impl Progress {
             }
             if pool.stop.load(Ordering::Relaxed) && !self.was_told {
                 self.was_told = true;
-                self.beside(|| eprintln!("interrupted: finishing what is under way"));
+                self.beside(|| eprintln!("interrupted: finishing the runs in progress"));
             }
             self.show();
         });

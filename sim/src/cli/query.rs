@@ -17,15 +17,15 @@ use crate::run::planned_seed;
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Query {
-    /// Part of a line: `kill`, `cut n1`, `n2 leads`, `put k`. Case does not matter.
+    /// Text to search for, ignoring case: `kill`, `cut n1`, `n2 leads`, `put k`.
     text: String,
     /// Folders of runs or sweeps, or records. A run of which only the plan was kept is replayed.
     #[arg(required = true)]
     runs: Vec<PathBuf>,
-    /// At most so long before the failure.
+    /// How far before the failure to search.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "10s")]
     within: Duration,
-    /// Only failures in whose checker and rule this stands.
+    /// Only failures whose `checker/rule` contains this text.
     #[arg(long, value_name = "TEXT")]
     failure: Option<String>,
 }
@@ -54,7 +54,7 @@ pub fn query(command: &Query) -> Result<u8, Usage> {
         }
     }
     if answers.is_empty() {
-        return Err(Usage("no record of such a failure is there".to_owned()));
+        return Err(Usage("no record of such a failure was found".to_owned()));
     }
     for (signature, Answer { mut preceded, others }) in answers {
         preceded.sort();
@@ -87,7 +87,7 @@ fn records(
     let mut files = Vec::new();
     for path in folders {
         collect(path, &mut files)
-            .map_err(|error| Usage(format!("{} cannot be read: {error}", shown(path))))?;
+            .map_err(|error| Usage(format!("cannot read {}: {error}", shown(path))))?;
     }
     files.sort();
     let found = files.into_iter().filter_map(|file| {

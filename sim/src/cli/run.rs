@@ -22,7 +22,7 @@ const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::fro
 /// What to run, and how.
 #[derive(Args, Debug)]
 pub struct Run {
-    /// Scenarios by name, groups of them (`partition`), or files; all when none is named.
+    /// Scenarios by name, groups of them (`partition`), or files. Default: all.
     scenarios: Vec<String>,
     #[command(flatten)]
     how: How,
@@ -34,43 +34,42 @@ pub struct How {
     /// One seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Seeds from A to B, both included, or from A on. When neither seeds nor a budget are given:
-    /// the first five, as far as a minute goes.
+    /// Seeds from A to B inclusive, or from A on. Without seeds or a budget: the first five, for up
+    /// to a minute.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Begin no run after this time, but run every scenario once: `10m`, `90s`.
+    /// Start no run after this time, but run every scenario once: `10m`, `90s`.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
-    /// How many runs side by side; all cores when not said.
+    /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
     #[command(flatten)]
     place: Where,
-    /// Run every seed twice in fresh processes and compare what happened.
+    /// Run every seed twice in fresh processes and compare the traces.
     #[arg(long)]
     check_determinism: bool,
-    /// One JSON object per run and line, instead of the table.
+    /// Print one JSON line per run instead of the table.
     #[arg(long)]
     json: bool,
-    /// A row for each scenario, also where there are many.
+    /// Print a row for each scenario, even if there are many.
     #[arg(long, conflicts_with = "json")]
     rows: bool,
     #[command(flatten)]
     afterwards: Afterwards,
     #[command(flatten)]
     look: Look,
-    /// Where the report goes, with pages, records and plans of failed runs: an empty folder. When
-    /// not said, a new one below `reports/out/run` in the project, and `detsim-out/run` elsewhere.
+    /// Where the report goes, with pages, records and plans of failed runs: an empty folder.
+    /// Default: a new one under `reports/out/run` in the project, and `detsim-out/run` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Write the verdicts as JUnit's XML into this file.
+    /// Write the verdicts to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Fail, as undecided runs do, also where nothing was proved: a run was skipped, or it passed
-    /// with a remark.
+    /// Treat runs that were skipped, or passed with a remark, as undecided.
     #[arg(long)]
     strict: bool,
-    /// Write each event of the one run, as a line, into this file.
+    /// Write the event trace of a single run to this file, one event per line.
     #[arg(long, value_name = "FILE", hide = true)]
     trace: Option<PathBuf>,
 }
@@ -128,14 +127,14 @@ pub fn run(command: Run) -> Result<u8, Usage> {
         ));
     }
     if interrupt.has_come() {
-        output.remark("interrupted: not all was run".to_owned());
+        output.remark("interrupted: some runs were not started".to_owned());
     } else if campaign.budget.is_some() && campaign.series.len() > 1 {
         let each = match output.runs_each() {
             (1, 1) => "1 seed".to_owned(),
             (least, most) if least == most => format!("{most} seeds"),
             (least, most) => format!("{least} to {most} seeds"),
         };
-        output.remark(format!("each scenario ran with {each}; `--budget 10m` goes on with more"));
+        output.remark(format!("each scenario ran with {each}; `--budget 10m` runs more"));
     }
     Ok(interrupt.code(output.conclude()))
 }
@@ -170,7 +169,7 @@ fn announcement(campaign: &Campaign<'_>, seeds: Seeds, folder: &Path) -> String 
     let (many, jobs) = (campaign.series.len(), campaign.threads);
     let scenarios = if many == 1 { "1 scenario".to_owned() } else { format!("{many} scenarios") };
     let budget = campaign.budget.map_or_else(String::new, |budget| {
-        format!(" as far as {} goes, each with the first at least", rough(budget))
+        format!(" for up to {}, at least one seed each", rough(budget))
     });
     let folder = shown(folder);
     format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {folder}")

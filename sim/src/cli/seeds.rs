@@ -61,7 +61,7 @@ impl FromStr for Seeds {
 /// A range with an end, for commands that measure all of it.
 pub fn ending(text: &str) -> Result<Seeds, String> {
     let seeds: Seeds = text.parse()?;
-    seeds.last.map(|_| seeds).ok_or_else(|| "say where they end, such as `1..50`".to_owned())
+    seeds.last.map(|_| seeds).ok_or_else(|| "give a bounded range, such as `1..50`".to_owned())
 }
 
 #[cfg(test)]

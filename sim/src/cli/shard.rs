@@ -50,7 +50,7 @@ impl Shard {
         };
         let index = || slurm().or_else(|| variable("JOB_COMPLETION_INDEX"));
         let missing = |what: &str| {
-            Err(format!("`{text}` needs {what}: say which part of how many, such as `3/8`"))
+            Err(format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`"))
         };
         let (part, of) = match text.split_once('/') {
             None if text == "auto" => match (slurm(), variable("SLURM_ARRAY_TASK_COUNT")) {
@@ -69,7 +69,7 @@ impl Shard {
         };
         let shard = part.and_then(|index| legal(index, of));
         shard.ok_or_else(|| {
-            format!("expected a part like `3/8`, `auto/8` or `auto`, found `{text}`")
+            format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`")
         })
     }
 }
@@ -139,7 +139,7 @@ mod tests {
         };
         assert!(refusal("auto", job).starts_with("`auto` needs the variables of a Slurm array"));
         for wrong in ["0/4", "5/4", "4", "1/0", "a/b"] {
-            assert!(refusal(wrong, |_| None).contains("expected a part like `3/8`"), "{wrong}");
+            assert!(refusal(wrong, |_| None).contains("expected a shard like `3/8`"), "{wrong}");
         }
     }
 }

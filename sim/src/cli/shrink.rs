@@ -33,26 +33,26 @@ const KINDS_MAX: usize = 5;
 pub struct Shrink {
     /// A plan, a record or a page of a run that failed, or a scenario's name or file.
     run: String,
-    /// The seed, when the file does not name it; when nobody does, the first that fails.
+    /// The seed, if the file has none. Default: the first seed that fails.
     #[arg(long)]
     seed: Option<u64>,
-    /// For how long: `10m`, `90s`. It ends sooner when nothing helps any more.
+    /// Time budget: `10m`, `90s`. Shrinking stops earlier when it makes no more progress.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
     budget: Duration,
-    /// How many runs side by side; all cores when not said.
+    /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// The scenario's file. When not said, it lies in a new folder below `reports/out/shrink` in
-    /// the project, and `detsim-out/shrink` elsewhere.
+    /// The scenario's file. Default: in a new folder under `reports/out/shrink` in the project, and
+    /// `detsim-out/shrink` elsewhere.
     #[arg(long, short, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-/// For how long a command makes small what it found.
+/// Options for automatic shrinking.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Afterwards {
-    /// For how long the shortest run of each kind of failure is made small, as by `detsim shrink`;
-    /// `0s` for not at all.
+    /// Time budget for shrinking the shortest run of each kind of failure, as `detsim shrink` does;
+    /// `0s` disables it.
     #[arg(long, value_name = "TIME", value_parser = time_or_none, default_value = "20s")]
     shrink: Duration,
 }
@@ -82,11 +82,11 @@ impl Afterwards {
                 return;
             }
             let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
-            eprintln!("making {what} small");
+            eprintln!("shrinking {what}");
             let small = match self.shrink_one(run, folder, threads, interrupt) {
                 Ok(small) => small,
                 Err(Usage(why)) => {
-                    eprintln!("{what} stays as it is: {why}");
+                    eprintln!("{what} was not shrunk: {why}");
                     continue;
                 }
             };
@@ -112,7 +112,7 @@ impl Afterwards {
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
         let record = simulate(&loaded, run.seed);
         if record.signature != run.signature {
-            return Err(Usage("its plan does not fail alike".to_owned()));
+            return Err(Usage("its plan does not fail the same way".to_owned()));
         }
         let shrunk = make_small(&loaded, record, threads, self.shrink, interrupt)?;
         let small = Small {
@@ -145,7 +145,7 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
             folder.put(&format!("{name}.scenario"), &text)
         }
     };
-    let kept = kept.map_err(|error| Usage(format!("the scenario cannot be written: {error}")))?;
+    let kept = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;
     print!("{text}");
     println!("\n{} replay {}", output::program(), shown(&kept));
     Ok(interrupt.code(0))
@@ -209,7 +209,7 @@ pub fn make_small(
 fn told(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let Shrunk { script, record, often } = shrunk;
     let often = match often {
-        Some(often) => format!(" {often} of {SAMPLE} other seeds fail alike."),
+        Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
         None => String::new(),
     };
     let needs = story::needs(record);
@@ -221,7 +221,9 @@ fn told(loaded: &Loaded, shrunk: &Shrunk) -> String {
         match record.verdict {
             // Whoever wrote it knows what that rests on.
             Verdict::Unmet => {
-                format!("What it expects may rest on each line that is not drawn.{often}")
+                format!(
+                    "Its expectations may depend on any line that is not randomly generated.{often}"
+                )
             }
             _ => format!("Needs {needs}.{often}"),
         },

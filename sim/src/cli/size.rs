@@ -33,22 +33,21 @@ pub struct Size {
     #[arg(long, value_name = "ZONE=N", value_delimiter = ',', default_value = "a=1,b=1,c=1",
           value_parser = zone)]
     zones: Vec<(String, usize)>,
-    /// Round trips between zones: `a-b=2ms,a-c=12ms`. Where nothing is said, hosts are in one data
+    /// Round-trip times between zones: `a-b=2ms,a-c=12ms`. By default, hosts are in one data
     /// centre.
     #[arg(long, value_name = "ZONES=TIME", value_delimiter = ',', value_parser = distance)]
     rtt: Vec<(String, Duration)>,
-    /// How long a sync of a disk takes: `2ms`, or anything in `1ms..8ms`; between 0.3 and 1.5 ms
-    /// when nothing is said.
+    /// Disk sync latency: `2ms`, or a range like `1ms..8ms`. Default: 0.3 to 1.5 ms.
     #[arg(long, value_name = "TIME", value_parser = span)]
     sync: Option<Value>,
-    /// How many messages and syncs take twice as long, of these again, and so on up to a second: a
-    /// shared network and a shared disk have some.
+    /// Tail latency, as on shared networks and disks: the probability that the latency of a message
+    /// or sync doubles, applied repeatedly up to one second.
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     tail: Option<Value>,
     /// Clients that read and write.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
     clients: u32,
-    /// Requests per second of all of them together.
+    /// Total requests per second.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
     /// Clients that watch keys, to which one more client writes 20 times a second.
@@ -58,23 +57,23 @@ pub struct Size {
     #[arg(long, value_name = "TIME", value_delimiter = ',', default_value = "1s",
           value_parser = time)]
     election_timeout: Vec<Duration>,
-    /// Heartbeat intervals to compare; a tenth of the election timeout when not said.
+    /// Heartbeat intervals to compare. Default: a tenth of the election timeout.
     #[arg(long, value_name = "TIME", value_delimiter = ',', value_parser = time)]
     heartbeat_interval: Vec<Duration>,
-    /// How long a member is away that comes back.
+    /// How long a member is down before it rejoins.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time)]
     absence: Duration,
     /// Seeds for each fault.
     #[arg(long, value_name = "A..B", default_value = "1..50", value_parser = seeds::ending)]
     seeds: Seeds,
-    /// How many runs side by side; all cores when not said, and one with real processes.
+    /// Number of parallel runs. Default: one per core, or 1 with real processes.
     #[arg(long, short)]
     jobs: Option<usize>,
-    /// Write every figure into this file.
+    /// Write all measurements to this CSV file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// The folder for the page: an empty one. When not said, a new one below `reports/out/size` in
-    /// the project, and `detsim-out/size` elsewhere.
+    /// The folder for the page: an empty one. Default: a new one under `reports/out/size` in the
+    /// project, and `detsim-out/size` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
@@ -107,10 +106,10 @@ fn distance(text: &str) -> Result<(String, Duration), String> {
 
 /// What breaks, as it is told and as a script says it. After the first, settings are judged.
 const FAULTS: [(&str, &str); 4] = [
-    ("the leader's process ends", "kill leader"),
+    ("the leader is killed", "kill leader"),
     ("the leader's host loses power", "power-loss leader"),
     ("the leader is restarted", "restart leader"),
-    ("a follower's process ends", "kill follower"),
+    ("a follower is killed", "kill follower"),
 ];
 
 /// A cluster as the command line describes it.
@@ -168,7 +167,7 @@ impl Plan<'_> {
         let mut faults: Vec<(Fault, String)> = of_members.chain(of_zones).map(outage).collect();
         if all > 2 {
             let away = show_duration(self.command.absence);
-            let told = format!("a follower that was away for {away}");
+            let told = format!("a follower that was down for {away}");
             let script = format!("kill follower\nrun {away}\nstart all");
             faults.push((Fault { told, is_absence: true }, script));
         }
@@ -190,7 +189,7 @@ impl Plan<'_> {
         }
         match settings.is_empty() {
             true => Err(Usage(
-                "--election-timeout: etcd wants at least five times --heartbeat-interval"
+                "--election-timeout: etcd requires at least five times --heartbeat-interval"
                     .to_owned(),
             )),
             false => Ok(settings),
@@ -294,7 +293,7 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
     print!("{}", report.text());
     for (setting, (many, run)) in &failed {
         let (setting, why) = (report.settings[*setting].told(), &run.explanation);
-        eprintln!("{setting}: {many} of the runs measured nothing, the first for this: {why}");
+        eprintln!("{setting}: {many} of the runs measured nothing; first reason: {why}");
     }
     if let Some(file) = &command.csv {
         write(file, report.csv())

@@ -18,19 +18,19 @@ use crate::world::process;
 /// What can be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Words {
-    /// What can be run.
+    /// The available scenarios.
     Scenarios,
-    /// What a script may say, with an example each.
+    /// Statements of the scenario language, with examples.
     Statements,
-    /// What clients can do.
+    /// Client workloads and their parameters.
     Workloads,
-    /// What can break.
+    /// Fault generators and their parameters.
     Nemeses,
-    /// What a run may be told.
+    /// Run options.
     Options,
-    /// What members may be told, with an example each.
+    /// Member flags, with examples.
     Flags,
-    /// What judges a run.
+    /// The available checkers.
     Checkers,
 }
 

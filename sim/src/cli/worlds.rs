@@ -11,14 +11,14 @@ use crate::run::{WORLDS, loop_world};
 use crate::world::World;
 use crate::world::process::{Leave, Links, ProcessWorld, fills_a_disk};
 
-/// How a command is told where runs take place.
+/// Options that select the world.
 #[derive(Args, Clone, Debug)]
 pub struct Where {
     /// The world: loop or process.
     #[arg(long, value_name = "WORLD", default_value = "loop")]
     world: String,
-    /// The program of the process world: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. Given
-    /// again, it is what members run that are started with `server=2`.
+    /// The server binary for the process world: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. A
+    /// second one is used by members started with `server=2`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
 }
@@ -37,7 +37,7 @@ impl Choice {
     pub fn new(place: &Where) -> Result<Choice, Usage> {
         match (place.world.as_str(), &*place.server) {
             ("loop", []) => Ok(Choice::Loop),
-            ("loop", _) => Err(Usage("--server goes with --world process".to_owned())),
+            ("loop", _) => Err(Usage("--server requires --world process".to_owned())),
             ("process", []) => {
                 let own = beside();
                 if !own.is_file() {

@@ -233,7 +233,7 @@ impl<'a> Reader<'a> {
             self.line += rest[..plain].matches('\n').count();
             self.at += plain;
             let escaped = match self.take() {
-                None => return self.fail("a text does not end"),
+                None => return self.fail("unterminated string"),
                 Some('"') => return Ok(Edn::Text(text)),
                 Some(_) => self.take(),
             };
@@ -242,7 +242,7 @@ impl<'a> Reader<'a> {
                 Some('t') => '\t',
                 Some('r') => '\r',
                 Some(other) => other,
-                None => return self.fail("a text does not end"),
+                None => return self.fail("unterminated string"),
             });
         }
     }

@@ -45,9 +45,9 @@ pub struct ImportError {
 impl ImportError {
     /// Nothing here tells what it is.
     fn unknown(path: &Path) -> ImportError {
-        let what = "is no history that is known: neither a record of detsim's, nor operations of \
-                    Porcupine's or of etcd's robustness tests in JSON, nor a history of Jepsen's \
-                    or Elle's in EDN or in a log";
+        let what = "is not in a known history format: expected a detsim record, Porcupine or etcd \
+                    robustness test operations in JSON, or a Jepsen or Elle history in EDN or in \
+                    a log";
         ImportError { path: path.to_owned(), line: None, what: what.to_owned() }
     }
 }

@@ -77,8 +77,8 @@ impl Waiting<'_> {
             if after >= time && !self.is_plan {
                 let after = show_duration(after);
                 let what = format!(
-                    "`at {after}` never comes, for {run} is over by then: let it run longer, or \
-                     say an earlier time"
+                    "`at {after}` is never reached, because {run} ends first: run longer, or use \
+                     an earlier time"
                 );
                 self.problems.push((at, what));
             }
@@ -89,8 +89,8 @@ impl Waiting<'_> {
                 let (kind, first) = (&nemesis.kind, show_duration(first));
                 let sooner = format!("{}..{}", show_duration(time / 4), show_duration(time / 2));
                 let what = format!(
-                    "`nemesis {kind}` never strikes, for it waits {first} at least, and {run} is \
-                     over by then: let it run longer, or say `every={sooner}`"
+                    "`nemesis {kind}` never fires, because it waits at least {first} and {run} \
+                     ends first: run longer, or use `every={sooner}`"
                 );
                 self.problems.push((at, what));
             }
@@ -109,7 +109,8 @@ impl Waiting<'_> {
     fn settle(&mut self, by: &str) {
         for (at, workload) in std::mem::take(&mut self.workloads) {
             let what = format!(
-                "`workload {}` has no time to ask anything before {by}: put `run 10s` between them",
+                "`workload {}` has no time to send requests before {by}: put `run 10s` between \
+                 them",
                 workload.kind
             );
             self.problems.push((at, what));
@@ -119,13 +120,12 @@ impl Waiting<'_> {
     /// Nothing comes any more.
     fn end(&mut self) {
         if let Some((line, _)) = self.timed.first() {
-            let what =
-                "`at` says when during the next `run`, and no `run` follows: put one below it";
+            let what = "`at` is relative to the next `run`, and no `run` follows: put one below it";
             self.problems.push((*line, what.to_owned()));
         }
         if let Some((line, _)) = self.nemeses.first() {
-            let what = "a nemesis strikes during the next `run`, and no `run` follows: put \
-                        `run 30s` below it (`wait` passes without faults)";
+            let what = "a nemesis fires during the next `run`, and no `run` follows: put `run \
+                        30s` below it (`wait` passes without faults)";
             self.problems.push((*line, what.to_owned()));
         }
     }
@@ -183,7 +183,8 @@ fn never_started(script: &Script) -> Option<(u32, String)> {
         return None;
     }
     let (line, _) = script.statements().find(|(_, statement)| needs_members(statement))?;
-    let what = "no member runs, for the script never starts one: put `start all` below `cluster`";
+    let what =
+        "no member runs, because the script never starts one: put `start all` below `cluster`";
     Some((line, what.to_owned()))
 }
 
@@ -205,13 +206,13 @@ mod tests {
     fn a_fault_that_comes_after_the_end_of_its_run_is_refused() {
         assert_eq!(
             check("at 40s kill n1\nrun 5s\ncheck all\n"),
-            "test:3:1: `at 40s` never comes, for `run 5s` in line 4 is over by then: let it run \
-             longer, or say an earlier time"
+            "test:3:1: `at 40s` is never reached, because `run 5s` in line 4 ends first: run \
+             longer, or use an earlier time"
         );
         assert_eq!(check("at 4s kill n1\nrun 5s\nat 1s start n1\nrun 2s\n"), "");
         assert_eq!(
             check("run 5s\nat 2s kill n1\nwait 9s\n"),
-            "test:4:1: `at` says when during the next `run`, and no `run` follows: put one below it"
+            "test:4:1: `at` is relative to the next `run`, and no `run` follows: put one below it"
         );
         // Who shortens a plan knows what he does.
         assert_eq!(check("seed 7\nat 40s kill n1\nrun 5s\n"), "");
@@ -221,20 +222,18 @@ mod tests {
     fn a_nemesis_that_can_never_strike_is_refused() {
         assert_eq!(
             check("nemesis kill every=20s..30s\nrun 10s\n"),
-            "test:3:1: `nemesis kill` never strikes, for it waits 20s at least, and `run 10s` in \
-             line 4 is over by then: let it run longer, or say `every=2.5s..5s`"
+            "test:3:1: `nemesis kill` never fires, because it waits at least 20s and `run 10s` \
+             in line 4 ends first: run longer, or use `every=2.5s..5s`"
         );
         assert_eq!(check("nemesis kill every=2s..30s\nrun 10s\n"), "");
-        assert!(
-            check("nemesis kill\nwait 60s\n").starts_with("test:3:1: a nemesis strikes during")
-        );
+        assert!(check("nemesis kill\nwait 60s\n").starts_with("test:3:1: a nemesis fires during"));
     }
 
     #[test]
     fn a_workload_that_has_no_time_is_refused() {
         assert_eq!(
             check("workload register\ncheck all\nrun 5s\n"),
-            "test:3:1: `workload register` has no time to ask anything before `check all` in line \
+            "test:3:1: `workload register` has no time to send requests before `check all` in line \
              4: put `run 10s` between them"
         );
         assert!(check("run 5s\nworkload register\n").contains("before the end of the script"));
@@ -247,7 +246,7 @@ mod tests {
         let errors = refuse_idle("test", &script, VOCABULARY).expect_err("nobody runs");
         assert_eq!(
             errors[0].to_string(),
-            "test:2:1: no member runs, for the script never starts one: put `start all` below \
+            "test:2:1: no member runs, because the script never starts one: put `start all` below \
              `cluster`"
         );
     }

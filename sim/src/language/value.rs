@@ -58,7 +58,7 @@ impl Kind {
             Kind::Integer => "a whole number like `-7`".to_owned(),
             Kind::Rate => "a rate like `200/s`".to_owned(),
             Kind::Duration => "a duration like `1.5s`".to_owned(),
-            Kind::Span => "a duration or a span like `5s..15s`".to_owned(),
+            Kind::Span => "a duration or a range like `5s..15s`".to_owned(),
             Kind::Percent => "a percentage like `2.5%`".to_owned(),
             Kind::Size => "a size like `64KB`".to_owned(),
             Kind::Text => "a value".to_owned(),

@@ -235,7 +235,7 @@ impl Judge<'_> {
                     let failed = self.name(failed);
                     ("aborted-read", format!("only {failed} added {element}, which failed"))
                 }
-                None => ("unwritten-value", format!("nobody ever added {element}")),
+                None => ("unwritten-value", format!("no operation added {element}")),
             };
             let text = format!("{}: {why}", self.name(reader));
             flaws.push(Violation { rule, operations: vec![reader], text });

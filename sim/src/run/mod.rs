@@ -225,7 +225,8 @@ fn conclude(
 ) -> RunRecord {
     let (mut least, mut reason) = wind_up(&mut runner, stop);
     if runner.world.trace_hash().is_some() && runner.options.database() == DatabaseKind::Logical {
-        let what = "databases: what crashes do to their pages, for the harness keeps their rows";
+        let what =
+            "databases: what crashes do to their pages, because the harness keeps their rows";
         runner.not_checked.push(what.to_owned());
     }
     let simulated = end_history(&mut runner);
@@ -257,7 +258,7 @@ fn conclude(
     findings.sort_by_key(|finding| std::cmp::Reverse(Verdict::from(finding.severity)));
     if reports.iter().any(|report| report.undecided) && least == Verdict::Passed {
         least = Verdict::Undecided;
-        "a checker ran out of its bound".clone_into(&mut reason);
+        "a checker reached its search limit".clone_into(&mut reason);
     }
     let worst = findings.first().map(|finding| Verdict::from(finding.severity));
     let verdict = worst.unwrap_or(least).max(least);
@@ -301,7 +302,7 @@ fn omitted(runner: &mut Runner<'_>, verdict: Verdict, reports: &[CheckReport]) -
     let judged = runner.checkers.is_some().then_some(judged);
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {
-        omissions.leave_out(&Statement::From(branch), "never came: the run was over by then");
+        omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
     }
     omissions.tell(&runner.traffic.unanswered(), judged)
 }

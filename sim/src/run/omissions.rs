@@ -51,7 +51,7 @@ impl Omissions {
             Action::Start(_) | Action::Restart(_) | Action::Resume(_) | Action::Heal(_)
         );
         if !mends {
-            self.leave_out(said, "did nothing: it could not be done to anybody then");
+            self.leave_out(said, "did nothing: it had no eligible target at that time");
         }
     }
 
@@ -70,7 +70,7 @@ impl Omissions {
     pub fn tell(self, unanswered: &[&str], judged: Option<usize>) -> Vec<String> {
         let mut told = self.left_out;
         for (_, said) in self.awaited {
-            let remark = format!("`{said}` never came about");
+            let remark = format!("`{said}` never happened");
             if !told.contains(&remark) {
                 told.push(remark);
             }
@@ -81,9 +81,9 @@ impl Omissions {
                 "nothing was tested: end the scenario with `check all`, or say what to `expect`"
             }
             None if self.has_clients => {
-                "nobody judged what clients saw: end the scenario with `check all`"
+                "the history was not checked: end the scenario with `check all`"
             }
-            Some(0) if !self.has_expected => "its checkers had nothing to judge",
+            Some(0) if !self.has_expected => "its checkers had nothing to check",
             _ => return told,
         };
         told.push(of_checks.to_owned());

@@ -17,34 +17,33 @@ pub const OPTIONS: &[Parameter] = &[
         name: "client-timeout",
         kind: Kind::Duration,
         default: "5s",
-        meaning: "how long a client waits for an answer",
+        meaning: "client request timeout",
     },
     Parameter {
         name: "latency",
         kind: Kind::Span,
         default: "100us..1ms",
-        meaning: "how long a message travels when nothing is wrong",
+        meaning: "message latency without faults",
     },
     Parameter {
         name: "client-window",
         kind: Kind::Size,
         default: "64KB",
-        meaning: "how much of a stream is on its way before its client must make room: the more, the \
-                  more revisions come in one message to who watches the past",
+        meaning: "flow-control window of a client's stream: a larger one puts more revisions into \
+                  each response to a watcher that is catching up",
     },
     Parameter {
         name: "wire",
         kind: Kind::Words(&["drawn", "messages", "bytes"]),
         default: "drawn",
-        meaning: "what travels: messages as they are, or the bytes that clients and members write, \
-                  cut as they come; bytes are drawn in one seed of sixteen",
+        meaning: "what links carry: typed messages, or encoded bytes in arbitrary chunks; one \
+                  seed in sixteen draws bytes",
     },
     Parameter {
         name: "wal-segment",
         kind: Kind::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
         default: "drawn",
-        meaning: "how large a segment of a log is before the next one is begun; one of several is \
-                  drawn by the seed, one of all for `drawn`",
+        meaning: "WAL segment size; one of several is drawn by the seed, one of all for `drawn`",
     },
     Parameter {
         name: "database",
@@ -58,8 +57,8 @@ pub const OPTIONS: &[Parameter] = &[
         name: "planted",
         kind: Kind::Text,
         default: "none",
-        meaning: "defects that are planted into the members, in a build that holds them: one, or \
-                  several that must not hide each other, separated by commas",
+        meaning: "planted defects to enable, in a build that has them: one, or a comma-separated \
+                  list of defects that must not mask each other",
     },
     Parameter {
         name: "recovery",
@@ -71,8 +70,7 @@ pub const OPTIONS: &[Parameter] = &[
         name: "until",
         kind: Kind::Duration,
         default: "",
-        meaning: "so long after its beginning the run does no more than to wait for what is under way, \
-                  and to be checked",
+        meaning: "after this time the run only waits for pending operations and is then checked",
     },
 ];
 

@@ -21,7 +21,7 @@ const RIDDLES: [(&str, &str); 8] = [
         "the alarm stays until there is room: `compact`, `defragment`, `alarm-disarm nospace`",
     ),
     ("not supported for learner", "a learner serves `get k serializable` and `status` alone"),
-    ("too many requests", "more is committed than the member has applied: ask more slowly"),
+    ("too many requests", "more is committed than the member has applied: lower the request rate"),
     ("not capable", "the members have not agreed on a version yet: `expect all ready` before this"),
 ];
 

@@ -49,7 +49,7 @@ impl Runner<'_> {
         let places = self.places(std::slice::from_ref(target))?;
         match places.first() {
             Some(place) => Ok(*place),
-            None => Err(Stop::Harness(format!("nobody is `{target}`"))),
+            None => Err(Stop::Harness(format!("no member matches `{target}`"))),
         }
     }
 

@@ -49,7 +49,7 @@ pub(super) const ZIPF: Parameter = Parameter {
     name: "zipf",
     kind: Kind::Percent,
     default: "0%",
-    meaning: "how many choices of a key go by Zipf's law: a few keys have most of them",
+    meaning: "share of key choices that follow a Zipf distribution",
 };
 
 impl Pool {

@@ -18,14 +18,19 @@ pub const ENTRY: Entry = Entry {
     name: "register",
     meaning: "clients read, write, delete and compare-and-swap a few keys",
     parameters: &[
-        Parameter { name: "clients", kind: Kind::Count, default: "4", meaning: "how many clients" },
+        Parameter {
+            name: "clients",
+            kind: Kind::Count,
+            default: "4",
+            meaning: "number of clients",
+        },
         Parameter {
             name: "rate",
             kind: Kind::Rate,
             default: "100/s",
             meaning: "operations per second of all clients together",
         },
-        Parameter { name: "keys", kind: Kind::Count, default: "4", meaning: "how many keys" },
+        Parameter { name: "keys", kind: Kind::Count, default: "4", meaning: "number of keys" },
         ZIPF,
     ],
 };

@@ -89,7 +89,7 @@ pub(super) fn check(history: &History) -> CheckReport {
     match order.unclear() {
         0 => {}
         unclear => report.not_checked(format!(
-            "{unclear} reads of absent keys: they may have been deleted, nobody knows when"
+            "{unclear} reads of absent keys: they may have been deleted at an unknown time"
         )),
     }
     let known = nodes.iter().filter(|node| node.is_known()).count();
@@ -97,7 +97,9 @@ pub(super) fn check(history: &History) -> CheckReport {
     let orphans = versions.values().flatten().filter(|(_, version)| version.writer.is_none());
     match orphans.count() {
         0 => {}
-        orphans => report.not_checked(format!("who wrote {orphans} versions: it may be several")),
+        orphans => {
+            report.not_checked(format!("the writers of {orphans} versions: they are ambiguous"))
+        }
     }
     report.finish()
 }
@@ -330,10 +332,7 @@ fn report_cycle(nodes: &[Node<'_>], name: &str, cycle: &[Arc<'_>], report: &mut 
         }
     });
     let steps: Vec<String> = steps.collect();
-    let text = format!(
-        "each of these comes before the next, and the last before the first: {}",
-        steps.join("; ")
-    );
+    let text = format!("dependency cycle: {}", steps.join("; "));
     let operations: Vec<&Operation> = cycle.iter().map(|arc| operation(arc.from)).collect();
     report.safety(name, Evidence::of(&operations), text);
 }

@@ -132,7 +132,7 @@ impl<'a> Table<'a, '_> {
         let known = entry.value.cloned();
         let (rule, what) = match (&known, entry.writer) {
             (Some(written), Some(_)) if is_between(before, &kv.value, written) => {
-                ("G1b", "a list before all was appended that its writer appended")
+                ("G1b", "a list with only part of its writer's appends")
             }
             _ => ("wrong-value", "another value"),
         };
@@ -268,7 +268,7 @@ impl<'a> Table<'a, '_> {
             format!("{} reads {key:?}={value:?} as of revision {revision}", self.named(reader));
         match candidates.first() {
             None => {
-                let text = format!("{read}, which nobody ever put");
+                let text = format!("{read}, which was never written");
                 self.violation("garbage-read", &[reader], text);
             }
             Some(&(place, _)) => {
@@ -299,8 +299,8 @@ impl<'a> Table<'a, '_> {
         }
         for (key, (before, older), (revision, newer)) in found {
             let text = format!(
-                "list {key:?} was {:?} as of revision {before} and {:?} as of revision {revision}, \
-                 which does not begin like it",
+                "list {key:?} was {:?} as of revision {before} and {:?} as of revision \
+                 {revision}, which does not extend it",
                 older.value.cloned().unwrap_or_default(),
                 newer.value.cloned().unwrap_or_default()
             );

@@ -44,7 +44,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
     let mut report = Report::new(Checker::Answers);
     refused_for_space(history, &mut report);
     let Some(internals) = internals else {
-        report.not_checked("answers: who leads, for the world shows no internals");
+        report.not_checked("answers: who leads, because the world shows no internals");
         return report.finish();
     };
     let election = Duration::from_millis(history.settings.election_timeout_ms);
@@ -75,7 +75,7 @@ fn refused_for_space(history: &History, report: &mut Report) {
     for operation in history.operations.iter().filter(is_refused) {
         if Model::covers(&operation.call) && !takes_space(&operation.call) {
             let text = format!(
-                "{} through {} is refused for want of space, and needs none",
+                "{} through {} is refused for lack of space, and needs none",
                 describe::operation(operation),
                 describe::member(history, operation.member),
             );

@@ -46,7 +46,7 @@ pub(super) fn successions(
             report.find(Severity::Liveness, "no-successor", evidence, text);
         }
     }
-    report.checked(handed_over, "leaders that handed over before they stopped");
+    report.checked(handed_over, "leadership transfers before a graceful stop");
 }
 
 /// Who was asked to stop, and when. Not with others: who is to take over may be leaving too.

@@ -96,13 +96,13 @@ pub(super) fn check(history: &History, kind: Kind) -> CheckReport {
     grows(&facts, &rules, &mut report);
     let fenced: usize = facts.tenures.iter().map(|tenure| tenure.fenced.len()).sum();
     report.checked(facts.tenures.len(), &format!("tokens of {}s", rules.contest));
-    report.checked(facts.vacancies.len(), "answers that nobody else came before");
-    report.checked(fenced, "writes let through by a token");
+    report.checked(facts.vacancies.len(), "responses that showed no earlier contender");
+    report.checked(fenced, "writes admitted by a fencing token");
     let seen = beliefs::count(history, &facts);
     if seen.overlaps + seen.unfenced > 0 {
         report.not_checked(format!(
-            "{} times two clients believed to own one {}, and {} unfenced writes came after their \
-             writer's token had ended: leases and clocks promise no better",
+            "{} times two clients believed they held the same {}, and {} unfenced writes came \
+             after their writer's token had ended: leases and clocks cannot prevent this",
             seen.overlaps, rules.contest, seen.unfenced
         ));
     }
@@ -162,8 +162,8 @@ fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Rep
     }
     if let Some((revision, operation)) = tenure.present.iter().find(late) {
         let text = format!(
-            "{} saw nobody with a token from {} to {} at revision {}, yet {} shows {:?} with \
-             token {create} at revision {revision}",
+            "{} saw no contender with a token from {} to {} at revision {}, yet {} shows {:?} \
+             with token {create} at revision {revision}",
             describe::operation(vacancy.operation),
             vacancy.from,
             vacancy.to,

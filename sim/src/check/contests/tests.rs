@@ -121,7 +121,7 @@ fn a_lock_that_passes_from_one_to_the_next_passes() {
     let (script, ..) = good();
     let report = check(&script.history, Kind::Lock);
     assert_eq!(report.findings, Vec::new());
-    let counts = ["2 tokens of locks", "3 answers that nobody else", "2 writes let through"];
+    let counts = ["2 tokens of locks", "3 responses that showed no", "2 writes admitted"];
     for (count, line) in counts.iter().zip(&report.checked) {
         assert!(line.starts_with(count), "{line}");
     }

@@ -237,8 +237,8 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
             let Some(&(revision, earlier)) = newest.get(&header.cluster_id) else { return };
             if header.revision < revision + least {
                 let text = format!(
-                    "{} is answered from revision {}, although {} had been told of revision \
-                     {revision} before",
+                    "{} is answered from revision {}, although {} had seen revision {revision} \
+                     before",
                     describe::operation(operation),
                     header.revision,
                     describe::operation(earlier)
@@ -247,7 +247,8 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
             }
         }
     });
-    report.checked(held, "linearizable answers held against the newest revision told before");
+    report
+        .checked(held, "linearizable answers checked against the newest revision returned earlier");
 }
 
 /// Whether an answered operation changed keys.

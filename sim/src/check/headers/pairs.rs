@@ -127,7 +127,7 @@ fn alone(operation: &Operation, kv: &KeyValue, newest: i64, report: &mut Report)
         && version <= modified - created + 1
         && (version == 1) == (created == modified);
     if !is_possible {
-        let text = format!("{} cannot be, at revision {newest}", describe::key_value(kv));
+        let text = format!("{} is impossible at revision {newest}", describe::key_value(kv));
         object("impossible-pair", operation, &text, report);
     }
 }

@@ -172,7 +172,7 @@ impl<'a> Cache<'a> {
         }
         if event.prev_kv.is_some() && event.prev_kv.as_ref() != cached {
             let text = format!(
-                "an event tells {} as the previous value while the cache held {}",
+                "an event reports {} as the previous value while the cache held {}",
                 tell(event.prev_kv.as_ref()),
                 tell(cached)
             );

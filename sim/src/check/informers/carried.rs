@@ -277,7 +277,7 @@ impl<'a> Judge<'a> {
         self.report.checked(tally.carried, "caches carried to a restored cluster");
         self.report.checked(tally.refused, "of them refused, because history is gone there");
         self.report.checked(tally.listed, "lists after a refusal");
-        self.report.checked(tally.compared, "times a carried cache was held against the state");
+        self.report.checked(tally.compared, "times a carried cache was checked against the state");
         self.report.finish()
     }
 }

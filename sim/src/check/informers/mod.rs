@@ -245,12 +245,12 @@ impl<'a> Judge<'a> {
         self.report.checked(tally.caches, "caches of informers, from their lists on");
         self.report.checked(tally.watches, "watches of informers");
         self.report.checked(tally.events, "events taken into caches");
-        self.report.checked(tally.compared, "times a cache was held against the state");
-        self.report.checked(tally.owed, "caches owed every acknowledged change");
+        self.report.checked(tally.compared, "times a cache was checked against the state");
+        self.report.checked(tally.owed, "caches required to have every acknowledged change");
         if self.timeline.is_none() && tally.caches > 0 {
             self.report.not_checked(
-                "caches against the state: no order of effects is certain, so that they are held \
-                 against each other only",
+                "caches against the state: no order of effects is certain, so that they are \
+                 checked against each other only",
             );
         }
         self.report.finish()

@@ -95,7 +95,10 @@ impl<'a> Keys<'a> {
         if deletes.may_have(&event.kv.key, revision, at) {
             return;
         }
-        let how = format!("nobody deleted {:?}, which went at revision {revision}", event.kv.key);
+        let how = format!(
+            "no request deleted {:?}, which disappeared at revision {revision}",
+            event.kv.key
+        );
         self.ended.entry(before.lease).or_default().push(Ended { revision, how, operation });
     }
 
@@ -130,7 +133,7 @@ impl<'a> Keys<'a> {
                 report.safety("keys-outlive-lease", evidence, text);
             }
         }
-        report.checked(ends, "ends of leases whose revision is known, held against their keys");
+        report.checked(ends, "ends of leases whose revision is known, checked against their keys");
     }
 }
 

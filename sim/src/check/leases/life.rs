@@ -199,7 +199,7 @@ fn look<'a>(operation: &'a Operation, about: &mut About<'a>) {
         Body::LeaseTimeToLive { ttl_s: ..0, .. } => {
             about.ends.push(End { operation, what: "says that it is gone", is_definite: false })
         }
-        _ => about.signs.push(Sign { operation, what: "tells its time", is_of_key: false }),
+        _ => about.signs.push(Sign { operation, what: "reports its TTL", is_of_key: false }),
     }
 }
 

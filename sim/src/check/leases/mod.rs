@@ -58,7 +58,7 @@ pub(super) fn check(history: &History) -> CheckReport {
     report.checked(lives.len(), "leases");
     report.checked(renewals, "acknowledged grants and renewals that leases must outlast");
     report.checked(ends, "answers that a lease is gone");
-    report.checked(owed, "answers that a lease is there, held against the bound of its removal");
+    report.checked(owed, "answers that a lease exists, checked against its expiry deadline");
     if clocks.steady.is_none() && !lives.is_empty() {
         report.not_checked(
             "whether leases end in time: the run did not end healed, with a quorum that can serve",
@@ -180,7 +180,7 @@ fn told(
         if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
             for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
                 let text = format!(
-                    "{} names {key:?}, which nobody attached to it",
+                    "{} names {key:?}, which was never attached to it",
                     describe::operation(operation)
                 );
                 report.safety("foreign-key", Evidence::of(&[operation]), text);

@@ -53,11 +53,11 @@ pub(super) fn check(history: &History, internals: Option<&Internals>, steps: u64
     let timeline = match testimony {
         Ok(testimony) if testimony.violations.is_empty() => {
             report.checked(testimony.placed, "operations linearizable by witness of the log");
-            log.checked(testimony.entries, "log entries that bear out every reply");
+            log.checked(testimony.entries, "log entries consistent with every reply");
             Some(testimony.timeline)
         }
         Ok(testimony) => {
-            log.checked(testimony.entries, "log entries held against replies");
+            log.checked(testimony.entries, "log entries checked against replies");
             for violation in testimony.violations {
                 log.violation(violation);
             }
@@ -109,7 +109,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             if timeline.is_none() {
                 report.not_checked(format!(
                     "which of several orders watches and local reads saw: {steps} steps of search \
-                     did not tell"
+                     did not decide it"
                 ));
             }
             timeline.map(|timeline| *timeline)

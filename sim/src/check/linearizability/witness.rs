@@ -72,7 +72,7 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
             return Err(format!("the log holds no entry {}", place + 1));
         }
         if entry.op.is_some_and(|op| op.0 as usize >= history.operations.len()) {
-            return Err(format!("entry {} is owed to an unknown operation", entry.index));
+            return Err(format!("entry {} belongs to an unknown operation", entry.index));
         }
     }
     Ok(entries)
@@ -275,7 +275,7 @@ impl<'a> Pass<'a> {
             && !matches!(call, Call::Compact { .. })
         {
             let text =
-                format!("entry {} ({}) is owed to no operation", entry.index, describe::call(call));
+                format!("entry {} ({}) belongs to no operation", entry.index, describe::call(call));
             self.violate("unowed-write", &[], text);
         }
         self.timeline.note(self.earliest, self.earliest);
@@ -445,7 +445,7 @@ impl<'a> Pass<'a> {
         for (guest, objection) in std::mem::take(&mut self.open) {
             let found = objection.unwrap_or(Disagreement {
                 rule: "real-time-order",
-                text: "it must stand behind another that found no place".to_owned(),
+                text: "it must follow another operation that could not be placed".to_owned(),
             });
             self.give_up(guest.operation, &found);
         }

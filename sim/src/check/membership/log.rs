@@ -74,7 +74,7 @@ impl Log {
         let mut members = Members::default();
         for (entry, due) in entries.iter().zip(1..) {
             if entry.index != due {
-                return Err("its log is not whole".to_owned());
+                return Err("its log is incomplete".to_owned());
             }
             log.last = entry.index;
             if let Command::ConfChange { .. } = entry.command {

@@ -46,7 +46,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
         judged += 1;
         listed(log, operation, (*added, members), &mut report);
     }
-    report.checked(judged, "lists of members held against the log");
+    report.checked(judged, "member lists checked against the log");
     report.finish()
 }
 
@@ -121,7 +121,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
             report.safety("void-change", evidence(), text);
         }
     }
-    report.checked(compared, "configurations of members held against the log");
+    report.checked(compared, "configurations of members checked against the log");
 }
 
 /// Who applies a change that takes effect has another configuration after it.

@@ -256,6 +256,6 @@ fn a_log_with_a_gap_judges_nothing() {
     script.internals.committed.remove(2);
     *answer_of(&mut script, 2) = voters(&[1]);
     let report = check(&script.history, Some(&script.internals));
-    assert_eq!(report.not_checked, ["the members of cluster 1: its log is not whole"]);
+    assert_eq!(report.not_checked, ["the members of cluster 1: its log is incomplete"]);
     assert_eq!(report.findings, []);
 }

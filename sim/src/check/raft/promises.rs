@@ -15,8 +15,8 @@ impl Raft<'_> {
                 continue;
             }
             let text = format!(
-                "the vote of {} for {:x} in term {} leaves while its disk holds term {term} and a \
-                 vote for {voted:x}",
+                "the vote of {} for {:x} in term {} is sent while its disk holds term {term} and \
+                 a vote for {voted:x}",
                 self.name(vote.member),
                 vote.candidate,
                 vote.term
@@ -74,7 +74,7 @@ impl Raft<'_> {
                     term => format!("holds one of term {term} there"),
                 };
                 let text = format!(
-                    "the disk of {who} vouched for the entry of term {promised_term} at index \
+                    "the disk of {who} synced the entry of term {promised_term} at index \
                      {promised}; the log that it starts from {found}"
                 );
                 self.violate("log-lost", vec![fact.member], fact.at, text);
@@ -82,8 +82,8 @@ impl Raft<'_> {
             let is_other_vote = promised_vote.1 != 0 && found_vote != promised_vote;
             if found_vote.0 < promised_vote.0 || found_vote.0 == promised_vote.0 && is_other_vote {
                 let text = format!(
-                    "the disk of {who} vouched for term {} and a vote for {:x}; it starts in term \
-                     {} with a vote for {:x}",
+                    "the disk of {who} synced term {} and a vote for {:x}; it starts in term {} \
+                     with a vote for {:x}",
                     promised_vote.0, promised_vote.1, found_vote.0, found_vote.1
                 );
                 self.violate("vote-lost", vec![fact.member], fact.at, text);
@@ -124,7 +124,7 @@ impl Raft<'_> {
             if consistent < promised {
                 let text = format!(
                     "{who} starts from a database that holds the effects up to {consistent}; its \
-                     disk vouched for those up to {promised}"
+                     disk synced those up to {promised}"
                 );
                 broken("database-lost", text);
             }

@@ -118,8 +118,8 @@ impl Raft<'_> {
                     }
                     if entry_term != term {
                         let text = format!(
-                            "{} commits up to index {index} in term {term} by counting, where an \
-                             entry of term {entry_term} stands",
+                            "{} commits up to index {index} in term {term} by counting, though \
+                             the entry there is of term {entry_term}",
                             self.name(fact.member)
                         );
                         self.violate("commit-old-term", vec![fact.member], fact.at, text);
@@ -214,7 +214,7 @@ impl Raft<'_> {
         let was_voter = at == configured.until && configured.before.contains(&fact.identity);
         if !was_voter && !configured.voters.contains(&fact.identity) {
             let text = format!(
-                "{who} becomes leader of term {term}, and is none of the voters {}",
+                "{who} becomes leader of term {term}, and is not among the voters {}",
                 identities(configured.voters)
             );
             self.violate("leader-not-voter", vec![fact.member], at, text);

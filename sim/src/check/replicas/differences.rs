@@ -114,7 +114,7 @@ fn since(internals: &Internals, applied: &Applied) -> String {
         (fact.at, fact.member) == (at, member) && matches!(fact.event, RaftEvent::Loaded { .. })
     });
     if is_loaded {
-        return format!("it took over a snapshot at {seconds:.3} s (entry {index})");
+        return format!("it installed a snapshot at {seconds:.3} s (entry {index})");
     }
     let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == (cluster, index));
     let told = |entry: &Committed| format!(" ({})", describe::command(&entry.command));

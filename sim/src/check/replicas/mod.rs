@@ -158,7 +158,7 @@ impl FromModel {
         for Difference { member, index, at, what, .. } in self.differences {
             let who = describe::member(history, member);
             let text =
-                format!("after entry {index} {who} differs from what the log makes in {what}");
+                format!("after entry {index} {who} differs from what the log implies in {what}");
             let evidence = Evidence::inside(vec![member], at);
             report.safety("model-divergence", evidence, text);
         }
@@ -176,7 +176,7 @@ fn against_model(history: &History, internals: &Internals, report: &mut Report) 
     for (&cluster, log) in &logs {
         if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
             report.not_checked(format!(
-                "the state of cluster {cluster:x} against the model: its log is not whole"
+                "the state of cluster {cluster:x} against the model: its log is incomplete"
             ));
             continue;
         }
@@ -222,7 +222,7 @@ fn compare_revisions(
         differing.push(applied.member);
         let evidence = Evidence::inside(vec![applied.member], applied.at);
         let explanation = format!(
-            "after entry {} {} is at revision {}, and the log makes {expected}",
+            "after entry {} {} is at revision {}, and the log implies {expected}",
             applied.index,
             describe::member(history, applied.member),
             applied.revision

@@ -130,26 +130,26 @@ fn members_agree_with_the_model() {
     for (spoil, expected) in [
         (
             (|run| run.applied[1].revision = 4) as fn(&mut Internals),
-            "after entry 2 n1 is at revision 4, and the log makes 3",
+            "after entry 2 n1 is at revision 4, and the log implies 3",
         ),
         (
             |run| run.samples[0].keys[0].version = 1,
-            "after entry 2 n1 differs from what the log makes in its keys: \"a\"=\"2\" created 2 \
+            "after entry 2 n1 differs from what the log implies in its keys: \"a\"=\"2\" created 2 \
              modified 3 version 1 instead of \"a\"=\"2\" created 2 modified 3 version 2",
         ),
         (
             |run| run.samples[0].keys.clear(),
-            "after entry 2 n1 differs from what the log makes in its keys: \"a\"=\"2\" created 2 \
+            "after entry 2 n1 differs from what the log implies in its keys: \"a\"=\"2\" created 2 \
              modified 3 version 2 is missing",
         ),
         (
             |run| run.samples[0].leases.push((7, 10)),
-            "after entry 2 n1 differs from what the log makes in its leases: lease 7 of 10 s \
+            "after entry 2 n1 differs from what the log implies in its leases: lease 7 of 10 s \
              should not be there",
         ),
         (
             |run| run.samples[0].compact_revision = 2,
-            "after entry 2 n1 differs from what the log makes in its compact revision: 2 instead \
+            "after entry 2 n1 differs from what the log implies in its compact revision: 2 instead \
              of -1",
         ),
     ] {

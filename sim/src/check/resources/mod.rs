@@ -55,7 +55,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
         process.files(&mut report);
         process.quota(&mut report);
     }
-    report.checked(internals.measured.len(), "states of members held against their bounds");
+    report.checked(internals.measured.len(), "states of members checked against their bounds");
     report.finish()
 }
 
@@ -122,7 +122,7 @@ impl Process<'_> {
             }
             if figures.without_room > 0 {
                 let text = format!(
-                    "has sent {} responses on streams whose clients had room for none",
+                    "has sent {} responses on streams whose flow-control window was full",
                     figures.without_room
                 );
                 return self.find("sent-without-room", figures, &text, report);
@@ -135,15 +135,15 @@ impl Process<'_> {
         for figures in self.figures {
             if figures.taken_behind > BEHIND_MAX {
                 let text = format!(
-                    "has taken a write with {} committed entries to apply; above {BEHIND_MAX} it \
-                     refuses",
+                    "has accepted a write with {} committed entries to apply; above {BEHIND_MAX} \
+                     it refuses",
                     figures.taken_behind
                 );
                 return self.find("backlog-exceeded", figures, &text, report);
             }
             if figures.longest_wait_ms > figures.wait_limit_ms + LATE_MS {
                 let text = format!(
-                    "has a proposal that waits since {} ms; {} ms are the limit",
+                    "has a proposal that has waited {} ms; {} ms is the limit",
                     figures.longest_wait_ms, figures.wait_limit_ms
                 );
                 return self.find("proposal-kept", figures, &text, report);
@@ -157,7 +157,7 @@ impl Process<'_> {
         for figures in self.figures {
             if figures.appends_in_flight > INFLIGHT_MAX {
                 let text = format!(
-                    "has {} appends on their way to one peer; {INFLIGHT_MAX} are the limit",
+                    "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
                     figures.appends_in_flight
                 );
                 return self.find("inflight-exceeded", figures, &text, report);
@@ -169,7 +169,7 @@ impl Process<'_> {
             }
             let (leases, times) = figures.leases;
             if times > leases {
-                let text = format!("has {times} times at which its {leases} leases will expire");
+                let text = format!("has {times} expiry timers for {leases} leases");
                 return self.find("lease-times-kept", figures, &text, report);
             }
         }

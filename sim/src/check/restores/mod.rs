@@ -83,15 +83,15 @@ fn stale(
         && newest > revision
     {
         let text = format!(
-            "{} holds revision {revision}, although {} had told of revision {newest} before, in its \
-             answer to {}",
+            "{} holds revision {revision}, although {} had reported revision {newest} before, in \
+             its answer to {}",
             describe::operation(save),
             describe::member(history, save.member),
             describe::operation(earlier)
         );
         report.safety("stale-snapshot", Evidence::of(&[earlier, save]), text);
     }
-    report.checked(1, "snapshots held against what their members had told");
+    report.checked(1, "snapshots checked against what their members had reported");
 }
 
 fn told_revision(operation: &Operation) -> Option<i64> {
@@ -128,7 +128,7 @@ fn held(
     for entry in entries {
         let _ = replay.apply(&mut model, entry);
     }
-    report.checked(1, "restored snapshots held against the model at their index");
+    report.checked(1, "restored snapshots checked against the model at their index");
     if model.revision() != revision {
         let text = format!(
             "{} claims index {} and holds revision {revision}; the model is at revision {} there",
@@ -164,7 +164,7 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
             );
             report.safety("shared-cluster", Evidence::of(&[by, old]), text);
         }
-        report.checked(1, "restored clusters held against members that were left out");
+        report.checked(1, "restored clusters checked against members that were left out");
     }
 }
 
@@ -251,8 +251,8 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
         if is_carried && told.revision < before.revision && !found.contains(&told.client) {
             found.push(told.client);
             let text = format!(
-                "revision decreased for client {}: {} told it revision {}, and the cluster that was \
-                 restored since tells it {}, in its answer to {}",
+                "revision decreased for client {}: {} returned revision {}, and the cluster that \
+                 was restored since returns {}, in its answer to {}",
                 told.client.0,
                 describe::operation(before.operation),
                 before.revision,
@@ -266,7 +266,7 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
             *before = told;
         }
     }
-    report.checked(carrying.len(), "clients that went on with a restored cluster");
+    report.checked(carrying.len(), "clients that continued with a restored cluster");
 }
 
 /// A token that guards something outside of the cluster must not be given to another by a cluster
@@ -281,8 +281,8 @@ fn given_again(eras: &[Era], report: &mut Report) {
             let first = given.entry(name).or_insert_with(|| token.clone());
             if first.key != token.key {
                 let text = format!(
-                    "token {} of {:?} was given to {:?}, and by the cluster that was restored since \
-                     to {:?}: who lets that token in lets in both",
+                    "token {} of {:?} was given to {:?}, and by the cluster that was restored \
+                     since to {:?}: fencing with that token admits both",
                     token.create_revision, token.contest, first.key, token.key
                 );
                 let evidence = Evidence::of(&[first.shown_by, token.shown_by]);

@@ -42,8 +42,8 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
             let is_beyond = begun_at(history, era).is_some_and(|begun| before.known > begun);
             if !is_refused && is_beyond && created.revision < before.known {
                 let text = format!(
-                    "{} goes on from revision {}, up to which {} had told all, and is accepted by \
-                     a restored cluster that is at {}",
+                    "{} resumes from revision {}, up to which {} had delivered all events, and is \
+                     accepted by a restored cluster that is at {}",
                     describe::operation(operation),
                     watch.start_revision,
                     describe::operation(before.operation),
@@ -55,7 +55,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
         }
         places.insert(who, Place { known: reached(watch, messages), era, operation });
     }
-    report.checked(carried, "watches that went on in a restored cluster");
+    report.checked(carried, "watches that resumed in a restored cluster");
     report.checked(refused, "of them refused there");
 }
 

@@ -46,16 +46,16 @@ pub(super) fn check(history: &History) -> CheckReport {
         return report.finish();
     }
     if history.imported > 0 {
-        report.not_checked("what users may do: some are of a past that nobody saw");
+        report.not_checked("permissions: some users predate the recorded history");
         return report.finish();
     }
     let rights = Rights::of(history);
     let judged = history.operations.iter().filter(|operation| rights.judge(operation, &mut report));
     let judged = judged.count();
-    report.checked(judged, "operations held against what their users may do");
+    report.checked(judged, "operations checked against their users' permissions");
     if rights.until != Time::NEVER {
         let at = rights.until.0 / 1_000_000;
-        report.not_checked(format!("what users may do from {at} ms on: a change may have failed"));
+        report.not_checked(format!("permissions from {at} ms on: a change may have failed"));
     }
     report.finish()
 }
@@ -207,17 +207,15 @@ impl<'a> Rights<'a> {
         let may_nobody = |it: &Need<'_>| phases.iter().any(|phase| phase.users.may(None, *it));
         let is_open = needs.is_empty() || needs.iter().any(may_nobody);
         let (rule, what) = match refusal {
-            None if !allowed.contains(&true) => {
-                ("not-allowed", "was answered, and may not do that")
-            }
+            None if !allowed.contains(&true) => ("not-allowed", "was served without permission"),
             None if is_dated(&operation.call)
                 && !is_open
                 && self.is_logged_out(operation, ended) =>
             {
-                ("logged-out", "was answered, and has to log in with another password")
+                ("logged-out", "was served although its password changed after login")
             }
             Some(DENIED) if is_known_in_full(&operation.call) && !allowed.contains(&false) => {
-                ("denied", "was denied what it may do")
+                ("denied", "was denied despite having permission")
             }
             Some(OLD) if phases.len() == 1 => {
                 ("outdated", "was refused for a change of users or roles, and there was none")

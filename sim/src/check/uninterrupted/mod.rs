@@ -66,7 +66,7 @@ impl<'a> Uninterrupted<'a> {
     pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
         let mut findings = Vec::new();
         findings.extend(self.before(other, until).map(|what| {
-            let what = format!("{what}: until then the runs are one");
+            let what = format!("{what}: until then the runs are identical");
             finding("another-run", Severity::Harness, what, Vec::new(), until)
         }));
         let after = [
@@ -93,7 +93,7 @@ impl<'a> Uninterrupted<'a> {
             };
             if !is_alike(operation, same, until) {
                 return Some(format!(
-                    "{} ended as {:?} without the end of a member, and with it {} as {:?}",
+                    "{} ended as {:?} without the crash, and with it {} as {:?}",
                     describe::operation(operation),
                     operation.outcome,
                     describe::operation(same),
@@ -108,7 +108,7 @@ impl<'a> Uninterrupted<'a> {
         let expected = ours.watched.iter().filter(|it| it.at < until);
         for message in expected {
             if watched.next() != Some(message) {
-                return Some(format!("op {} was told of other events", message.op.0));
+                return Some(format!("op {} received other events", message.op.0));
             }
         }
         let mut committed = other.internals.committed.iter().filter(|it| it.at < until);
@@ -138,7 +138,7 @@ impl<'a> Uninterrupted<'a> {
             if !is_same {
                 let differs = replicas::difference(&other.history, &other.internals, (first, it));
                 let what = format!(
-                    "entry {} had been applied before anybody ended, and leads to another state \
+                    "entry {} had been applied before the crash, and leads to another state \
                      since: {differs}",
                     it.index
                 );
@@ -162,8 +162,8 @@ impl<'a> Uninterrupted<'a> {
             let who = describe::member(&other.history, member);
             if sample.revision < revision {
                 let what = format!(
-                    "{who} ends at revision {}; revision {revision} had been reached before \
-                     anybody ended",
+                    "{who} ends at revision {}; revision {revision} had been reached before the \
+                     crash",
                     sample.revision
                 );
                 return Some((what, vec![member]));
@@ -172,7 +172,7 @@ impl<'a> Uninterrupted<'a> {
                 let tell = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
                 let what = format!(
                     "{who} holds {} at the end, and in the uninterrupted run, at revision \
-                     {revision}, before anybody ended, it was {}",
+                     {revision}, before the crash, it was {}",
                     tell(is),
                     tell(was)
                 );

@@ -70,7 +70,7 @@ impl<'a> Leaders<'a> {
             // Who joins a stream may hear of an end that was decided before.
             let is_alone = watch.stream == 0;
             if !watch.require_leader || (is_alone && self.had_one(operation.member, from, to)) {
-                let text = "ended for want of a leader, which its member had or it did not ask for";
+                let text = "ended for lack of a leader, though it had one or required none";
                 self.find("needless-end", operation, to, text, report);
             }
             return true;
@@ -79,8 +79,7 @@ impl<'a> Leaders<'a> {
             let kept =
                 received.iter().find(|message| self.is_overdue(operation.member, message.at));
             if let Some(message) = kept {
-                let text =
-                    "insists on a leader and goes on, though its member has had none for long";
+                let text = "requires a leader and stays open, though its member has long had none";
                 self.find("kept-without-leader", operation, message.at, text, report);
             }
         }

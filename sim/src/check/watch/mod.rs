@@ -78,8 +78,8 @@ pub(super) fn check(
     }
     report.checked(watches, "watches");
     report.checked(events, "events of watches");
-    report.checked(owed, "watches owed every acknowledged event");
-    report.checked(insisted, "watches ended for want of a leader");
+    report.checked(owed, "watches required to deliver every acknowledged event");
+    report.checked(insisted, "watches ended for lack of a leader");
     if watches > 0 {
         not_checked(history, timeline, &mut report);
     }
@@ -91,7 +91,7 @@ fn not_checked(history: &History, timeline: Option<&Timeline>, report: &mut Repo
     match timeline {
         Some(timeline) => {
             report.not_checked(format!(
-                "nothing: events were held against {}",
+                "nothing: events were checked against {}",
                 timeline.basis.name()
             ));
         }
@@ -101,7 +101,8 @@ fn not_checked(history: &History, timeline: Option<&Timeline>, report: &mut Repo
         ),
     }
     if history.healed.is_none() || history.survivors.is_empty() {
-        report.not_checked("delivery: the run did not end healed, with members that owe it");
+        report
+            .not_checked("delivery: the run did not end healed, with members that must provide it");
     }
 }
 

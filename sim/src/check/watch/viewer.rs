@@ -272,7 +272,7 @@ impl<'a, 'r> Viewer<'a, 'r> {
     fn position(&mut self, event: &Event, watched: &Watched) {
         let revision = event.kv.mod_revision;
         let (rule, instead) = if revision < self.first {
-            ("resumable", format!("though it is owed changes from revision {} on", self.first))
+            ("resumable", format!("though it must receive changes from revision {} on", self.first))
         } else if revision <= self.progress {
             ("bookmarkable", format!("after progress up to {}", self.progress))
         } else {
@@ -308,7 +308,7 @@ impl<'a, 'r> Viewer<'a, 'r> {
             self.violate("is-create", watched.at, &format!("it received {}", tell_event(event)));
         }
         if event.prev_kv.is_some() && !self.watch.prev_kv {
-            let text = format!("{} has a previous value nobody asked for", tell_event(event));
+            let text = format!("{} has a previous value that was not requested", tell_event(event));
             self.violate("prev-kv", watched.at, &text);
         }
     }

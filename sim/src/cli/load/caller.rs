@@ -58,7 +58,7 @@ impl Caller {
                     return Err(io::Error::other(text.clone()));
                 }
                 Told::Ended { ending: Ending::Unheard, .. } | Told::Leaving => {
-                    return Err(io::Error::other("the server takes no further calls"));
+                    return Err(io::Error::other("the server accepts no further calls"));
                 }
                 Told::Ended { ending: Ending::Done, .. } | Told::Ready => {}
             }

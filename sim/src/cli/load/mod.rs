@@ -35,35 +35,35 @@ pub struct Servers {
     /// A server: `etcd=/path/to/etcd`. Others are compared with the first.
     #[arg(long = "server", value_name = "NAME=PATH", required = true)]
     servers: Vec<String>,
-    /// Sizes of clusters.
+    /// Cluster sizes.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,3",
           value_parser = clap::value_parser!(u8).range(1..=7))]
     members: Vec<u8>,
-    /// Clients that ask at once.
+    /// Number of concurrent clients.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,64",
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     clients: Vec<u16>,
-    /// Connections that clients and watchers share, as the threads of a program share theirs.
-    /// With 1000 each has its own, and every answer costs the server a system call.
+    /// Number of connections that clients and watchers share. With 1000, each has its own, and
+    /// every response costs the server a system call.
     #[arg(long, value_name = "N", default_value_t = 8,
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     connections: u16,
-    /// Writes per second that do not wait for each other.
+    /// Writes per second of the open-loop load.
     #[arg(long, value_name = "N", default_value_t = 1_000,
           value_parser = clap::value_parser!(u64).range(1..=100_000))]
     rate: u64,
-    /// How long each load lasts.
+    /// Duration of each load.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
     time: Duration,
-    /// How often all of it is repeated; medians are told.
+    /// Number of rounds; medians are reported.
     #[arg(long, value_name = "N", default_value_t = 3,
           value_parser = clap::value_parser!(u8).range(1..=99))]
     rounds: u8,
-    /// Write every figure into this file.
+    /// Write all measurements to this CSV file.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// The folder for the page: an empty one. When not said, a new one below `reports/out/bench` in
-    /// the project, and `detsim-out/bench` elsewhere.
+    /// The folder for the page: an empty one. Default: a new one under `reports/out/bench` in the
+    /// project, and `detsim-out/bench` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -87,7 +87,7 @@ impl Servers {
                 .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
         }
         let (clients, pace) = (clients().max().unwrap_or(1), Pace::Open(self.rate));
-        loads.push((format!("put, {} a second", self.rate), Load { clients, pace, ..usual }));
+        loads.push((format!("put, {} per second", self.rate), Load { clients, pace, ..usual }));
         loads
     }
 }

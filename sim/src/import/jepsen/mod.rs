@@ -93,7 +93,7 @@ fn imported(events: Vec<Event>) -> Result<Imported, Wrong> {
         let what = match event.function.as_str() {
             "read" if matches!(event.value, Edn::Map(_)) => "`:read` of a map".to_owned(),
             "read" if has_sets && !matches!(event.value, Edn::Nil | Edn::List(_)) => {
-                "`:read` of what is no set".to_owned()
+                "`:read` of a value that is not a set".to_owned()
             }
             "read" | "write" | "cas" | "txn" | "add" | "get" | "put" | "append" => continue,
             other => format!("`:{other}`"),

@@ -23,7 +23,7 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
             "add" => vec![Growth::Add(set.clone(), value.to_string())],
             "read" if !matches!(done.told, Told::Ok(_)) => Vec::new(),
             "read" => vec![Growth::Read(set.clone(), elements(value).map_err(wrong)?)],
-            other => return Err(wrong(format!("`:{other}` is no operation of a set"))),
+            other => return Err(wrong(format!("`:{other}` is not a set operation"))),
         };
         let text = format!("{} {value}", done.function);
         Ok((set, done.operation(text), growth))

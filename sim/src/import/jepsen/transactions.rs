@@ -115,7 +115,7 @@ fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
         let (kind, key, value) = match Edn::list(step) {
             Some([kind, key, value]) => (kind, key, value),
             Some([kind, key]) if Kind::of(kind) == Some(Kind::Read) => (kind, key, &Edn::Nil),
-            _ => return Err(format!("expected `[:r key value]` or its like, found `{step}`")),
+            _ => return Err(format!("expected `[:r key value]` or similar, found `{step}`")),
         };
         let kind =
             Kind::of(kind).ok_or_else(|| format!("expected :r, :w or :append, found `{kind}`"))?;

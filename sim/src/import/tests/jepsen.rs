@@ -68,7 +68,7 @@ fn nothing_is_judged_beside_what_is_not_understood() {
     assert_eq!(ignored(&[transfer, write], "2 events of `:transfer`: only :read, :write"), 2);
     assert_eq!(ignored(&[read, write], "1 events of `:read` of a map: "), 1);
     let (add, counted) = ((0, "add", "5", "ok", "5"), (1, "read", "nil", "ok", "5"));
-    assert_eq!(ignored(&[add, counted], "1 events of `:read` of what is no set: "), 1);
+    assert_eq!(ignored(&[add, counted], "1 events of `:read` of a value that is not a set: "), 1);
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn appends_of_unknown_outcome_cost_nothing_where_they_explain_nothing() {
     assert_eq!(found(&read("[7 3 29]")), Vec::<String>::new());
     assert_eq!(
         explanation(&jepsen(&read("[7 99]"))),
-        "`[[:r 1 [7 99]]]` (line 61): nobody ever added 99"
+        "`[[:r 1 [7 99]]]` (line 61): no operation added 99"
     );
 }
 

@@ -65,7 +65,7 @@ fn a_record_that_is_cut_off_names_line_and_column() {
     let error = ours(Path::new("run.json"), &odd).expect_err("it is broken").to_string();
     assert!(error.contains("at line 3 column"), "{error}");
     let error = ours(Path::new("run.json"), "{}").expect_err("it is no history").to_string();
-    assert!(error.contains("is no history that is known"), "{error}");
+    assert!(error.contains("is not in a known history format"), "{error}");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn what_is_no_history_is_told_what_would_be_one() {
         std::fs::write(&path, no_history).expect("there is room");
         let error = read(&path).expect_err("it is no history").to_string();
         let shown = String::from_utf8_lossy(no_history);
-        assert!(error.contains(": is no history that is known: "), "{shown}: {error}");
+        assert!(error.contains(": is not in a known history format: "), "{shown}: {error}");
     }
     std::fs::remove_dir_all(&folder).expect("it is there");
 }

@@ -42,13 +42,13 @@ pub const CLASSES: [(&str, MessageClass); 6] = [
 
 /// What `link` may be told.
 pub const QUALITY: [Parameter; 7] = [
-    parameter("latency", Kind::Span, "how long a message travels"),
-    parameter("loss", Kind::Percent, "how many messages need a retransmission"),
-    parameter("duplicate", Kind::Percent, "how many messages arrive twice"),
-    parameter("reorder", Kind::Percent, "how many messages are overtaken"),
-    parameter("tail", Kind::Percent, "how many take twice as long, of these again, and so on"),
+    parameter("latency", Kind::Span, "message latency"),
+    parameter("loss", Kind::Percent, "share of messages that are retransmitted"),
+    parameter("duplicate", Kind::Percent, "share of messages that are duplicated"),
+    parameter("reorder", Kind::Percent, "share of messages that are reordered"),
+    parameter("tail", Kind::Percent, "probability that latency doubles, applied repeatedly"),
     parameter("bandwidth", Kind::Size, "bytes per second"),
-    parameter(USUAL, Kind::Switch, "it is so when nothing is wrong, and `heal` leaves it"),
+    parameter(USUAL, Kind::Switch, "the link's baseline, which `heal` keeps"),
 ];
 
 /// A link's quality is where its ends are, and no fault.
@@ -56,12 +56,8 @@ pub const USUAL: &str = "usual";
 
 /// What makes a disk slow.
 const SLOW_DISK: [Parameter; 3] = [
-    parameter("sync-latency", Kind::Span, "how long a sync takes"),
-    parameter(
-        "tail",
-        Kind::Percent,
-        "how many syncs take twice as long, of these again, and so on",
-    ),
+    parameter("sync-latency", Kind::Span, "sync latency"),
+    parameter("tail", Kind::Percent, "probability that sync latency doubles, applied repeatedly"),
     parameter("bandwidth", Kind::Size, "bytes per second that are read or written"),
 ];
 
@@ -118,13 +114,13 @@ const DISK_WORDS: &[&str] = OCCASION_WORDS.split_at(4).0;
 
 /// What `kill-at` may be told.
 const TRAP: [Parameter; 7] = [
-    parameter("never", Kind::Switch, "it is killed at no moment to come"),
-    parameter("before", Kind::Words(OCCASION_WORDS), "before what it is killed"),
-    parameter("within", Kind::Words(DISK_WORDS), "half-way through what it is killed"),
-    parameter("after", Kind::Words(OCCASION_WORDS), "after what it is killed"),
+    parameter("never", Kind::Switch, "cancels a pending kill"),
+    parameter("before", Kind::Words(OCCASION_WORDS), "kill before this event"),
+    parameter("within", Kind::Words(DISK_WORDS), "kill halfway through this event"),
+    parameter("after", Kind::Words(OCCASION_WORDS), "kill after this event"),
     parameter("count", Kind::Count, "the nth time from now"),
-    parameter("power", Kind::Switch, "its power goes, not only its process"),
-    parameter("back", Kind::Duration, "it is started again so long afterwards"),
+    parameter("power", Kind::Switch, "the host loses power too"),
+    parameter("back", Kind::Duration, "restart after this delay"),
 ];
 
 impl Scope {
@@ -152,7 +148,7 @@ impl Scope {
                 let column = cursor.column();
                 let sides = self.sides(cursor)?;
                 if sides.direction != Direction::OneWay {
-                    let what = "`half-open` takes `->`, from who is not told";
+                    let what = "`half-open` takes `->`, from the side that is not notified";
                     return Err((column, super::Problem::Invalid(what.to_owned())));
                 }
                 Action::HalfOpen(sides)

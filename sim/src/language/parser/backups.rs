@@ -28,9 +28,9 @@ const RESTORE: [Parameter; 10] = [
     parameter("name", Kind::Text, "the member's name"),
     parameter("data-dir", Kind::Text, "where the data goes"),
     parameter("wal-dir", Kind::Text, "where the log goes"),
-    parameter("bump-revision", Kind::Count, "by how much revisions are raised"),
-    parameter("mark-compacted", Kind::Switch, "all below is compacted"),
-    parameter("skip-hash-check", Kind::Switch, "the file need not be what was saved"),
+    parameter("bump-revision", Kind::Count, "amount to add to the revision"),
+    parameter("mark-compacted", Kind::Switch, "marks earlier revisions compacted"),
+    parameter("skip-hash-check", Kind::Switch, "skips the integrity check"),
 ];
 
 impl Scope {

@@ -10,13 +10,17 @@ use super::cursor::{Cursor, Parsed};
 use super::{Scope, WITHIN};
 
 const FOR: Parameter =
-    Parameter { name: "for", kind: Kind::Duration, default: "", meaning: "must last so long" };
+    Parameter { name: "for", kind: Kind::Duration, default: "", meaning: "how long it must hold" };
 const CODE: Parameter =
     Parameter { name: "code", kind: Kind::Count, default: "", meaning: "the exit code" };
 const LOG: Parameter =
     Parameter { name: "log", kind: Kind::Text, default: "", meaning: "a text in the log" };
-const BELOW: Parameter =
-    Parameter { name: "below", kind: Kind::Count, default: "", meaning: "the first term too many" };
+const BELOW: Parameter = Parameter {
+    name: "below",
+    kind: Kind::Count,
+    default: "",
+    meaning: "exclusive upper bound on the term",
+};
 
 /// What finds things beside checkers: expectations, `converge`, and processes that exit.
 const OTHER_FINDERS: [&str; 3] = ["expect", "converge", "process"];

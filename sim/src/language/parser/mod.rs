@@ -196,7 +196,7 @@ impl Scope {
         match word {
             "worlds" => self.worlds(cursor),
             "seed" => Ok(Statement::Seed(number(cursor)?)),
-            "from" if self.has_cluster => cursor.invalid("`from` stands above `cluster`"),
+            "from" if self.has_cluster => cursor.invalid("`from` must come before `cluster`"),
             "from" => Ok(Statement::From(branch(cursor)?)),
             _ => Ok(Statement::Option(cursor.settings(self.vocabulary.options)?)),
         }
@@ -213,13 +213,13 @@ impl Scope {
         }
         let operation = self.operation(word, cursor)?;
         if let Request::Watch { .. } = operation.request {
-            let what = "nobody is there to end a watch at a time: `workload watch` has many";
+            let what = "`at` cannot schedule a watch: use `workload watch`";
             return Err((column, Problem::Invalid(what.to_owned())));
         }
         if operation.expect.is_empty() {
             return Ok(Action::Ask(Box::new(operation)));
         }
-        let what = "an operation at a time is not waited for: it takes no `; expect`";
+        let what = "an operation scheduled with `at` is not awaited: it takes no `; expect`";
         Err((column, Problem::Invalid(what.to_owned())))
     }
 
@@ -312,13 +312,13 @@ impl Scope {
             return Err(cursor.unexpected());
         }
         if self.is_member_or_bound(&word) {
-            return cursor.invalid(format!("`{word}` is declared already"));
+            return cursor.invalid(format!("`{word}` is already declared"));
         }
         let is_role = ROLES.iter().any(|(role, _)| *role == word);
         let is_fault = DISK_FAULTS.iter().any(|(fault, _)| *fault == word);
         let is_reserved = WORDS.iter().chain(&RESERVED).any(|it| *it == word);
         if is_role || is_fault || is_reserved {
-            return cursor.invalid(format!("`{word}` is a word of the language, not a name"));
+            return cursor.invalid(format!("`{word}` is a keyword, not a name"));
         }
         cursor.advance();
         Ok(word)
@@ -413,7 +413,7 @@ impl Scope {
             return Err((cursor.column(), problem));
         }
         let short = flags::SHORT.iter().map(|(short, _)| *short);
-        cursor.would_take("a flag of etcd's with its value", flags::names().chain(short));
+        cursor.would_take("an etcd flag with its value", flags::names().chain(short));
         Ok(given)
     }
 
@@ -478,14 +478,14 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 
 /// How long something may take.
 const WITHIN: Parameter =
-    Parameter { name: "within", kind: Kind::Duration, default: "", meaning: "may take so long" };
+    Parameter { name: "within", kind: Kind::Duration, default: "", meaning: "how long to wait" };
 
 /// Kinds of chance.
 const OF: Parameter = Parameter {
     name: "of",
     kind: Kind::Words(&words(&Chance::ALL)),
     default: "",
-    meaning: "only what decides this",
+    meaning: "the sources of randomness to reseed",
 };
 
 fn branch(cursor: &mut Cursor) -> Parsed<Branch> {

@@ -308,7 +308,7 @@ fn key_request(word: &str, cursor: &mut Cursor) -> Parsed<Request> {
         "get" => {
             let settings = cursor.settings(&[&[PREFIX, TO][..], &RANGE].concat())?;
             if settings.words("sort").len() > 1 {
-                return cursor.invalid("a range is sorted by one thing");
+                return cursor.invalid("a range takes only one sort target");
             }
             let extent = extent(cursor, &settings)?;
             Request::Get { key, extent, how: settings.with_defaults(&RANGE) }
@@ -335,7 +335,7 @@ fn watch(cursor: &mut Cursor) -> Parsed<Request> {
 
 fn extent(cursor: &Cursor, settings: &Settings) -> Parsed<Extent> {
     match (settings.has("prefix"), settings.text("to")) {
-        (true, Some(_)) => cursor.invalid("`prefix` and `to=` exclude each other"),
+        (true, Some(_)) => cursor.invalid("`prefix` and `to=` are mutually exclusive"),
         (true, None) => Ok(Extent::Prefix),
         (false, Some(end)) => Ok(Extent::To(end.to_owned())),
         (false, None) => Ok(Extent::Key),

@@ -296,8 +296,8 @@ fn errors_name_the_place_what_was_expected_and_what_was_meant() {
     refused(
         "start n1 stat=existing",
         "test:2:10: expected a member (n1, n2, n3) or all, leader, follower, followers, minority, \
-         majority, any, rest, `wipe` or a flag of etcd's with its value, found `stat=existing`; did you \
-         mean `state`?",
+         majority, any, rest, `wipe` or an etcd flag with its value, found `stat=existing`; did \
+         you mean `state`?",
     );
     refused(
         "workload mixed client=8",
@@ -313,8 +313,8 @@ fn errors_name_the_place_what_was_expected_and_what_was_meant() {
         "test:2:9: `via=` takes a member (n1, n2, n3), leader, follower or any, found `n9`",
     );
     refused("put k \"v", "test:2:7: expected a closing `\"`: this quote is never closed");
-    refused("member n1", "test:2:8: `n1` is declared already");
-    refused("member heal", "test:2:8: `heal` is a word of the language, not a name");
+    refused("member n1", "test:2:8: `n1` is already declared");
+    refused("member heal", "test:2:8: `heal` is a keyword, not a name");
     refused("cluster n4", "test:2:9: there is one cluster already; later hosts are `member`s");
     refused(
         "start n1 initial-cluster=n1=${n9.peer}",
@@ -364,10 +364,13 @@ fn faults_that_make_no_sense_are_refused() {
             "test:2:12: a kill takes one of `after=sync count=3`, `before=appends`, `never`",
         );
     }
-    refused("half-open n1 | n2", "test:2:11: `half-open` takes `->`, from who is not told");
+    refused(
+        "half-open n1 | n2",
+        "test:2:11: `half-open` takes `->`, from the side that is not notified",
+    );
     refused(
         "at 1s put k v; expect ok\nrun 2s",
-        "test:2:7: an operation at a time is not waited for: it takes no `; expect`",
+        "test:2:7: an operation scheduled with `at` is not awaited: it takes no `; expect`",
     );
 }
 

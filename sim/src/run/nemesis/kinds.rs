@@ -21,9 +21,8 @@ const fn nemesis(
     Entry { name, meaning, parameters }
 }
 
-const EVERY: Parameter =
-    parameter("every", Kind::Span, "5s..15s", "how long it waits before a fault");
-const FOR: Parameter = parameter("for", Kind::Span, "1s..8s", "how long a fault lasts");
+const EVERY: Parameter = parameter("every", Kind::Span, "5s..15s", "delay before each fault");
+const FOR: Parameter = parameter("for", Kind::Span, "1s..8s", "duration of each fault");
 
 const ROLES: Kind = Kind::Words(&["one", "leader", "follower", "minority", "majority", "all"]);
 const SHAPES: Kind =
@@ -92,28 +91,28 @@ pub const OTHER_FLAGS: [(&str, &str, &[&str]); 7] = [
 
 /// How often a fault of links is one of the links to clients.
 const CLIENTS: Parameter =
-    parameter("clients", Kind::Percent, "0%", "how often its links to clients in their place");
+    parameter("clients", Kind::Percent, "0%", "share of faults that hit client links instead");
 
 const TARGETS: Parameter =
-    parameter("targets", ROLES, "one", "whom; one of several is drawn for each fault");
+    parameter("targets", ROLES, "one", "targets; one of several is drawn for each fault");
 
 /// The nemeses that scripts can name.
 pub const KINDS: &[Entry] = &[
     nemesis(
         "partition",
-        "members are cut off from each other",
+        "members are partitioned from each other",
         &[
             parameter(
                 "shape",
                 SHAPES,
                 "leader,one,minority,leader-minority,halves,bridge,ring",
-                "who from whom; one of several is drawn for each fault",
+                "partition shape; one of several is drawn for each fault",
             ),
             parameter(
                 "direction",
                 DIRECTIONS,
                 "both",
-                "in: the first side does not hear; out: it is not heard; one of several is drawn",
+                "in: the first side cannot receive; out: it cannot send; one of several is drawn",
             ),
             EVERY,
             FOR,
@@ -121,7 +120,7 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "one-way",
-        "a member hears nobody, or nobody hears it",
+        "a member cannot receive, or cannot send",
         &[
             parameter(
                 "way",
@@ -135,10 +134,10 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "flapping",
-        "a member's links come and go",
+        "a member's links flap",
         &[
             TARGETS,
-            parameter("period", Kind::Span, "100ms..400ms", "how long the links stay as they are"),
+            parameter("period", Kind::Span, "100ms..400ms", "time between flaps"),
             EVERY,
             FOR,
         ],
@@ -160,11 +159,11 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "slow-link",
-        "messages between a member and the others take long",
+        "messages between a member and the others are delayed",
         &[
             TARGETS,
             parameter("latency", Kind::Span, "50ms..200ms", "how long"),
-            parameter("loss", Kind::Percent, "0%", "how many need a retransmission"),
+            parameter("loss", Kind::Percent, "0%", "share of messages that are retransmitted"),
             CLIENTS,
             EVERY,
             FOR,
@@ -172,12 +171,12 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "lossy",
-        "messages between a member and the others are sent again, arrive twice, are overtaken",
+        "messages between a member and the others are retransmitted, duplicated, reordered",
         &[
             TARGETS,
-            parameter("loss", Kind::Percent, "20%", "how many need a retransmission"),
-            parameter("duplicate", Kind::Percent, "10%", "how many arrive twice"),
-            parameter("reorder", Kind::Percent, "10%", "how many are overtaken"),
+            parameter("loss", Kind::Percent, "20%", "share of messages that are retransmitted"),
+            parameter("duplicate", Kind::Percent, "10%", "share of messages that are duplicated"),
+            parameter("reorder", Kind::Percent, "10%", "share of messages that are reordered"),
             CLIENTS,
             EVERY,
             FOR,
@@ -192,9 +191,9 @@ pub const KINDS: &[Entry] = &[
                 "tail",
                 Kind::Percent,
                 "50%",
-                "how many take twice as long, and of these again",
+                "probability that latency doubles, applied repeatedly",
             ),
-            parameter("latency", Kind::Span, "1ms..5ms", "how long the others take"),
+            parameter("latency", Kind::Span, "1ms..5ms", "base latency"),
             CLIENTS,
             EVERY,
             FOR,
@@ -202,27 +201,47 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "narrow",
-        "few bytes a second pass between a member and the others",
-        &[TARGETS, parameter("bandwidth", Kind::Size, "64KB", "how many"), CLIENTS, EVERY, FOR],
+        "bandwidth between a member and the others is limited",
+        &[
+            TARGETS,
+            parameter("bandwidth", Kind::Size, "64KB", "bytes per second"),
+            CLIENTS,
+            EVERY,
+            FOR,
+        ],
     ),
     nemesis(
         "reset",
         "the connections between a member and the others, or its clients', are reset",
-        &[TARGETS, parameter("clients", Kind::Percent, "25%", "how often its clients'"), EVERY],
+        &[
+            TARGETS,
+            parameter(
+                "clients",
+                Kind::Percent,
+                "25%",
+                "share of faults that hit client connections",
+            ),
+            EVERY,
+        ],
     ),
     nemesis(
         "half-open",
-        "connections between a member and the others are gone, and one side is not told",
+        "connections between a member and the others are dropped without notifying one side",
         &[
             TARGETS,
-            parameter("direction", DIRECTIONS, "in,out", "in: the others are not told; out: it"),
+            parameter(
+                "direction",
+                DIRECTIONS,
+                "in,out",
+                "in: the others are not notified; out: the member is not",
+            ),
             CLIENTS,
             EVERY,
         ],
     ),
     nemesis(
         "clients",
-        "clients do not reach a member, or do not hear it",
+        "traffic from clients to a member, or back, is dropped",
         &[TARGETS, parameter("direction", DIRECTIONS, "both,in,out", "what is lost"), EVERY, FOR],
     ),
     nemesis(
@@ -235,8 +254,13 @@ pub const KINDS: &[Entry] = &[
         "a process is killed at a disk operation or a message, if it comes in time",
         &[
             TARGETS,
-            parameter("at", OCCASIONS, "write,sync,name,appends,votes", "at what; one is drawn"),
-            parameter("count", Kind::Count, "10", "at one of so many times from now, drawn"),
+            parameter(
+                "at",
+                OCCASIONS,
+                "write,sync,name,appends,votes",
+                "the trigger; one is drawn",
+            ),
+            parameter("count", Kind::Count, "10", "at a random one of this many next occurrences"),
             EVERY,
             FOR,
         ],
@@ -246,8 +270,13 @@ pub const KINDS: &[Entry] = &[
         "a member misses entries, and is killed at a disk operation while it catches up",
         &[
             TARGETS,
-            parameter("at", OCCASIONS, "write,sync,name", "at what; one is drawn"),
-            parameter("count", Kind::Count, "20", "at one of so many times from then, drawn"),
+            parameter("at", OCCASIONS, "write,sync,name", "the trigger; one is drawn"),
+            parameter(
+                "count",
+                Kind::Count,
+                "20",
+                "at a random one of this many following operations",
+            ),
             EVERY,
             FOR,
         ],
@@ -257,7 +286,7 @@ pub const KINDS: &[Entry] = &[
         "hosts lose their power at the same moment, and start again after a while",
         &[
             TARGETS,
-            parameter("busy", Kind::Percent, "0%", "how often syncs take long before it"),
+            parameter("busy", Kind::Percent, "0%", "share of faults preceded by slow syncs"),
             EVERY,
             FOR,
         ],
@@ -265,7 +294,7 @@ pub const KINDS: &[Entry] = &[
     nemesis("pause", "processes are frozen for a while", &[TARGETS, EVERY, FOR]),
     nemesis(
         "slow-processor",
-        "each step of a member takes long",
+        "each step of a member is slow",
         &[TARGETS, parameter("step", Kind::Span, "500us..5ms", "how long"), EVERY, FOR],
     ),
     nemesis("restart", "members are stopped gracefully and started again", &[TARGETS, EVERY]),
@@ -284,40 +313,35 @@ pub const KINDS: &[Entry] = &[
             FOR,
         ],
     ),
-    nemesis("hang", "syncs of a disk do not end for a while", &[TARGETS, EVERY, FOR]),
+    nemesis("hang", "disk syncs hang for a while", &[TARGETS, EVERY, FOR]),
     nemesis(
         "slow-disk",
-        "syncs of a disk take long",
-        &[
-            TARGETS,
-            parameter("latency", Kind::Span, "20ms..500ms", "how long a sync takes"),
-            EVERY,
-            FOR,
-        ],
+        "disk syncs are slow",
+        &[TARGETS, parameter("latency", Kind::Span, "20ms..500ms", "sync latency"), EVERY, FOR],
     ),
     nemesis(
         "narrow-disk",
-        "few bytes a second are read from a disk or written to it",
-        &[TARGETS, parameter("bandwidth", Kind::Size, "1MB", "how many"), EVERY, FOR],
+        "disk bandwidth is limited",
+        &[TARGETS, parameter("bandwidth", Kind::Size, "1MB", "bytes per second"), EVERY, FOR],
     ),
     nemesis(
         "full",
-        "a disk has no space for a while; whoever ends of it starts again",
+        "a disk is full for a while; members that exit are restarted",
         &[TARGETS, EVERY, FOR],
     ),
     nemesis(
         "read-only",
-        "a disk is mounted read-only until its host has lost its power; the member ends of it",
+        "a disk is mounted read-only until its host is power-cycled; the member exits",
         &[TARGETS, EVERY, FOR],
     ),
     nemesis(
         "sync-error",
-        "a sync fails, once; the member ends of it and starts again; at most a minority",
+        "a sync fails, once; the member exits and starts again; at most a minority",
         &[TARGETS, EVERY, FOR],
     ),
     nemesis(
         "write-error",
-        "a write fails, once; the member ends of it and starts again",
+        "a write fails, once; the member exits and starts again",
         &[TARGETS, EVERY, FOR],
     ),
     nemesis(
@@ -332,19 +356,23 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "lies",
-        "a disk says that it has synced and has not, then the power is lost: the member counts as \
-         failed; at most a minority",
+        "a disk acknowledges syncs without persisting, then the power is lost: the member counts \
+         as failed; at most a minority",
         &[
             TARGETS,
-            parameter("about", LIES, "syncs,names,lost-write,misdirected-write", "what of"),
+            parameter(
+                "about",
+                LIES,
+                "syncs,names,lost-write,misdirected-write",
+                "which syncs are faked",
+            ),
             EVERY,
             FOR,
         ],
     ),
     nemesis(
         "roll-back",
-        "a member is killed and its disk is as it was before: it counts as failed; at most a \
-         minority",
+        "a member is killed and its disk is rolled back: it counts as failed; at most a minority",
         &[TARGETS, EVERY, FOR],
     ),
     nemesis(
@@ -360,8 +388,8 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "damaged-files",
-        "a member is killed, its database or a snapshot is damaged, and it starts again: it has \
-         everything or refuses; at most a minority",
+        "a member is killed, its database or a snapshot is damaged, and it starts again: it \
+         recovers fully or refuses to start; at most a minority",
         &[
             TARGETS,
             parameter(
@@ -389,7 +417,7 @@ pub const KINDS: &[Entry] = &[
         "clocks run too fast or too slow for a while",
         &[
             TARGETS,
-            parameter("ppm", Kind::Count, "500", "by how much at most, in parts per million"),
+            parameter("ppm", Kind::Count, "500", "maximum drift, in parts per million"),
             parameter("of", CLOCKS, "both,wall", "which; one of several is drawn"),
             EVERY,
             FOR,
@@ -397,7 +425,7 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "strobe",
-        "wall clocks jump to and fro",
+        "wall clocks jump back and forth",
         &[
             TARGETS,
             parameter("jump", Kind::Span, "1s..10s", "how far"),
@@ -408,7 +436,7 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "freeze",
-        "clocks stand still for a while",
+        "clocks freeze for a while",
         &[
             TARGETS,
             parameter("of", CLOCKS, "both,wall", "which; one of several is drawn"),
@@ -418,7 +446,7 @@ pub const KINDS: &[Entry] = &[
     ),
     nemesis(
         "membership",
-        "members are replaced, added, removed; first those whose disks lost what they promised",
+        "members are replaced, added, removed; first those whose disks lost synced data",
         &[
             parameter("change", CHANGES, "replace,grow,shrink,learner", "what; one is drawn"),
             TARGETS,
@@ -426,11 +454,15 @@ pub const KINDS: &[Entry] = &[
             FOR,
         ],
     ),
-    nemesis("defragment", "members rewrite their databases, one or all at once", &[TARGETS, EVERY]),
-    nemesis("move-leader", "the leader is asked to hand over to a follower", &[EVERY]),
+    nemesis(
+        "defragment",
+        "members defragment their databases, one or all at once",
+        &[TARGETS, EVERY],
+    ),
+    nemesis("move-leader", "the leader is asked to transfer leadership to a follower", &[EVERY]),
     nemesis(
         "calls",
-        "compactions and other calls of an operator",
+        "compactions and other maintenance calls",
         &[parameter("what", CALLS, "compact,hash,member-list", "one is drawn"), EVERY],
     ),
 ];

@@ -109,7 +109,7 @@ impl Runner<'_> {
         self.find_accepted_damage();
         let schedule = std::mem::take(&mut self.schedule);
         for nemesis in schedule.nemeses.iter().filter(|nemesis| !nemesis.has_struck) {
-            let why = format!("never struck in `{}`", Statement::Run(time));
+            let why = format!("never fired in `{}`", Statement::Run(time));
             self.omissions.leave_out(&nemesis.said, &why);
         }
         for (after, action) in schedule.done {

@@ -49,7 +49,7 @@ fn a_branch_that_never_comes_shifts_nothing_and_is_told() {
     let (usual, _) = traced("");
     let (record, _) = traced("from 1h draw 1\n");
     assert_eq!(record.trace_hash, usual.trace_hash);
-    let told = "`from 1h draw 1` never came: the run was over by then";
+    let told = "`from 1h draw 1` was never reached: the run ended first";
     assert!(record.remarks.iter().any(|remark| remark == told), "{:?}", record.remarks);
 }
 

@@ -377,16 +377,16 @@ fn what_a_run_that_passed_did_not_do_is_remarked() {
         record.remarks
     };
     let untested = "nothing was tested: end the scenario with `check all`, or say what to `expect`";
-    let unjudged = "nobody judged what clients saw: end the scenario with `check all`";
+    let unjudged = "the history was not checked: end the scenario with `check all`";
     assert_eq!(remarks("run 5s\n"), [untested]);
     assert_eq!(remarks("workload register\nrun 1s\nput k v\n"), [unjudged]);
-    assert_eq!(remarks("run 1s\ncheck watch\n"), ["its checkers had nothing to judge"]);
+    assert_eq!(remarks("run 1s\ncheck watch\n"), ["its checkers had nothing to check"]);
     assert_eq!(remarks("put k v\n"), [""; 0]);
     assert_eq!(
         remarks("nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"),
         [
-            "`at 1s kill n1` did nothing: it could not be done to anybody then",
-            "`nemesis kill every=999ms..9h` never struck in `run 2s`",
+            "`at 1s kill n1` did nothing: it had no eligible target at that time",
+            "`nemesis kill every=999ms..9h` never fired in `run 2s`",
         ]
     );
     let simulated = |text: &str| {
@@ -397,7 +397,7 @@ fn what_a_run_that_passed_did_not_do_is_remarked() {
     assert_eq!(simulated("workload register\nrun 1s\ncheck headers\n"), [""; 0]);
     assert_eq!(
         simulated("kill-at n1 after=sync count=9999\nput k v\n"),
-        ["`kill-at n1 after=sync count=9999` never came about"]
+        ["`kill-at n1 after=sync count=9999` never happened"]
     );
 }
 

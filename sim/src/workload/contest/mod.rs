@@ -26,19 +26,19 @@ const CLIENTS: Parameter = Parameter {
     name: "clients",
     kind: Kind::Count,
     default: "4",
-    meaning: "how many clients contend",
+    meaning: "number of contending clients",
 };
 const TTL: Parameter = Parameter {
     name: "ttl",
     kind: Kind::Span,
     default: "2s..5s",
-    meaning: "how long a session's lease is granted for, in whole seconds",
+    meaning: "TTL of a session's lease, in whole seconds",
 };
 const PAUSE: Parameter = Parameter {
     name: "pause",
     kind: Kind::Span,
     default: "10ms..200ms",
-    meaning: "how long a client rests between operations",
+    meaning: "how long a client pauses between operations",
 };
 const PATIENCE: Parameter = Parameter {
     name: "patience",
@@ -50,7 +50,7 @@ const CARELESS: Parameter = Parameter {
     name: "careless",
     kind: Kind::Percent,
     default: "15%",
-    meaning: "how many sessions are not kept alive while their holders go on",
+    meaning: "share of sessions that are not kept alive while their holders continue",
 };
 
 /// What scripts may say of locks.
@@ -60,12 +60,12 @@ pub const LOCK: Entry = Entry {
               fence",
     parameters: &[
         CLIENTS,
-        Parameter { name: "locks", kind: Kind::Count, default: "2", meaning: "how many locks" },
+        Parameter { name: "locks", kind: Kind::Count, default: "2", meaning: "number of locks" },
         Parameter {
             name: "prefix",
             kind: Kind::Text,
             default: "lock",
-            meaning: "what keys and values begin with",
+            meaning: "prefix of keys and values",
         },
         TTL,
         PAUSE,
@@ -74,7 +74,7 @@ pub const LOCK: Entry = Entry {
             name: "writes",
             kind: Kind::Count,
             default: "6",
-            meaning: "how often a holder uses the lock at most before it leaves",
+            meaning: "maximum uses of the lock before it is released",
         },
         CARELESS,
     ],
@@ -96,13 +96,13 @@ pub const ELECTION: Entry = Entry {
             name: "elections",
             kind: Kind::Count,
             default: "1",
-            meaning: "how many elections",
+            meaning: "number of elections",
         },
         Parameter {
             name: "prefix",
             kind: Kind::Text,
             default: "elect",
-            meaning: "what keys and values begin with",
+            meaning: "prefix of keys and values",
         },
         TTL,
         PAUSE,
@@ -111,7 +111,7 @@ pub const ELECTION: Entry = Entry {
             name: "writes",
             kind: Kind::Count,
             default: "4",
-            meaning: "how often a leader proclaims at most before it resigns",
+            meaning: "maximum proclamations before a leader resigns",
         },
         CARELESS,
     ],

@@ -27,7 +27,12 @@ pub const ENTRY: Entry = Entry {
     name: "lease",
     meaning: "clients grant leases, attach keys, renew, and revoke or let expire",
     parameters: &[
-        Parameter { name: "clients", kind: Kind::Count, default: "4", meaning: "how many clients" },
+        Parameter {
+            name: "clients",
+            kind: Kind::Count,
+            default: "4",
+            meaning: "number of clients",
+        },
         Parameter {
             name: "keys",
             kind: Kind::Count,
@@ -38,25 +43,25 @@ pub const ENTRY: Entry = Entry {
             name: "prefix",
             kind: Kind::Text,
             default: "l",
-            meaning: "what keys and values begin with",
+            meaning: "prefix of keys and values",
         },
         Parameter {
             name: "ttl",
             kind: Kind::Span,
             default: "2s..10s",
-            meaning: "how long a lease is granted for, in whole seconds; short ones are likelier",
+            meaning: "lease TTL, in whole seconds; short ones are likelier",
         },
         Parameter {
             name: "renewals",
             kind: Kind::Count,
             default: "6",
-            meaning: "how often a lease is renewed at most, about every third of its time",
+            meaning: "maximum renewals of a lease, about one per third of its TTL",
         },
         Parameter {
             name: "pause",
             kind: Kind::Span,
             default: "10ms..200ms",
-            meaning: "how long a client rests between other operations",
+            meaning: "how long a client pauses between other operations",
         },
     ],
 };

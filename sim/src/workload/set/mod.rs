@@ -21,19 +21,19 @@ pub const ENTRY: Entry = Entry {
     name: "set",
     meaning: "clients add elements to sets and read whole sets",
     parameters: &[
-        Parameter { name: "clients", kind: Kind::Count, default: "5", meaning: "how many clients" },
+        Parameter {
+            name: "clients",
+            kind: Kind::Count,
+            default: "5",
+            meaning: "number of clients",
+        },
         Parameter {
             name: "rate",
             kind: Kind::Rate,
             default: "60/s",
             meaning: "requests per second of all clients together",
         },
-        Parameter {
-            name: "prefix",
-            kind: Kind::Text,
-            default: "s",
-            meaning: "what keys begin with",
-        },
+        Parameter { name: "prefix", kind: Kind::Text, default: "s", meaning: "key prefix" },
         Parameter {
             name: "elements",
             kind: Kind::Count,
@@ -44,13 +44,13 @@ pub const ENTRY: Entry = Entry {
             name: "reads",
             kind: Kind::Percent,
             default: "35%",
-            meaning: "how many operations read",
+            meaning: "share of operations that read",
         },
         Parameter {
             name: "local",
             kind: Kind::Percent,
             default: "10%",
-            meaning: "how many reads are answered from what the member has",
+            meaning: "share of reads that are serializable",
         },
         Parameter {
             name: "as",

@@ -19,7 +19,7 @@ use crate::language::value::{Entry, Kind, Parameter, Settings};
 use crate::seed::Draw;
 
 const CLIENTS: Parameter =
-    Parameter { name: "clients", kind: Kind::Count, default: "6", meaning: "how many clients" };
+    Parameter { name: "clients", kind: Kind::Count, default: "6", meaning: "number of clients" };
 const RATE: Parameter = Parameter {
     name: "rate",
     kind: Kind::Rate,
@@ -36,7 +36,7 @@ const OPS: Parameter = Parameter {
     name: "ops",
     kind: Kind::Count,
     default: "4",
-    meaning: "reads and writes that a transaction has at most",
+    meaning: "maximum reads and writes per transaction",
 };
 const FORMS: Parameter = Parameter {
     name: "forms",
@@ -48,7 +48,7 @@ const LOCAL: Parameter = Parameter {
     name: "local",
     kind: Kind::Percent,
     default: "10%",
-    meaning: "how many of those that only read are answered from what the member has",
+    meaning: "share of read-only transactions that are serializable",
 };
 
 /// What scripts may say of `append`.
@@ -59,12 +59,7 @@ pub const APPEND: Entry = Entry {
         CLIENTS,
         RATE,
         KEYS,
-        Parameter {
-            name: "prefix",
-            kind: Kind::Text,
-            default: "a",
-            meaning: "what keys begin with",
-        },
+        Parameter { name: "prefix", kind: Kind::Text, default: "a", meaning: "key prefix" },
         OPS,
         FORMS,
         LOCAL,
@@ -89,7 +84,7 @@ pub const WR: Entry = Entry {
             name: "prefix",
             kind: Kind::Text,
             default: "t",
-            meaning: "what keys and values begin with",
+            meaning: "prefix of keys and values",
         },
         OPS,
         FORMS,

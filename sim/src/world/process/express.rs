@@ -12,11 +12,11 @@ pub const CLASSES: &str = "tell messages apart";
 pub const DISKS: &str = "make the disk fail: members write to this machine's";
 /// Why there is always space.
 pub const SPACE: &str =
-    "fill a disk: members have none of their own, for only root may mount file systems";
+    "fill a disk: members have none of their own, because only root may mount file systems";
 /// Why clocks are right.
 pub const CLOCKS: &str = "change clocks: members read this machine's";
-const METADATA: &str = "insist on a leader: a watch through the gateway takes no metadata";
-const PIECES: &str = "read ranges in pieces: clients ask for whole ones through the gateway";
+const METADATA: &str = "require a leader: a watch through the gateway takes no metadata";
+const PIECES: &str = "stream ranges: clients ask for whole ones through the gateway";
 const MOMENTS: &str = "kill a process at a chosen moment";
 const PROCESSORS: &str = "slow a processor down";
 

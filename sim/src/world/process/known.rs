@@ -34,8 +34,8 @@ const KNOWN: [(std::ops::RangeInclusive<u32>, KnownDefect); 5] = [
         0..=6,
         KnownDefect {
             bypass: Bypass::Exit("failed to find local ID in cluster members"),
-            what: "a member that was removed dies of the next request, in place of ending in good \
-                   order",
+            what: "a removed member crashes on the next request instead of shutting down \
+                   gracefully",
         },
     ),
     (
@@ -43,7 +43,7 @@ const KNOWN: [(std::ops::RangeInclusive<u32>, KnownDefect); 5] = [
         KnownDefect {
             bypass: Bypass::Allow { finding: "leases/expired-early", after: FaultKind::Pause },
             what: "a leader that was paused revokes leases which its successor keeps \
-                   (etcd-io/etcd#15247, which is mended only for leaders whose clock has not \
+                   (etcd-io/etcd#15247, which is fixed only for leaders whose clock has not \
                    ticked again)",
         },
     ),

@@ -60,7 +60,9 @@ impl ProcessWorld {
         let place = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         match place.and_then(|place| self.servers.get(place)) {
             Some(server) => Ok(server),
-            None => self.unsupported(&format!("run server {number}: name it with a --server more")),
+            None => {
+                self.unsupported(&format!("run server {number}: name it with another --server"))
+            }
         }
     }
 }

@@ -551,13 +551,6 @@ pub struct Recipient {
     pub bytes: u64,
 }
 
-impl Recipient {
-    /// Its own form of a broadcast's response.
-    pub fn item(&self, response: pb::WatchResponse) -> StreamItem {
-        StreamItem::Watch(pb::WatchResponse { watch_id: self.watch_id, ..response })
-    }
-}
-
 /// Where a step puts its outputs, with the account of what the step cost.
 #[derive(Debug, Default)]
 pub struct Outputs {
@@ -588,7 +581,8 @@ impl Outputs {
             return self.push(Output::Broadcast(Box::new(broadcast)));
         }
         for (to, response) in recipients.iter().zip(repeat_n(response, recipients.len())) {
-            let item = Box::new(to.item(response));
+            let response = pb::WatchResponse { watch_id: to.watch_id, ..response };
+            let item = Box::new(StreamItem::Watch(response));
             self.push(Output::StreamItem { id: to.stream, item, bytes: to.bytes });
         }
     }

@@ -348,6 +348,11 @@ impl Server {
         if let Some(input) = self.arrive(input, now, out) {
             self.accept(now, input, out);
         }
+        if self.pace.is_gathering && self.ending.has_come().is_none() && !self.consensus.has_news()
+        {
+            // The step that ends the gathering is due at once, and settles for all.
+            return;
+        }
         if self.pace.wake_at <= now.monotonic {
             self.timers(now, out);
         }

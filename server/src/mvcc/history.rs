@@ -20,11 +20,6 @@ impl History {
         History { newest: first, older: None }
     }
 
-    #[inline]
-    pub(super) fn key(&self) -> &[u8] {
-        self.newest.key()
-    }
-
     /// The latest change.
     pub(super) fn newest(&self) -> &Change {
         &self.newest

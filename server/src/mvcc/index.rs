@@ -12,9 +12,9 @@ use std::sync::Arc;
 use super::history::History;
 use super::index_key::IndexKey;
 
-/// Keys in a leaf, and children of a branch. A write while a view is held copies that many.
+/// A node with this many keys is split. A write while a view is held copies its nodes.
 const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
-/// A leaf grows by this many slots: doubling would leave a third of them empty.
+/// A node grows by this many slots: doubling would leave a third of them empty.
 const GROWTH: usize = 8;
 
 #[derive(Clone, Default)]
@@ -29,14 +29,14 @@ impl Index {
     }
 
     /// The leaf to which a key belongs, and the lower bound of the next leaf.
-    fn leaf(&self, key: &[u8]) -> (&Leaf, Option<&IndexKey>) {
+    fn leaf(&self, key: &[u8]) -> (&Sorted<History>, Option<&IndexKey>) {
         let (mut node, mut next) = (&*self.root, None);
         loop {
             match node {
                 Node::Leaf(leaf) => return (leaf, next),
                 Node::Branch { bounds, children } => {
                     let at = child_for(bounds, key);
-                    (node, next) = (&children[at], bounds.get(at).or(next));
+                    (node, next) = (&children[at], bounds.items.get(at).or(next));
                 }
             }
         }
@@ -44,14 +44,14 @@ impl Index {
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&History> {
         let (leaf, _) = self.leaf(key);
-        leaf.search(key).ok().map(|at| &leaf.histories[at])
+        leaf.find(key).ok().map(|at| &leaf.items[at])
     }
 
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
         let mut node = &mut self.root;
         loop {
             match Arc::make_mut(node) {
-                Node::Leaf(leaf) => return leaf.search(key).ok().map(|at| &mut leaf.histories[at]),
+                Node::Leaf(leaf) => return leaf.find(key).ok().map(|at| &mut leaf.items[at]),
                 Node::Branch { bounds, children } => node = &mut children[child_for(bounds, key)],
             }
         }
@@ -62,7 +62,7 @@ impl Index {
         self.len += 1;
         if let Some((bound, upper)) = Arc::make_mut(&mut self.root).insert(history) {
             let children = vec![self.root.clone(), Arc::new(upper)];
-            self.root = Arc::new(Node::Branch { bounds: vec![bound], children });
+            self.root = Arc::new(Node::Branch { bounds: Sorted::new(vec![bound]), children });
         }
     }
 
@@ -84,9 +84,9 @@ impl Index {
         end: Bound<&'k [u8]>,
     ) -> impl Iterator<Item = &'a History> + use<'a, 'k> {
         let first = self.leaf(start);
-        let mut skipped = first.0.position(start);
+        let mut skipped = first.0.search(start).unwrap_or_else(|at| at);
         successors(Some(first), |(_, next)| next.map(|bound| self.leaf(bound.bytes())))
-            .flat_map(move |(leaf, _)| &leaf.histories[std::mem::take(&mut skipped)..])
+            .flat_map(move |(leaf, _)| &leaf.items[std::mem::take(&mut skipped)..])
             .take_while(move |history| {
                 RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), history.key())
             })
@@ -95,22 +95,22 @@ impl Index {
 
 #[derive(Clone)]
 enum Node {
-    Leaf(Leaf),
+    Leaf(Sorted<History>),
     /// `bounds[i]` is the least key that `children[i + 1]` may hold.
     Branch {
-        bounds: Vec<IndexKey>,
+        bounds: Sorted<IndexKey>,
         children: Vec<Arc<Node>>,
     },
 }
 
 impl Default for Node {
     fn default() -> Node {
-        Node::Leaf(Leaf::default())
+        Node::Leaf(Sorted::new(Vec::new()))
     }
 }
 
-fn child_for(bounds: &[IndexKey], key: &[u8]) -> usize {
-    bounds.partition_point(|bound| bound.bytes() <= key)
+fn child_for(bounds: &Sorted<IndexKey>, key: &[u8]) -> usize {
+    bounds.search(key).map_or_else(|at| at, |at| at + 1)
 }
 
 impl Node {
@@ -118,20 +118,16 @@ impl Node {
     fn insert(&mut self, history: History) -> Option<(IndexKey, Node)> {
         match self {
             Node::Leaf(leaf) => {
-                leaf.insert(history);
-                let upper = (leaf.histories.len() > FANOUT).then(|| leaf.split())?;
-                Some((IndexKey::new(upper.histories[0].key()), Node::Leaf(upper)))
+                let upper = leaf.insert(history)?;
+                Some((IndexKey::new(upper.items[0].key()), Node::Leaf(upper)))
             }
             Node::Branch { bounds, children } => {
                 let at = child_for(bounds, history.key());
-                let (bound, upper) = Arc::make_mut(&mut children[at]).insert(history)?;
-                bounds.insert(at, bound);
-                children.insert(at + 1, Arc::new(upper));
-                let upper = (children.len() > FANOUT).then(|| Node::Branch {
-                    bounds: bounds.split_off(FANOUT / 2),
-                    children: children.split_off(FANOUT / 2),
-                })?;
-                Some((bounds.pop().expect("a bound lay between the halves"), upper))
+                let (bound, child) = Arc::make_mut(&mut children[at]).insert(history)?;
+                children.insert(at + 1, Arc::new(child));
+                let mut upper = bounds.insert(bound)?;
+                let children = children.split_off(bounds.items.len() + 1);
+                Some((upper.remove(0), Node::Branch { bounds: upper, children }))
             }
         }
     }
@@ -140,14 +136,14 @@ impl Node {
     fn remove(&mut self, key: &[u8]) -> bool {
         match self {
             Node::Leaf(leaf) => {
-                leaf.remove(leaf.search(key).expect("the key is there"));
-                leaf.histories.is_empty()
+                leaf.remove(leaf.find(key).expect("the key is there"));
+                leaf.items.is_empty()
             }
             Node::Branch { bounds, children } => {
                 let at = child_for(bounds, key);
                 if Arc::make_mut(&mut children[at]).remove(key) {
                     children.remove(at);
-                    if !bounds.is_empty() {
+                    if !bounds.items.is_empty() {
                         bounds.remove(at.saturating_sub(1));
                     }
                 }
@@ -157,77 +153,89 @@ impl Node {
     }
 }
 
-#[derive(Clone, Default)]
-struct Leaf {
-    /// All keys agree in at least this many leading bytes.
-    prefix_len: usize,
-    /// The `head` of each key; ascending, with ties.
-    heads: Vec<u32>,
-    histories: Vec<History>,
+/// What is ordered by a key.
+trait Keyed: Clone {
+    fn key(&self) -> &[u8];
 }
 
-impl Leaf {
-    fn of(mut histories: Vec<History>) -> Leaf {
-        histories.shrink_to_fit();
-        let (first, last) = (histories[0].key(), histories[histories.len() - 1].key());
+impl Keyed for History {
+    fn key(&self) -> &[u8] {
+        self.newest().key()
+    }
+}
+
+impl Keyed for IndexKey {
+    fn key(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
+/// The items of a node, which are searched without touching most of them.
+#[derive(Clone)]
+struct Sorted<T> {
+    items: Vec<T>,
+    /// All keys agree in at least this many leading bytes.
+    prefix_len: usize,
+    /// The `head` of each key, ascending with ties; then `u32::MAX`.
+    heads: [u32; FANOUT],
+}
+
+impl<T: Keyed> Sorted<T> {
+    fn new(items: Vec<T>) -> Sorted<T> {
+        let [first, last] = [items.first(), items.last()].map(|it| it.map_or(&[][..], T::key));
         let prefix_len = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-        let heads = histories.iter().map(|history| head(history.key(), prefix_len)).collect();
-        Leaf { prefix_len, heads, histories }
+        let head_at = |at| items.get(at).map_or(u32::MAX, |item: &T| head(item.key(), prefix_len));
+        Sorted { heads: std::array::from_fn(head_at), prefix_len, items }
     }
 
-    /// Where a key is; or where it belongs, provided that it has the leaf's prefix.
-    fn search(&self, key: &[u8]) -> Result<usize, usize> {
+    /// Where a key is; or where it belongs, provided that it has the common prefix.
+    fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = head(key, self.prefix_len);
         // Not a binary search, whose cache misses would wait for each other.
         let from = self.heads.iter().filter(|other| **other < head).count();
-        let ties = self.heads[from..].iter().take_while(|other| **other == head).count();
-        let found = self.histories[from..from + ties].binary_search_by(|it| it.key().cmp(key));
+        let ties = self.heads[from..self.items.len()].iter().take_while(|it| **it == head).count();
+        let found = self.items[from..from + ties].binary_search_by(|it| it.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)
     }
 
     fn prefix(&self) -> Option<&[u8]> {
-        self.histories.first().map(|first| &first.key()[..self.prefix_len])
+        self.items.first().map(|first| &first.key()[..self.prefix_len])
     }
 
-    /// How many keys are less than `key`.
-    fn position(&self, key: &[u8]) -> usize {
+    /// Where any key is, or where it belongs.
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
         match self.prefix() {
-            Some(prefix) if key.starts_with(prefix) => self.search(key).unwrap_or_else(|at| at),
-            Some(prefix) if key > prefix => self.histories.len(),
-            _ => 0,
+            Some(prefix) if key.starts_with(prefix) => self.find(key),
+            Some(prefix) if key > prefix => Err(self.items.len()),
+            _ => Err(0),
         }
     }
 
-    fn insert(&mut self, history: History) {
-        let key = history.key();
-        let at = self.position(key);
+    /// Adds an item. If that fills the node, it keeps the lower half and returns the upper.
+    fn insert(&mut self, item: T) -> Option<Sorted<T>> {
+        let key = item.key();
+        let at = self.search(key).expect_err("the key is new");
         let has_prefix = self.prefix().is_some_and(|prefix| key.starts_with(prefix));
-        if self.histories.len() == self.histories.capacity() {
-            self.heads.reserve_exact(GROWTH);
-            self.histories.reserve_exact(GROWTH);
+        if self.items.len() == self.items.capacity() {
+            self.items.reserve_exact(GROWTH);
         }
-        self.heads.insert(at, head(key, self.prefix_len));
-        self.histories.insert(at, history);
-        if !has_prefix {
-            *self = Leaf::of(std::mem::take(&mut self.histories));
+        self.heads.copy_within(at..FANOUT - 1, at + 1);
+        self.heads[at] = head(key, self.prefix_len);
+        self.items.insert(at, item);
+        let upper = (self.items.len() == FANOUT).then(|| self.items.split_off(FANOUT / 2));
+        if upper.is_some() || !has_prefix {
+            // Into a new vector: an allocator may keep all of one that is shrunk.
+            *self = Sorted::new(self.items.to_vec());
         }
+        upper.map(Sorted::new)
     }
 
-    fn remove(&mut self, at: usize) {
-        self.heads.remove(at);
-        self.histories.remove(at);
-        if self.histories.len() < self.histories.capacity() / 4 {
-            self.heads.shrink_to_fit();
-            self.histories.shrink_to_fit();
+    fn remove(&mut self, at: usize) -> T {
+        self.heads.copy_within(at + 1.., at);
+        if self.items.len() < self.items.capacity() / 4 {
+            self.items.shrink_to_fit();
         }
-    }
-
-    /// Keeps the lower half and returns the upper.
-    fn split(&mut self) -> Leaf {
-        let upper = self.histories.split_off(self.histories.len() / 2);
-        // Into a new vector: an allocator may keep all of one that is shrunk.
-        *self = Leaf::of(self.histories.to_vec());
-        Leaf::of(upper)
+        self.items.remove(at)
     }
 }
 

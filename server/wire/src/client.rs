@@ -8,7 +8,7 @@ use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
 
-use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponse, Traced};
+use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponses, Traced};
 use crate::h2::PREFACE;
 pub use crate::http::Figures;
 use crate::http::{Access, HttpConnection};
@@ -255,16 +255,18 @@ impl ClientConnection {
         }
     }
 
-    /// Sends the response of a broadcast to one recipient.
-    pub fn shared_item(
+    /// Sends the responses of broadcasts to one recipient.
+    pub fn shared_items(
         &mut self,
         to: &Recipient,
-        shared: &mut SharedResponse,
+        shared: &mut SharedResponses,
         inputs: &mut Vec<Input>,
     ) {
         match &mut self.speaks {
-            Speaks::Grpc(grpc) => grpc.shared_item(to, shared, inputs),
-            _ => self.item(to.stream, &shared.item(to), to.bytes, inputs),
+            Speaks::Grpc(grpc) => grpc.shared_items(to, shared, inputs),
+            _ => shared
+                .items(to.watch_id)
+                .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs)),
         }
     }
 

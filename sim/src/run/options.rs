@@ -126,7 +126,7 @@ impl Options {
                     }
                     draw_one(name, words, seed);
                 }
-                ("database", Value::Words(words)) => draw_one(name, words, seed),
+                ("database" | "follower-reads", Value::Words(words)) => draw_one(name, words, seed),
                 _ => {}
             }
         }

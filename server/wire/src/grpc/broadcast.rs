@@ -1,53 +1,82 @@
 //! Watch responses that share their events, which are encoded once for all recipients.
 
 use bytes::Bytes;
-use detcd::member::io::{Recipient, StreamItem};
+use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
 use prost::Message as _;
-use prost::encoding::{int64, message};
 
-use super::message::PREFIX_BYTES;
+use super::message::SHARED_BYTES;
 
-/// Field numbers of `WatchResponse`.
-const HEADER_TAG: u32 = 1;
-const WATCH_ID_TAG: u32 = 2;
-
-/// The response of a broadcast.
-#[derive(Debug)]
-pub struct SharedResponse {
-    response: WatchResponse,
-    /// What precedes the events for the last recipient: message prefix, header, watch id.
-    head: Vec<u8>,
-    /// Where the watch id begins in `head`.
-    id_at: usize,
-    events: Bytes,
+/// Consecutive broadcasts to the same watchers. Each stream gets all of them in one write.
+#[derive(Debug, Default)]
+pub struct Broadcasts {
+    /// With the bytes of all responses.
+    recipients: Vec<Recipient>,
+    responses: SharedResponses,
 }
 
-impl SharedResponse {
-    /// Encodes a response that has a header and events.
-    pub fn new(mut response: WatchResponse) -> SharedResponse {
+impl Broadcasts {
+    /// Whether a broadcast may join these.
+    pub fn accepts(&self, next: &Broadcast) -> bool {
+        let watcher = |to: &Recipient| (to.stream, to.watch_id);
+        self.recipients.is_empty()
+            || self.recipients.iter().map(watcher).eq(next.recipients.iter().map(watcher))
+    }
+
+    /// Adds a broadcast that it `accepts`.
+    pub fn push(&mut self, Broadcast { mut response, mut recipients }: Broadcast) {
+        recipients.iter_mut().zip(&self.recipients).for_each(|(to, sum)| to.bytes += sum.bytes);
+        self.recipients = recipients;
         let header = response.header.take();
         let events = response.encode_to_vec().into();
-        let mut head = vec![0; PREFIX_BYTES];
-        message::encode_repeated(HEADER_TAG, header.as_slice(), &mut head);
-        let response = WatchResponse { header, ..response };
-        SharedResponse { response, id_at: head.len(), head, events }
+        self.responses.all.push((WatchResponse { header, ..response }, events));
     }
 
-    /// The response for a recipient that needs it as JSON or compressed.
-    pub fn item(&self, to: &Recipient) -> StreamItem {
-        to.item(self.response.clone())
+    /// Takes all that was added.
+    pub fn take(&mut self) -> (Vec<Recipient>, SharedResponses) {
+        (std::mem::take(&mut self.recipients), std::mem::take(&mut self.responses))
+    }
+}
+
+/// Watch responses that lack only their watch ids.
+#[derive(Debug, Default)]
+pub struct SharedResponses {
+    /// Each with its encoded events.
+    all: Vec<(WatchResponse, Bytes)>,
+    /// The gRPC messages for the last watch id: each stream counts its ids from 0, so they repeat.
+    encoded: Option<(i64, Vec<Bytes>)>,
+}
+
+impl SharedResponses {
+    /// The responses and their lengths, for a recipient that needs them as JSON or compressed.
+    pub fn items(&self, watch_id: i64) -> impl Iterator<Item = (StreamItem, u64)> {
+        self.all.iter().map(move |(response, _)| {
+            let response = WatchResponse { watch_id, ..response.clone() };
+            let bytes = response.encoded_len() as u64;
+            (StreamItem::Watch(response), bytes)
+        })
     }
 
-    /// The gRPC message for a recipient, in two parts.
-    pub(super) fn parts(&mut self, to: &Recipient) -> (&[u8], &Bytes) {
-        self.head.truncate(self.id_at);
-        if to.watch_id != 0 {
-            int64::encode(WATCH_ID_TAG, &to.watch_id, &mut self.head);
-        }
-        let length = (self.head.len() - PREFIX_BYTES + self.events.len()) as u32;
-        self.head[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-        (&self.head, &self.events)
+    /// The gRPC messages for a recipient, in parts. Large events are not copied.
+    pub(super) fn messages(&mut self, watch_id: i64) -> &[Bytes] {
+        self.encoded.take_if(|(last, _)| *last != watch_id);
+        let encode = || {
+            let (mut parts, mut part) = (Vec::new(), Vec::new());
+            for (response, events) in &self.all {
+                let head =
+                    WatchResponse { header: response.header, watch_id, ..Default::default() };
+                part.push(0);
+                part.extend(((head.encoded_len() + events.len()) as u32).to_be_bytes());
+                head.encode_raw(&mut part);
+                match events.len() < SHARED_BYTES {
+                    true => part.extend_from_slice(events),
+                    false => parts.extend([std::mem::take(&mut part).into(), events.clone()]),
+                }
+            }
+            parts.extend((!part.is_empty()).then(|| part.into()));
+            (watch_id, parts)
+        };
+        &self.encoded.get_or_insert_with(encode).1
     }
 }
 
@@ -60,19 +89,42 @@ mod tests {
     use super::*;
     use crate::grpc::framed;
 
+    fn response(value_bytes: usize, watch_id: i64) -> WatchResponse {
+        let header = Some(ResponseHeader { revision: value_bytes as i64, ..Default::default() });
+        let kv = Some(KeyValue { value: vec![7; value_bytes].into(), ..Default::default() });
+        let events = vec![Event { kv, ..Event::default() }; 2];
+        WatchResponse { header, watch_id, events, ..Default::default() }
+    }
+
+    fn broadcast(value_bytes: usize, watchers: &[(u64, i64)]) -> Broadcast {
+        let recipient = |&(stream, watch_id)| {
+            let bytes = response(value_bytes, watch_id).encoded_len() as u64;
+            Recipient { stream: StreamId(stream), watch_id, bytes }
+        };
+        let recipients = watchers.iter().map(recipient).collect();
+        Broadcast { response: response(value_bytes, 0), recipients }
+    }
+
     #[test]
     fn each_recipient_gets_the_bytes_that_it_would_get_alone() {
-        let header = Some(ResponseHeader { revision: 300, raft_term: 2, ..Default::default() });
-        let kv = Some(KeyValue { key: "k".into(), value: "v".into(), ..Default::default() });
-        let events = vec![Event { kv, ..Event::default() }; 2];
-        let response = WatchResponse { header, events, ..Default::default() };
-        let mut shared = SharedResponse::new(response.clone());
-        for watch_id in [i64::MAX, 0, 1, -5, 128] {
-            let to = Recipient { stream: StreamId(1), watch_id, bytes: 0 };
-            let alone = WatchResponse { watch_id, ..response.clone() };
-            let (head, events) = shared.parts(&to);
-            assert_eq!([head, events].concat(), framed(&alone));
-            assert_eq!(shared.item(&to), StreamItem::Watch(alone));
+        let watchers = [(1, i64::MAX), (1, 0), (2, 0), (2, -5), (3, 128)];
+        let (mut broadcasts, sizes) = (Broadcasts::default(), [1, SHARED_BYTES, 2, 3]);
+        for size in sizes {
+            assert!(broadcasts.accepts(&broadcast(size, &watchers)));
+            broadcasts.push(broadcast(size, &watchers));
+        }
+        assert!(!broadcasts.accepts(&broadcast(1, &watchers[..4])));
+        let (recipients, mut shared) = broadcasts.take();
+        assert_eq!(recipients.len(), watchers.len());
+        for to in recipients {
+            let alone = sizes.map(|size| response(size, to.watch_id));
+            let expected = alone.each_ref().map(framed).concat();
+            assert_eq!(shared.messages(to.watch_id).concat(), expected);
+            let (items, bytes): (Vec<_>, Vec<_>) = shared.items(to.watch_id).unzip();
+            assert_eq!(
+                (items, bytes.iter().sum()),
+                (alone.map(StreamItem::Watch).into(), to.bytes)
+            );
         }
     }
 }

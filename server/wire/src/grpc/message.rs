@@ -18,7 +18,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Values from this size on are sent from where the member keeps them.
-const SHARED_BYTES: usize = 4 << 10;
+pub(super) const SHARED_BYTES: usize = 4 << 10;
 
 /// The number of `RangeResponse.kvs`, before which only the header stands.
 const PAIRS_TAG: u32 = 2;

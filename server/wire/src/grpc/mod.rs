@@ -22,7 +22,7 @@ use detcd::config::{CompatVersion, Config};
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, Recipient, StreamItem};
 
-pub use self::broadcast::SharedResponse;
+pub use self::broadcast::{Broadcasts, SharedResponses};
 pub use self::call::STREAM_WINDOW;
 pub(crate) use self::call::bearer;
 use self::call::{Call, Taken};
@@ -380,24 +380,23 @@ impl GrpcConnection {
         }
     }
 
-    /// Sends the response of a broadcast to one recipient.
-    pub fn shared_item(
+    /// Sends the responses of broadcasts to one recipient.
+    pub fn shared_items(
         &mut self,
         to: &Recipient,
-        shared: &mut SharedResponse,
+        shared: &mut SharedResponses,
         inputs: &mut Vec<Input>,
     ) {
         let (_, stream) = ids::split(to.stream.0);
         let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.packs) else {
-            return self.item(to.stream, &shared.item(to), to.bytes, inputs);
+            return shared
+                .items(to.watch_id)
+                .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs));
         };
-        let (head, events) = shared.parts(to);
-        call.owes((head.len() + events.len()) as u64, to.bytes);
+        let parts = shared.messages(to.watch_id);
+        call.owes(parts.iter().map(|part| part.len() as u64).sum(), to.bytes);
         (self.pinged_ns, self.strikes) = (None, 0);
-        if !self.http.send_at_once(stream, &[head, events], &mut self.events) {
-            let parts = [Bytes::copy_from_slice(head), events.clone()];
-            self.http.send(stream, parts, &mut self.events);
-        }
+        self.http.send(stream, parts.iter().cloned(), &mut self.events);
     }
 
     /// Ends a stream.
@@ -417,7 +416,7 @@ impl GrpcConnection {
         }
         (self.pinged_ns, self.strikes) = (None, 0);
         let events = &mut self.events;
-        if !message.whole().is_some_and(|whole| self.http.send_at_once(stream, &[whole], events)) {
+        if !message.whole().is_some_and(|whole| self.http.send_at_once(stream, whole, events)) {
             self.http.send(stream, message.parts(), events);
         }
     }

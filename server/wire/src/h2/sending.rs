@@ -45,15 +45,14 @@ impl Connection {
 
     /// Writes the frame that `send` would write, if one is enough and nothing is in its way.
     /// Returns whether it did. Most answers take this way, and their streams never need a queue.
-    pub fn send_at_once(&mut self, id: u32, parts: &[&[u8]], events: &mut Vec<Event>) -> bool {
-        let size: usize = parts.iter().map(|part| part.len()).sum();
+    pub fn send_at_once(&mut self, id: u32, data: &[u8], events: &mut Vec<Event>) -> bool {
+        let size = data.len();
         let room = self.send_window.min(PAYLOAD_MAX as i64);
         let fits = |stream: &&mut Stream| size as i64 <= room.min(stream.send_window);
         let Some(stream) = self.unhindered(id).filter(fits) else { return false };
         stream.send_window -= size as i64;
         self.send_window -= size as i64;
-        write_head(&mut self.output, size, Kind::Data, 0, id);
-        parts.iter().for_each(|part| self.output.extend_from_slice(part));
+        write(&mut self.output, Kind::Data, 0, id, data);
         events.push(Event::Sent { stream: id, bytes: size as u64 });
         self.regain_patience();
         true

@@ -7,12 +7,12 @@ use bytes::BytesMut;
 use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
-use detcd::member::io::{Broadcast, Input, PeerAnswer, PeerCallError, StreamItem};
+use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
 
 use super::alarms::Alarms;
 use super::metrics::Metrics;
 use crate::client::{self, ClientConnection, ClientSettings, Figures, OUTPUT_MAX, Offer};
-use crate::grpc::SharedResponse;
+use crate::grpc::Broadcasts;
 use crate::grpc::{Handled, Traced};
 use crate::ids;
 
@@ -222,11 +222,11 @@ impl Clients {
     }
 
     /// Sends the same events on several streams.
-    pub fn broadcast(&mut self, broadcast: Broadcast, inputs: &mut Vec<Input>) {
-        let mut shared = SharedResponse::new(broadcast.response);
-        for to in &broadcast.recipients {
+    pub fn broadcast(&mut self, broadcasts: &mut Broadcasts, inputs: &mut Vec<Input>) {
+        let (recipients, mut shared) = broadcasts.take();
+        for to in &recipients {
             if let Some(client) = self.client(to.stream.0) {
-                client.shared_item(to, &mut shared, inputs);
+                client.shared_items(to, &mut shared, inputs);
             }
         }
     }

@@ -33,6 +33,7 @@ use self::clients::Clients;
 use self::metrics::Metrics;
 use self::traces::Traces;
 use crate::client::{Figures, Offer};
+use crate::grpc::Broadcasts;
 use crate::ids;
 
 /// What a node has done for it.
@@ -101,7 +102,12 @@ pub struct Node {
     is_log_busy: bool,
     is_database_busy: bool,
     inputs: Vec<Input>,
+    /// They follow the others of a turn: a confirmed read index begins the next round, which the
+    /// reads of the same turn would otherwise just miss.
+    peer_inputs: Vec<Input>,
     outputs: Outputs,
+    /// Empty between steps.
+    broadcasts: Broadcasts,
     orders: Vec<Order>,
     metrics: Metrics,
     traces: Option<Traces>,
@@ -131,7 +137,9 @@ impl Node {
             is_log_busy: false,
             is_database_busy: false,
             inputs: Vec::new(),
+            peer_inputs: Vec::new(),
             outputs: Outputs::with_broadcasts(),
+            broadcasts: Broadcasts::default(),
             orders: Vec::new(),
             metrics: Metrics::default(),
             has_said_why: false,
@@ -295,7 +303,10 @@ impl Node {
 
     /// Whether something has happened since the last step, or is to be done.
     pub fn has_news(&self) -> bool {
-        !self.inputs.is_empty() || !self.orders.is_empty() || self.has_job()
+        !self.inputs.is_empty()
+            || !self.peer_inputs.is_empty()
+            || !self.orders.is_empty()
+            || self.has_job()
     }
 
     /// When `step` is due though nothing happens.
@@ -318,6 +329,7 @@ impl Node {
         self.with_peers(now, PeerConnections::tick);
         self.trace(now);
         loop {
+            self.inputs.append(&mut self.peer_inputs);
             let Some(member) = &mut self.member else { return self.inputs.clear() };
             let is_due = member.next_deadline().is_some_and(|due| due <= now.monotonic);
             if self.inputs.is_empty() && !is_due {
@@ -372,15 +384,24 @@ impl Node {
     ) -> T {
         let Some(member) = &self.member else { return T::default() };
         let (last, disk) = (&mut self.last, &mut self.disk);
-        let (inputs, orders) = (&mut self.inputs, &mut self.orders);
+        let (inputs, orders) = (&mut self.peer_inputs, &mut self.orders);
         let introduce = &|to| member.peer_header(to);
         act(&mut self.peers, &mut Around { introduce, now, last, disk, inputs, orders })
     }
 
     fn take_all(&mut self, mut outputs: Outputs, now: Now) {
         for output in outputs.drain() {
+            let must_follow = match &output {
+                Output::Broadcast(next) => !self.broadcasts.accepts(next),
+                Output::StreamItem { .. } | Output::StreamEnd { .. } | Output::Stop(_) => true,
+                _ => false,
+            };
+            if must_follow {
+                self.clients.broadcast(&mut self.broadcasts, &mut self.inputs);
+            }
             self.take(output, now);
         }
+        self.clients.broadcast(&mut self.broadcasts, &mut self.inputs);
         outputs.take_spent();
         self.outputs = outputs;
     }
@@ -394,7 +415,7 @@ impl Node {
             Output::StreamItem { id, item, bytes } => {
                 self.clients.item(id, &item, bytes, &mut self.inputs);
             }
-            Output::Broadcast(broadcast) => self.clients.broadcast(*broadcast, &mut self.inputs),
+            Output::Broadcast(broadcast) => self.broadcasts.push(*broadcast),
             Output::StreamEnd { id, result } => self.clients.stream_end(id, &result),
             Output::Log(staged) => self.disk.log(staged),
             Output::Database(write) => self.disk.write(write),

@@ -192,7 +192,8 @@ impl<T: Keyed> Sorted<T> {
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = head(key, self.prefix_len);
         // Not a binary search, whose cache misses would wait for each other.
-        let from = self.heads.iter().filter(|other| **other < head).count();
+        let less = self.heads.iter().map(|other| u32::from(*other < head));
+        let from = less.fold(0, u32::wrapping_add) as usize;
         let ties = self.heads[from..self.items.len()].iter().take_while(|it| **it == head).count();
         let found = self.items[from..from + ties].binary_search_by(|it| it.key().cmp(key));
         found.map(|at| from + at).map_err(|at| from + at)

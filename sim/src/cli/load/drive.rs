@@ -32,6 +32,8 @@ pub enum Ask {
     PutWatched(usize),
     /// Reads that the cluster agrees on.
     Get,
+    /// The same, all sent to the leader.
+    GetAtLeader,
     /// Reads of what one member has.
     GetSerializable,
 }
@@ -46,7 +48,7 @@ impl Ask {
                 let put = pb::PutRequest { key, value: VALUE.into(), ..Default::default() };
                 ("/etcdserverpb.KV/Put", framed(&put))
             }
-            Ask::Get | Ask::GetSerializable => {
+            Ask::Get | Ask::GetAtLeader | Ask::GetSerializable => {
                 let serializable = self == Ask::GetSerializable;
                 let range = pb::RangeRequest { key, serializable, ..Default::default() };
                 ("/etcdserverpb.KV/Range", framed(&range))

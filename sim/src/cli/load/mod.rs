@@ -79,6 +79,7 @@ impl Servers {
         let clients = || self.clients.iter().copied().map(usize::from);
         for (name, ask) in [
             ("get", Ask::Get),
+            ("get, at the leader", Ask::GetAtLeader),
             ("get, serializable", Ask::GetSerializable),
             ("put", Ask::Put),
             (&format!("put, seen by {WATCHERS} watchers"), Ask::PutWatched(WATCHERS)),
@@ -136,8 +137,16 @@ impl Cluster {
     }
 
     /// Puts it to a load.
-    fn measure(&self, load: Load, connections: usize) -> std::io::Result<Round> {
-        let mut clients = Clients::connect(load, &self.addresses, connections)?;
+    fn measure(&mut self, load: Load, connections: usize) -> std::io::Result<Round> {
+        let addresses = match load.ask {
+            Ask::GetAtLeader => {
+                let leader = self.world.status(0).leader;
+                let place = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
+                &self.addresses[place..=place]
+            }
+            _ => &self.addresses,
+        };
+        let mut clients = Clients::connect(load, addresses, connections)?;
         let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
         let mut latencies = clients.drive()?;
         let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
@@ -196,7 +205,7 @@ fn in_turn(
         for (place, (name, program)) in servers.iter().enumerate() {
             eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
             let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
-            let cluster = Cluster::start(program, members).map_err(failed)?;
+            let mut cluster = Cluster::start(program, members).map_err(failed)?;
             for (load, measured) in &mut loads {
                 let round = cluster.measure(*load, command.connections.into());
                 let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;

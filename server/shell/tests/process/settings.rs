@@ -1,9 +1,13 @@
 //! What a unit file, a configuration file and single flags make of the process.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 
+use detcd::config::CompatVersion;
+use detcd::config::flags::TABLE;
 use regex::Regex;
+use scripts::peers;
 
 use super::member::{Cluster, Member, PATIENCE, Scratch, both_servers, detcd, exchange, free_port};
 
@@ -128,4 +132,27 @@ fn tuning_without_an_effect_is_said_in_the_log() {
     let idle: Vec<&str> = idle.filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(idle, ["backend-batch-limit", "PriorityRequest"]);
     assert!(log.contains("--max-snapshots is deprecated"), "{log}");
+}
+
+#[test]
+fn deprecated_flags_are_warned_of_as_by_etcd() {
+    // This version has the most.
+    let name = "deprecated_flags_are_warned_of_as_by_etcd";
+    let Some(etcd) = peers::tool(name, "etcd", "3.6") else { return };
+    let scratch = Scratch::new("deprecated");
+    let mut cluster = Cluster::new(&scratch, &["n1"]);
+    let flags = TABLE.iter().filter(|flag| flag.is_in(CompatVersion::V3_6));
+    let flags = flags.filter(|flag| flag.name.starts_with("experimental-"));
+    let flags = flags.map(|flag| format!("--{}={}", flag.name, flag.default.replace("0s", "9m")));
+    cluster.flags = flags.chain(["--v2-deprecation=write-only".to_owned()]).collect();
+    let warnings = |mut member: Member| {
+        member.wait_until_it_says("configuring peer listeners");
+        let log = member.log();
+        let texts = log.split('"').filter(|text| text.contains("is deprecated"));
+        texts.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    let theirs = warnings(cluster.start(0, &etcd));
+    assert!(theirs.len() > 10, "{theirs:?}");
+    cluster.flags.push("--compat-version=3.6".to_owned());
+    assert_eq!(warnings(cluster.start(0, &detcd())), theirs);
 }

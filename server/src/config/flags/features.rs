@@ -36,6 +36,11 @@ const GATES: [Gate; 9] = [
     beta("TxnModeWriteWithSharedBuffer", V3_6, "experimental-txn-mode-write-with-shared-buffer"),
 ];
 
+/// The gate that a flag has become.
+pub(super) fn gate_replacing(flag: &str) -> Option<&'static str> {
+    GATES.iter().find(|gate| gate.forerunner == flag).map(|gate| gate.name)
+}
+
 /// Which features are on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Features {

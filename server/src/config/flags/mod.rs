@@ -5,6 +5,7 @@
 //! Source: contract-cluster.md, sections 1.1 to 1.4.
 
 mod arguments;
+mod deprecated;
 mod environment;
 mod features;
 mod file;
@@ -26,6 +27,7 @@ pub use settings::{Settings, find};
 pub use table::{Flag, TABLE};
 pub use tracing::Tracing;
 
+use self::deprecated::deprecation;
 use self::start::Derived;
 use self::verify::{NO_ADVERTISED_CLIENT_URLS, Wrong, verify};
 use super::quote::quote;
@@ -172,10 +174,8 @@ fn invalid(name: &str, kind: Kind, text: &str, cause: &str) -> String {
 /// What etcd warns of before it starts with these settings.
 pub fn warnings(config: &Config) -> Vec<LogLine> {
     let warn = |text: &str| LogLine::new(Level::Warn, text);
-    let mut lines = Vec::new();
-    if config.flags.is_explicit("max-snapshots") && config.compat > CompatVersion::V3_5 {
-        lines.push(warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."));
-    }
+    let deprecated = config.flags.explicit().filter_map(|flag| deprecation(flag, config.compat));
+    let mut lines: Vec<LogLine> = deprecated.map(|text| warn(&text)).collect();
     if config.flags.list("listen-client-http-urls").is_empty() {
         lines.push(warn(
             "Running http and grpc server on single port. \

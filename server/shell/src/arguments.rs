@@ -5,8 +5,7 @@ use std::fmt::Write;
 use detcd::config::flags::{TABLE, file_flags, parse};
 use detcd::config::{CompatVersion, Config};
 use detcd::report::{Level, LogLine};
-
-use crate::tls::lacks_ciphers;
+use detcd_wire::tls::lacks_ciphers;
 
 /// What is said to whoever asks for something else than there is.
 pub const USAGE: &str = "\

@@ -28,12 +28,14 @@ impl Clock {
 
     /// Both clocks.
     pub fn now(self) -> Now {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Now {
-            monotonic: Monotonic::from_nanos(self.nanos()),
-            wall: Wall::from_unix_nanos(since.as_nanos() as i64),
-        }
+        Now { monotonic: Monotonic::from_nanos(self.nanos()), wall: wall() }
     }
+}
+
+/// The date.
+pub fn wall() -> Wall {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Wall::from_unix_nanos(since.as_nanos() as i64)
 }
 
 /// The date, as log lines have it.

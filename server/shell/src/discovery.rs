@@ -19,11 +19,10 @@ use detcd::config::{ClusterState, Config};
 use detcd::member::identity::bootstrap_member_id;
 use detcd::report::{Level, LogLine};
 use detcd_wire::h1;
-use rustls::{Connection, StreamOwned};
 use serde_json::{Value, json};
 
 use crate::socket::resolve;
-use crate::tls::Tls;
+use crate::tls::{BlockingStream, Tls};
 
 /// How long members that wait for others leave the registry alone.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -232,10 +231,7 @@ impl<'a> Registry<'a> {
         if url.scheme != "https" {
             return Ok(Box::new(stream));
         }
-        match self.tls.connect(host)? {
-            Connection::Client(tls) => Ok(Box::new(StreamOwned::new(tls, stream))),
-            Connection::Server(_) => unreachable!("who connects is a client"),
-        }
+        Ok(Box::new(BlockingStream::open(self.tls.connect(host)?, stream)?))
     }
 }
 

@@ -46,7 +46,7 @@ impl Doors {
                 let fail = |error: io::Error| io::Error::other(format!("listen {url}: {error}"));
                 let mut listener = Listener::bind(url, shares_port).map_err(fail)?;
                 if listener.is_secure {
-                    Tls::of(config, Side::of(port)).check_for_port(behind_scheme(url))?;
+                    Tls::of(config, Side::of(port)).check_for_port(port, behind_scheme(url))?;
                 }
                 listener.register(poll.registry(), Token(LISTENERS + listeners.len()))?;
                 listeners.push((port, listener));

@@ -6,7 +6,6 @@
 
 mod admission;
 mod arguments;
-mod certificate;
 mod clock;
 mod collector;
 mod discovery;

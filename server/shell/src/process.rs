@@ -27,7 +27,7 @@ use crate::notify;
 use crate::self_signed::Side;
 use crate::socket::Stream;
 use crate::sockets::Sockets;
-use crate::tls::{HTTP, HTTP2, Tls};
+use crate::tls::Tls;
 use crate::workers::{self, Call, Message};
 
 /// Files that are kept for logs, databases and peers, as etcd keeps them.
@@ -53,16 +53,6 @@ pub struct Process {
     connections_max: usize,
     is_full: bool,
     signal: Option<i32>,
-}
-
-/// What is spoken on a port, the best first.
-fn protocols(port: Port) -> &'static [&'static [u8]] {
-    match port {
-        // Who can do both, such as curl, wants pages and not gRPC.
-        Port::Clients(Offer::All) => &[HTTP, HTTP2],
-        Port::Clients(Offer::Grpc) => &[HTTP2],
-        Port::Clients(Offer::Http | Offer::Metrics) | Port::Peers => &[HTTP],
-    }
 }
 
 impl Process {
@@ -169,12 +159,10 @@ impl Process {
                 }
             };
             let tls = if port == Port::Peers { &self.peer_tls } else { &self.client_tls };
-            let tls = listener.is_secure.then(|| tls.accept(protocols(port))).transpose();
+            let tls = listener.is_secure.then(|| tls.accept(port)).transpose();
             let number = self.node.accept(port, listener.is_secure);
             self.node.is_at(number, || address);
-            let caller = listener
-                .is_secure
-                .then(|| Caller::new(&self.config.flags, Side::of(port), address));
+            let caller = listener.is_secure.then(|| Caller::new(&self.config.flags, port, address));
             if let Err(error) = tls.and_then(|tls| self.sockets.add(number, stream, tls, caller)) {
                 self.node.closed(number, "", self.clock.now());
                 self.say(Level::Warn, "cannot take a connection", &error.to_string());

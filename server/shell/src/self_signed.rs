@@ -10,16 +10,14 @@ use detcd::config::Config;
 use detcd::config::url::Url;
 use detcd::report::{Level, LogLine};
 use detcd_wire::node::Port;
+use detcd_wire::tls::provider;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use time::{Duration, OffsetDateTime};
 
-use crate::clock::Clock;
+use crate::clock;
 use crate::log::Log;
-use crate::tls::provider;
 
 /// Who comes to a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,7 +127,7 @@ fn make(
         Some(host.trim_start_matches('[').trim_end_matches(']').to_owned())
     });
     let mut params = CertificateParams::new(hosts.collect::<Vec<_>>()).map_err(io::Error::other)?;
-    let now = i128::from(Clock::start().now().wall.unix_nanos());
+    let now = i128::from(clock::wall().unix_nanos());
     params.not_before = OffsetDateTime::from_unix_timestamp_nanos(now).map_err(io::Error::other)?;
     let years = config.flags.uint("self-signed-cert-validity");
     if years == 0 {
@@ -162,46 +160,4 @@ fn make(
         log.write(&LogLine::new(Level::Info, text).with("path", path));
     }
     Ok(())
-}
-
-/// Takes whoever answers. Where members make their certificates, nothing can be checked, not even
-/// with the curve that etcd uses.
-#[derive(Debug)]
-pub struct Anybody;
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = provider().signature_verification_algorithms.supported_schemes();
-        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
-        schemes
-    }
 }

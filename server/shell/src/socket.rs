@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use detcd::config::url::{Url, behind_scheme};
+use detcd_wire::tls::{Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use rustix::net::{self, sockopt};
-use rustls::Connection;
 
-use crate::admission::{Caller, Lookup};
-use crate::certificate::common_name;
-use crate::tls;
+use crate::admission::Caller;
 
 /// A connection reads so much before others have their turn.
 pub const TURN_BYTES: usize = 1 << 20;
@@ -136,7 +134,7 @@ impl Stream {
 
 /// Bytes on their way out. What has gone moves nothing.
 #[derive(Debug, Default)]
-pub struct Outbox {
+struct Outbox {
     bytes: Vec<u8>,
     gone: usize,
 }
@@ -193,7 +191,7 @@ impl Stream {
 #[derive(Debug)]
 pub struct Socket {
     stream: Stream,
-    tls: Option<Box<Connection>>,
+    tls: Option<Box<Session>>,
     /// Who has called and is not let in yet: nobody hears the input.
     pub caller: Option<Box<Caller>>,
     /// What TLS has not sealed yet.
@@ -214,7 +212,7 @@ impl Socket {
     /// Watches a connection, which may have TLS.
     pub fn new(
         mut stream: Stream,
-        tls: Option<Connection>,
+        tls: Option<Session>,
         registry: &Registry,
         token: Token,
     ) -> io::Result<Socket> {
@@ -246,8 +244,7 @@ impl Socket {
     /// The common name in the certificate of the other end, if it has shown one; empty if that has
     /// none.
     pub fn certified_name(&self) -> Option<String> {
-        let certificate = self.tls.as_ref()?.peer_certificates()?.first()?;
-        Some(common_name(certificate).unwrap_or_default())
+        self.tls.as_ref()?.common_name()
     }
 
     /// Lets the caller in once the handshake is over, unless there is something to look up first.
@@ -256,8 +253,7 @@ impl Socket {
         if tls.is_handshaking() || caller.is_waiting {
             return Ok(None);
         }
-        let shown = tls.peer_certificates().and_then(<[_]>::first);
-        let lookup = caller.judge(shown).map_err(io::Error::other)?;
+        let lookup = caller.judge(tls).map_err(io::Error::other)?;
         match lookup {
             Some(_) => caller.is_waiting = true,
             None => self.caller = None,
@@ -305,12 +301,10 @@ impl Socket {
             self.input.extend_from_slice(received);
             return Ok(());
         };
-        let taken = tls::decrypt(tls, received, &mut self.input);
+        let taken = tls.decrypt(received, &mut self.input);
         if taken.is_err() {
             // The other end is told why, if it still listens.
-            let mut alert = Vec::new();
-            let _ = tls.write_tls(&mut alert);
-            let _ = self.stream.write(&alert);
+            let _ = self.write(&mut Vec::new());
         }
         taken
     }
@@ -323,7 +317,8 @@ impl Socket {
                 self.plain.refill(output);
                 if self.sent.is_empty() {
                     let mut sealed = Vec::new();
-                    tls::encrypt(tls, &mut self.plain, &mut sealed)?;
+                    let taken = tls.encrypt(self.plain.rest(), &mut sealed)?;
+                    self.plain.take(taken);
                     self.sent.refill(&mut sealed);
                 }
             }

@@ -8,11 +8,11 @@ use detcd::report::LogLine;
 use detcd::time::Now;
 use detcd_wire::client::Figures;
 use detcd_wire::node::Node;
+use detcd_wire::tls::{Lookup, Session};
 use mio::event::Event;
 use mio::{Registry, Token};
-use rustls::Connection;
 
-use crate::admission::{Caller, Lookup};
+use crate::admission::Caller;
 use crate::doors::CONNECTIONS;
 use crate::figures::figures;
 use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
@@ -69,7 +69,7 @@ impl Sockets {
         &mut self,
         number: u32,
         stream: Stream,
-        tls: Option<Connection>,
+        tls: Option<Session>,
         caller: Option<Caller>,
     ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);

@@ -22,9 +22,10 @@ use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detcd::version::Version;
+use detcd_wire::tls::Lookup;
 use mio::Waker;
 
-use crate::admission::Lookup;
+use crate::admission;
 use crate::clock::Clock;
 use crate::collector::Collector;
 use crate::discovery;
@@ -311,7 +312,7 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
 /// an answer keep no other member out; only those with a trusted certificate get so far.
 pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
     let own = mailbox.clone();
-    let ask = move || own.tell(Message::LookedUp(connection, lookup.run()));
+    let ask = move || own.tell(Message::LookedUp(connection, admission::look_up(&lookup)));
     if let Err(error) = Builder::new().name("caller".to_owned()).spawn(ask) {
         mailbox.tell(Message::LookedUp(connection, Err(error.to_string())));
     }

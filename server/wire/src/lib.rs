@@ -9,3 +9,5 @@ mod http;
 pub mod ids;
 pub mod node;
 pub mod peer;
+#[cfg(feature = "tls")]
+pub mod tls;

@@ -14,7 +14,10 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use scripts::peers;
 
-use super::member::{Certificates, Cluster, Member, PATIENCE, Scratch, both_servers, detcd};
+use super::ask;
+use super::member::{
+    Certificates, Cluster, Member, PATIENCE, Scratch, both_servers, detcd, free_port,
+};
 
 const HERE: &str = "127.0.0.1";
 
@@ -80,8 +83,8 @@ impl Holder {
         }
     }
 
-    /// Whether it gets an answer at a port, from a server under its own root.
-    fn is_served(&self, port: u16) -> bool {
+    /// A connection to a server under its own root. Nothing is sent yet.
+    fn connect(&self, port: u16) -> StreamOwned<ClientConnection, TcpStream> {
         let mut chain: Vec<_> = self.chain.iter().map(|link| link.der().clone()).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain.pop());
@@ -95,10 +98,14 @@ impl Holder {
         let tls = ClientConnection::new(Arc::new(config), HERE.try_into().expect("an address"));
         let socket = TcpStream::connect((HERE, port)).expect("it listens");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is open");
-        let mut stream = StreamOwned::new(tls.expect("it begins"), socket);
-        let mut answer = [0; 12];
+        StreamOwned::new(tls.expect("it begins"), socket)
+    }
+
+    /// Whether it gets an answer at a port.
+    fn is_served(&self, port: u16) -> bool {
+        let (mut stream, mut answer) = (self.connect(port), [0; 8]);
         let asked = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
-        asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1 200"
+        asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1"
     }
 }
 
@@ -147,7 +154,11 @@ fn members_call_from_where_their_certificates_say() {
     let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
     let skip = format!("--{prefix}peer-skip-client-san-verification");
     for program in both_servers("members_call_from_where_their_certificates_say") {
-        let mut member = serve(&scratch, &root, &program, &[]);
+        let metrics = free_port();
+        let flag = format!("--listen-metrics-urls=https://{HERE}:{metrics}");
+        let mut member = serve(&scratch, &root, &program, &[&flag]);
+        member.wait_until_it_says("serving metrics");
+        assert_eq!(served(metrics), [true, true, true, false, false], "{program:?}");
         assert_eq!(served(member.peer_port), [true, true, true, false, false], "{program:?}");
         assert_eq!(served(member.client_port), [true; 5], "{program:?}");
         member.wait_until_it_says("rejected connection on peer endpoint");
@@ -209,4 +220,66 @@ fn without_a_named_authority_those_of_the_system_count() {
     // Neither serves without the other.
     let mut members = cluster.start_all(&[&detcd(), &detcd()]);
     members[0].wait_until_it_says("serving client traffic securely");
+}
+
+#[test]
+fn a_dialed_member_must_have_an_allowed_name_too() {
+    let (scratch, root) = (Scratch::new("dialed"), Holder::root());
+    for program in both_servers("a_dialed_member_must_have_an_allowed_name_too") {
+        let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &root.equip(&scratch));
+        (0..2).for_each(|place| cluster.forget(place));
+        let mut dialed = cluster.start(0, &detcd());
+        dialed.wait_until_it_says("starting local member");
+        cluster.flags.push("--peer-cert-allowed-cn=somebody else".to_owned());
+        let is_it = |line: &str| {
+            line.contains("prober detected") && line.contains("certificate authentication failed")
+        };
+        cluster.start(1, &program).wait_until(|member| member.log().lines().any(is_it));
+        cluster.flags.push("--peer-cert-allowed-hostname=a".to_owned());
+        let log = cluster.start(1, &program).wait_for_its_end();
+        assert!(log.contains("are mutually exclusive"), "{log}");
+    }
+}
+
+/// Streams, forwarded calls and snapshots, from either program to the other.
+#[test]
+fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
+    let name = "a_mixed_cluster_catches_up_and_fails_over_with_peer_tls";
+    let Some(etcd) = peers::etcd(name) else { return };
+    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
+    for [many, one] in [[&etcd, &detcd()], [&detcd(), &etcd]] {
+        let scratch = Scratch::new("mixed-tls");
+        let files = Holder::root().equip(&scratch);
+        let mut cluster = Cluster::secure(&scratch, &["n1", "n2", "n3"], &files);
+        // A snapshot during the start would keep etcd from cutting its log for half a minute.
+        let flags =
+            ["--peer-client-cert-auth", "--peer-cert-allowed-cn=number 2", "--snapshot-count=25"];
+        cluster.flags.extend(flags.map(str::to_owned));
+        cluster.flags.push(format!("--{prefix}snapshot-catchup-entries=2"));
+        let call = |member: &Member, arguments: &[&str]| {
+            let at = ["--endpoints", &member.client_url(), "--command-timeout=30s"];
+            let shown =
+                ["--cacert", &files.authority, "--cert", &files.certificate, "--key", &files.key];
+            ask(&ctl, &[&at, &shown[..], arguments].concat())
+        };
+        let mut members = cluster.start_all(&[many, many, one]);
+        members.iter_mut().for_each(|member| member.wait_until_it_says("serving client traffic"));
+        members[2].terminate();
+        let value = "v".repeat(100_000);
+        for key in 0..30 {
+            call(&members[0], &["put", &key.to_string(), &value]);
+        }
+        members[2] = cluster.start(2, one);
+        members[2].wait_until_it_says("received and saved database snapshot");
+        members[2].wait_until_it_says("serving client traffic");
+        let lease = call(&members[2], &["lease", "grant", "600"]);
+        let lease = lease.split(' ').nth(1).expect("an identity");
+        assert!(call(&members[2], &["lease", "keep-alive", "--once", lease]).contains("TTL(600)"));
+        // The quorum that is left has one of each.
+        members[0].terminate();
+        call(&members[2], &["put", "last", "1"]);
+        let [first, second] = [1, 2].map(|place| call(&members[place], &["get", "", "--prefix"]));
+        assert!(first == second && first.lines().count() == 62, "{one:?}");
+    }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use detcd::config::flags::Settings;
-use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
@@ -16,6 +16,8 @@ use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::serial_number::SerialNumber;
+
+use super::strength::provider;
 
 /// The attribute `commonName` (RFC 4519, section 2.3).
 const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
@@ -46,7 +48,7 @@ pub fn revoked_serials(file: &[u8]) -> Result<Vec<SerialNumber>, String> {
     Ok(serials)
 }
 
-/// The names that callers may have; any, if there are none.
+/// The names that the other end may have; any, if there are none.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     common: Vec<String>,
@@ -63,7 +65,19 @@ impl Names {
         Names { common: list("cn"), hosts: list("hostname") }
     }
 
-    fn allow(&self, certificate: &CertificateDer<'_>) -> Result<bool, Error> {
+    /// etcd takes common names or host names, but not both.
+    pub fn validate(&self) -> Result<(), String> {
+        let Names { common, hosts } = self;
+        if common.is_empty() || hosts.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "AllowedCNs and AllowedHostnames are mutually exclusive \
+             (cns={common:?}, hostnames={hosts:?})"
+        ))
+    }
+
+    pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let has = |host: &String| {
             let name = ServerName::try_from(host.as_str());
@@ -71,7 +85,10 @@ impl Names {
         };
         let is_common = || common_name(certificate).is_some_and(|name| self.common.contains(&name));
         let hosts_fit = self.hosts.is_empty() || self.hosts.iter().any(has);
-        Ok(hosts_fit && (self.common.is_empty() || is_common()))
+        match hosts_fit && (self.common.is_empty() || is_common()) {
+            true => Ok(()),
+            false => Err(Error::General("client certificate authentication failed".to_owned())),
+        }
     }
 }
 
@@ -115,10 +132,7 @@ impl ClientCertVerifier for Named {
             .iter()
             .chain([end_entity])
             .try_for_each(|shown| self.refuse_revoked(shown))?;
-        match self.names.allow(end_entity)? {
-            true => Ok(verified),
-            false => Err(Error::General("client certificate authentication failed".to_owned())),
-        }
+        self.names.check(end_entity).map(|()| verified)
     }
 
     fn verify_tls12_signature(
@@ -141,6 +155,48 @@ impl ClientCertVerifier for Named {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.inner.supported_verify_schemes()
+    }
+}
+
+/// Takes whoever answers. Where members make their certificates, nothing can be checked, not even
+/// with the curve that etcd uses.
+#[derive(Debug)]
+pub struct Anybody;
+
+impl ServerCertVerifier for Anybody {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut schemes = provider().signature_verification_algorithms.supported_schemes();
+        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        schemes
     }
 }
 

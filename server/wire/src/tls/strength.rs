@@ -1,0 +1,81 @@
+//! Protocol versions and cipher suites.
+
+use std::sync::Arc;
+
+use detcd::config::flags::Settings;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ProtocolVersion, SupportedProtocolVersion};
+
+/// Which versions and ciphers are spoken, whoever calls.
+#[derive(Clone, Debug)]
+pub struct Strength {
+    pub(super) versions: Vec<&'static SupportedProtocolVersion>,
+    pub(super) provider: Arc<CryptoProvider>,
+}
+
+impl Strength {
+    /// `--tls-min-version`, `--tls-max-version` and `--cipher-suites`. As in Go, the list is one of
+    /// ciphers for TLS 1.2 and leaves those of TLS 1.3 as they are.
+    pub fn of(flags: &Settings) -> Strength {
+        let mut provider = provider();
+        let wanted = flags.list("cipher-suites");
+        if !wanted.is_empty() {
+            provider.cipher_suites.retain(|suite| {
+                let name = suite.suite().as_str().unwrap_or_default();
+                let is_wanted = |wanted: &String| {
+                    name.strip_prefix(wanted.as_str())
+                        .is_some_and(|end| matches!(end, "" | "_SHA256"))
+                };
+                suite.tls13().is_some() || wanted.iter().any(is_wanted)
+            });
+        }
+        let mut versions = vec![&TLS12, &TLS13];
+        versions.retain(|version| {
+            let is_newest = version.version == ProtocolVersion::TLSv1_3;
+            match is_newest {
+                true => flags.text("tls-max-version") != "TLS1.2",
+                false => flags.text("tls-min-version") != "TLS1.3",
+            }
+        });
+        Strength { versions, provider: Arc::new(provider) }
+    }
+}
+
+/// Whether clients of TLS 1.2 are let in, and none of the ciphers that were chosen is there.
+pub fn lacks_ciphers(flags: &Settings) -> bool {
+    let Strength { versions, provider } = Strength::of(flags);
+    versions.contains(&&TLS12) && provider.cipher_suites.iter().all(|suite| suite.tls13().is_some())
+}
+
+/// The ciphers and curves of this server.
+#[allow(deprecated, reason = "the other one takes minutes to compile; it has newer key exchanges")]
+pub fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::config::flags::parse;
+
+    use super::*;
+
+    #[test]
+    fn versions_and_ciphers_are_those_of_the_flags() {
+        let strength = |flags: &[(&str, &str)]| {
+            let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
+            let flags: Vec<_> = flags.iter().map(owned).collect();
+            Strength::of(&parse(&flags).expect("good flags").flags)
+        };
+        let older = |strength: &Strength| {
+            let suites = strength.provider.cipher_suites.iter();
+            suites.filter(|suite| suite.tls13().is_none()).count()
+        };
+        let usual = strength(&[]);
+        assert!(usual.versions.len() == 2 && older(&usual) > 2);
+        let suites = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
+        let chosen = strength(&[("cipher-suites", suites), ("tls-max-version", "TLS1.2")]);
+        assert_eq!((older(&chosen), chosen.versions), (2, vec![&TLS12]));
+        assert_eq!(strength(&[("tls-min-version", "TLS1.3")]).versions, [&TLS13]);
+    }
+}

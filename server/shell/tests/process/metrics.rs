@@ -75,6 +75,8 @@ fn figures_are_named_as_those_of_etcd() {
     let (theirs, ours) = (shapes(&page(&members[0])), shapes(&page(&members[1])));
     let strange: Vec<&String> = ours.difference(&theirs).collect();
     assert!(strange.is_empty(), "etcd has none of {strange:#?}");
+    let of_calls = Regex::new("^grpc_server_(started|handled).*etcdserverpb").expect("it is one");
+    assert_eq!(theirs.difference(&ours).find(|line| of_calls.is_match(line)), None);
     for name in ASKED_FOR {
         assert!(ours.iter().any(|line| line.split('{').next() == Some(name)), "{name} is missing");
     }

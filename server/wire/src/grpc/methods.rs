@@ -230,6 +230,13 @@ pub fn read_item(kind: StreamKind, message: Bytes) -> Result<StreamItem, DecodeE
     }
 }
 
+/// The paths of all methods that an etcd of this version has.
+pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str> {
+    let unary = UNARY.iter().chain(AUTH).map(|method| method.path);
+    let own = unary.chain(STREAMING.iter().map(|method| method.path));
+    own.chain([HEALTH_CHECK, HEALTH_WATCH]).filter(move |path| find(path, compat).is_ok())
+}
+
 /// The method at a path of an etcd of this version, or the text of a refusal.
 pub fn find(path: &str, compat: CompatVersion) -> Result<Method, String> {
     if let Some(unary) = UNARY.iter().chain(AUTH).find(|method| method.path == path) {

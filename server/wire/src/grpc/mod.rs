@@ -30,7 +30,7 @@ use self::calls::Calls;
 pub use self::channel::{Channel, Ending, Told};
 use self::message::Framed;
 pub use self::methods::{
-    Method, Question, Streaming, find as find_method, question, read_item, said,
+    Method, Question, Streaming, find as find_method, method_paths, question, read_item, said,
 };
 pub(crate) use self::opening::timeout_ns;
 use self::opening::{answer_type, first_fields};

@@ -6,13 +6,13 @@ use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use detcd::api::Code;
-use detcd::config::Config;
+use detcd::config::{CompatVersion, Config};
 use detcd::id::MemberId;
 use detcd::member::Member;
 use detcd::member::io::Role;
 use detcd::time::Monotonic;
 
-use crate::grpc::Handled;
+use crate::grpc::{Handled, method_paths};
 
 /// The limits that Prometheus' libraries take when nothing is said.
 const USUAL_LIMITS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
@@ -37,6 +37,10 @@ impl Histogram {
     /// With so many buckets, by powers of two.
     pub fn new(first: Duration, buckets: usize) -> Histogram {
         Histogram::with_limits((0..buckets).map(|place| first * (1 << place)))
+    }
+
+    fn of_calls() -> Histogram {
+        Histogram::with_limits(USUAL_LIMITS_MS.map(Duration::from_millis))
     }
 
     fn with_limits(limits: impl IntoIterator<Item = Duration>) -> Histogram {
@@ -86,30 +90,40 @@ pub struct Traffic {
     pub sent_failures: u64,
 }
 
-/// Go's name of a code.
-fn code_name(code: Code) -> &'static str {
-    match code {
-        Code::Ok => "OK",
-        Code::Cancelled => "Canceled",
-        Code::Unknown => "Unknown",
-        Code::InvalidArgument => "InvalidArgument",
-        Code::DeadlineExceeded => "DeadlineExceeded",
-        Code::NotFound => "NotFound",
-        Code::AlreadyExists => "AlreadyExists",
-        Code::PermissionDenied => "PermissionDenied",
-        Code::ResourceExhausted => "ResourceExhausted",
-        Code::FailedPrecondition => "FailedPrecondition",
-        Code::Aborted => "Aborted",
-        Code::OutOfRange => "OutOfRange",
-        Code::Unimplemented => "Unimplemented",
-        Code::Internal => "Internal",
-        Code::Unavailable => "Unavailable",
-        Code::DataLoss => "DataLoss",
-        Code::Unauthenticated => "Unauthenticated",
-    }
-}
+/// All codes with Go's names, in the order of their numbers.
+const CODES: [(Code, &str); 17] = [
+    (Code::Ok, "OK"),
+    (Code::Cancelled, "Canceled"),
+    (Code::Unknown, "Unknown"),
+    (Code::InvalidArgument, "InvalidArgument"),
+    (Code::DeadlineExceeded, "DeadlineExceeded"),
+    (Code::NotFound, "NotFound"),
+    (Code::AlreadyExists, "AlreadyExists"),
+    (Code::PermissionDenied, "PermissionDenied"),
+    (Code::ResourceExhausted, "ResourceExhausted"),
+    (Code::FailedPrecondition, "FailedPrecondition"),
+    (Code::Aborted, "Aborted"),
+    (Code::OutOfRange, "OutOfRange"),
+    (Code::Unimplemented, "Unimplemented"),
+    (Code::Internal, "Internal"),
+    (Code::Unavailable, "Unavailable"),
+    (Code::DataLoss, "DataLoss"),
+    (Code::Unauthenticated, "Unauthenticated"),
+];
 
 impl Metrics {
+    /// Series begin at zero, or a rate would miss the first call. As in etcd, those of locks and
+    /// elections do not.
+    pub fn new(compat: CompatVersion) -> Metrics {
+        let mut metrics = Metrics::default();
+        for path in method_paths(compat).filter(|path| !path.starts_with("/v3")) {
+            metrics.started.insert(path, 0);
+            metrics.calls.extend(CODES.map(|(code, _)| ((path, code), 0)));
+            metrics.handling.insert(path, Histogram::of_calls());
+        }
+        metrics
+    }
+
     /// A call began.
     pub fn started(&mut self, path: &'static str) {
         *self.started.entry(path).or_default() += 1;
@@ -122,8 +136,10 @@ impl Metrics {
 
     /// A call took so long.
     pub fn took(&mut self, path: &'static str, nanos: u64) {
-        let empty = || Histogram::with_limits(USUAL_LIMITS_MS.map(Duration::from_millis));
-        self.handling.entry(path).or_insert_with(empty).add(Duration::from_nanos(nanos));
+        self.handling
+            .entry(path)
+            .or_insert_with(Histogram::of_calls)
+            .add(Duration::from_nanos(nanos));
     }
 
     /// The member knows this leader, or none.
@@ -205,7 +221,8 @@ impl Metrics {
         let name = "grpc_server_handled_total";
         page.about(name, "counter");
         for ((path, code), count) in &self.calls {
-            let labels = [&[("grpc_code", code_name(*code))], &method_labels(path)[..]].concat();
+            let labels =
+                [&[("grpc_code", CODES[*code as usize].1)], &method_labels(path)[..]].concat();
             page.line(name, &labels, count);
         }
     }

@@ -130,6 +130,7 @@ impl Node {
             clients: Clients::new(&config),
             traces: Traces::of(&config),
             peers: PeerConnections::new(config.dial_timeout().as_nanos() as u64),
+            metrics: Metrics::new(config.compat),
             config,
             member: None,
             last: 0,
@@ -141,7 +142,6 @@ impl Node {
             outputs: Outputs::with_broadcasts(),
             broadcasts: Broadcasts::default(),
             orders: Vec::new(),
-            metrics: Metrics::default(),
             has_said_why: false,
             ending: Ending::None,
         }

@@ -11,6 +11,7 @@ mod member;
 mod membership;
 mod metrics;
 mod migrate;
+mod peer_port;
 mod ports;
 mod settings;
 mod tokens;

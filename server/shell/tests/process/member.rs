@@ -121,6 +121,14 @@ pub fn free_port() -> u16 {
     ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("one is free")
 }
 
+/// A connection to a port of this machine, on which so much was sent.
+pub fn send(port: u16, bytes: impl AsRef<[u8]>) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    stream.write_all(bytes.as_ref()).expect("it reads");
+    stream
+}
+
 /// Says so much at a port of this machine, and hears what is said until the connection ends.
 pub fn exchange(port: u16, requests: &str) -> Option<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;

@@ -47,25 +47,25 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
 
 /// A question that was read; a status and a text for one that cannot be asked.
 pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
-    let Start::Request { method, target } = &head.start else {
+    let Start::Request { target, .. } = &head.start else {
         return Err((400, "no request".to_owned()));
     };
     let path = target.split('?').next().unwrap_or_default();
     let unreadable = |_| (400, "error unmarshalling request".to_owned());
     let promoted = path.strip_prefix("/members/promote/");
-    let (allowed, call) = match path {
-        "/members" => ("GET", PeerCall::Members),
-        "/version" => ("GET", PeerCall::Version),
-        "/downgrade/enabled" => ("GET", PeerCall::DowngradeEnabled),
+    Ok(match path {
+        "/members" => PeerCall::Members,
+        "/version" => PeerCall::Version,
+        "/downgrade/enabled" => PeerCall::DowngradeEnabled,
         "/leases" => {
             let request = pb::LeaseKeepAliveRequest::decode(body.clone()).map_err(unreadable)?;
-            ("POST", PeerCall::LeaseKeepAlive(request))
+            PeerCall::LeaseKeepAlive(request)
         }
         "/leases/internal" => {
             let request = pb::LeaseInternalRequest::decode(body.clone()).map_err(unreadable)?;
             let request = request.lease_time_to_live_request;
             let request = request.ok_or((400, "error unmarshalling request".to_owned()))?;
-            ("POST", PeerCall::LeaseTimeToLive(request))
+            PeerCall::LeaseTimeToLive(request)
         }
         "/members/hashkv" => {
             let text = || (400, "error unmarshalling request".to_owned());
@@ -73,16 +73,14 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
             let cluster = head.field("X-Etcd-Cluster-ID");
             let cluster = cluster.and_then(hex);
             let revision = asked["revision"].as_i64().unwrap_or_default();
-            ("GET", PeerCall::HashKv { cluster: cluster.map(ClusterId), revision })
+            PeerCall::HashKv { cluster: cluster.map(ClusterId), revision }
         }
-        _ => match promoted.map(str::parse) {
-            Some(Ok(id)) => ("POST", PeerCall::Promote(MemberId(id), token(head))),
-            Some(Err(_)) => return Err((404, "invalid path".to_owned())),
-            None if path.starts_with("/members/") => return Err((400, "bad path".to_owned())),
+        _ => match promoted.map(|id| id.parse().map_err(|_| id)) {
+            Some(Ok(id)) => PeerCall::Promote(MemberId(id), token(head)),
+            Some(Err(id)) => return Err((404, format!("member {id} not found in cluster"))),
             None => return Err((404, "404 page not found".to_owned())),
         },
-    };
-    if method == allowed { Ok(call) } else { Err((405, "Method Not Allowed".to_owned())) }
+    })
 }
 
 /// etcd passes a token on as its client has said it.
@@ -280,8 +278,8 @@ mod tests {
     #[test]
     fn what_cannot_be_asked_is_refused_in_etcds_words() {
         for (method, target, status, text) in [
-            ("POST", "/members", 405, "Method Not Allowed"),
-            ("GET", "/members/x", 400, "bad path"),
+            ("POST", "/members/promote/x", 404, "member x not found in cluster"),
+            ("GET", "/members/x", 404, "404 page not found"),
             ("GET", "/health", 404, "404 page not found"),
         ] {
             let (method, target) = (method.to_owned(), target.to_owned());

@@ -68,20 +68,17 @@ pub type Read = Result<(Asked, PeerHeader), (u16, &'static str)>;
 
 /// Reads what a peer wants, if the path is one of raft's.
 pub fn read(head: &Head) -> Option<Read> {
-    let Start::Request { method, target } = &head.start else { return None };
+    let Start::Request { target, .. } = &head.start else { return None };
     let path = target.split('?').next().unwrap_or_default();
-    let (asked, allowed) = match path.strip_prefix("/raft")? {
-        "" => (Asked::Message, "POST"),
-        "/snapshot" => (Asked::Snapshot, "POST"),
+    let asked = match path.strip_prefix("/raft")? {
+        "" => Asked::Message,
+        "/snapshot" => Asked::Snapshot,
         rest => match rest.strip_prefix("/stream/")?.split_once('/') {
-            Some(("message", _)) => (Asked::Stream(Stream::Message), "GET"),
-            Some(("msgapp", _)) => (Asked::Stream(Stream::Append), "GET"),
+            Some(("message", _)) => Asked::Stream(Stream::Message),
+            Some(("msgapp", _)) => Asked::Stream(Stream::Append),
             _ => return Some(Err((404, "invalid path"))),
         },
     };
-    if method != allowed {
-        return Some(Err((405, "Method Not Allowed")));
-    }
     let text = |name| head.field(name).unwrap_or_default().to_owned();
     let id = |name| head.field(name).and_then(hex).unwrap_or_default();
     let named = path.rsplit('/').next().and_then(hex);
@@ -104,8 +101,8 @@ pub fn read(head: &Head) -> Option<Read> {
     Some(Ok((asked, header)))
 }
 
-/// Refuses a dial or a message.
-pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal, cluster: Option<ClusterId>) {
+/// Refuses a dial or a message. etcd heeds the refusal of a stream only if it comes with a version.
+pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal, own: Option<&PeerHeader>) {
     let (status, text) = match refusal {
         DialRefusal::IncompatibleVersion => (412, "incompatible version"),
         DialRefusal::ClusterIdMismatch => (412, "cluster ID mismatch"),
@@ -114,15 +111,46 @@ pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal, cluster: Option<ClusterId
         DialRefusal::ToMismatch => (412, "to field mismatch"),
         DialRefusal::NotServing => (503, "not serving"),
     };
-    error(out, status, text, cluster);
+    let Some(own) = own else { return error(out, status, text, None) };
+    let cluster = own.cluster.to_string();
+    let fields = [("X-Etcd-Cluster-Id", &*cluster), ("X-Server-Version", &*own.version)];
+    error_with(out, status, text, fields);
+}
+
+/// The answer to a request whose path takes another method, which is checked before all else.
+pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
+    let Start::Request { method, target } = &head.start else { return None };
+    let path = target.split('?').next().unwrap_or_default();
+    let allowed = match path {
+        "/raft" | "/raft/snapshot" | "/leases" | "/leases/internal" => "POST",
+        "/members" | "/members/hashkv" | "/version" | "/downgrade/enabled" => "GET",
+        _ if path.starts_with("/members/promote/") => "POST",
+        _ if path.starts_with("/raft/stream/") => "GET",
+        _ => return None,
+    };
+    (method != allowed).then(|| {
+        let allow = (!path.starts_with("/leases")).then_some(("Allow", allowed));
+        let mut answer = Vec::new();
+        error_with(&mut answer, 405, "Method Not Allowed", allow);
+        answer
+    })
 }
 
 /// Answers with a status and a text, as Go does.
 pub fn error(out: &mut Vec<u8>, status: u16, text: &str, cluster: Option<ClusterId>) {
     let cluster = cluster.map(|cluster| cluster.to_string());
+    error_with(out, status, text, cluster.as_deref().map(|cluster| ("X-Etcd-Cluster-Id", cluster)));
+}
+
+fn error_with<'a>(
+    out: &mut Vec<u8>,
+    status: u16,
+    text: &str,
+    more: impl IntoIterator<Item = (&'a str, &'a str)>,
+) {
     let mut fields =
         vec![("Content-Type", "text/plain; charset=utf-8"), ("X-Content-Type-Options", "nosniff")];
-    fields.extend(cluster.as_deref().map(|cluster| ("X-Etcd-Cluster-Id", cluster)));
+    fields.extend(more);
     let mut body = String::new();
     writeln!(body, "{text}").expect("a string grows");
     h1::response(out, status, &fields, body.as_bytes());

@@ -52,6 +52,9 @@ impl PeerConnections {
     /// A peer asks for something.
     fn asked(&mut self, around: &mut Around<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
+        if let Some(answer) = peer::wrong_method(&head) {
+            return self.answer(connection, |out| out.extend(answer));
+        }
         let id = CallId(self.peers.number());
         let (asked, input) = match peer::read(&head) {
             Some(Ok((asked, header))) => {
@@ -117,7 +120,8 @@ impl PeerConnections {
         let is_known = !matches!(asked, Asked::Stream(_)) || self.peers.knows(from);
         let result = result.and(if is_known { Ok(()) } else { Err(DialRefusal::SenderNotFound) });
         if let Err(refusal) = result {
-            return self.answer(connection, |out| peer::refuse(out, refusal, cluster));
+            let own = (around.introduce)(None);
+            return self.answer(connection, |out| peer::refuse(out, refusal, own.as_ref()));
         }
         match asked {
             Asked::Stream(kind) => self.begin_stream(around, connection, kind, from),

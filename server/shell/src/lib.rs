@@ -16,6 +16,7 @@ mod log;
 mod notify;
 mod process;
 mod profile;
+mod resolver;
 mod rotation;
 mod self_signed;
 mod signatures;

@@ -1,7 +1,6 @@
 //! The loop: it owns the sockets, tells the node what happens, and does what that orders.
 
 use std::io;
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use detcd::member::DiskImage;
 use detcd::report::{Level, LogLine};
 use detcd_wire::client::Offer;
 use detcd_wire::node::{Node, Order, Port};
-use mio::net::TcpStream;
+use mio::net::UnixStream;
 use mio::{Events, Poll, Token};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -24,11 +23,12 @@ use crate::doors::{CONNECTIONS, Doors, LISTENERS, WAKER};
 use crate::files;
 use crate::log::Log;
 use crate::notify;
+use crate::resolver::{Call, Resolver};
 use crate::self_signed::Side;
-use crate::socket::Stream;
+use crate::socket::{Stream, resolve};
 use crate::sockets::Sockets;
 use crate::tls::Tls;
-use crate::workers::{self, Call, Message};
+use crate::workers::{self, Message};
 
 /// Files that are kept for logs, databases and peers, as etcd keeps them.
 const FILES_KEPT: usize = 150;
@@ -44,6 +44,7 @@ pub struct Process {
     poll: Poll,
     doors: Doors,
     sockets: Sockets,
+    resolver: Resolver,
     client_tls: Tls,
     peer_tls: Tls,
     node: Node,
@@ -76,6 +77,7 @@ impl Process {
             poll,
             doors,
             sockets,
+            resolver: Resolver::new(resolve),
             client_tls: Tls::of(&config, Side::Client),
             peer_tls: Tls::of(&config, Side::Peer),
             node: Node::new(config.clone()),
@@ -206,12 +208,15 @@ impl Process {
     fn obey(&mut self, order: Order) {
         let workers = &self.doors.workers;
         match order {
-            Order::Connect { connection, host, port, is_secure } => {
-                let address = format!("{host}:{port}").parse();
+            Order::Connect { connection, host, port, is_secure, is_unix } => {
+                let address = format!("{host}:{port}");
                 let call = Call { connection, host, port, is_secure };
-                match address {
-                    Ok(address) => self.call(&call, Ok(address)),
-                    Err(_) => workers.resolve(call),
+                match address.parse() {
+                    _ if is_unix => {
+                        self.call(&call, UnixStream::connect(address).map(Stream::Unix))
+                    }
+                    Ok(address) => self.call(&call, Stream::connect(address)),
+                    Err(_) => self.resolver.resolve(call, &self.doors.mailbox),
                 }
             }
             Order::Close(number) => self.sockets.close(number),
@@ -225,12 +230,11 @@ impl Process {
         }
     }
 
-    /// Calls somebody whose address is known, or is not to be had.
-    fn call(&mut self, call: &Call, address: io::Result<SocketAddr>) {
-        let connected = address.and_then(TcpStream::connect).and_then(|stream| {
-            stream.set_nodelay(true)?;
+    /// Goes on with a call that has a socket, or has failed.
+    fn call(&mut self, call: &Call, stream: io::Result<Stream>) {
+        let connected = stream.and_then(|stream| {
             let tls = call.is_secure.then(|| self.peer_tls.connect(&call.host)).transpose()?;
-            self.sockets.add(call.connection, Stream::Tcp(stream), tls, None)
+            self.sockets.add(call.connection, stream, tls, None)
         });
         if let Err(error) = connected {
             self.node.closed(call.connection, &error.to_string(), self.clock.now());
@@ -255,7 +259,7 @@ impl Process {
 
     fn listen_for_signals(&self) -> io::Result<()> {
         let (mut signals, mailbox) = (Signals::new([SIGINT, SIGTERM])?, self.doors.mailbox.clone());
-        workers::listen(move || {
+        workers::spawn("signals", move || {
             for signal in signals.forever() {
                 mailbox.tell(Message::Signal(signal));
             }
@@ -284,7 +288,12 @@ impl Process {
             Message::LogLine(line) => self.log.write(&line),
             Message::Work(done) => self.node.work_done(done),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
-            Message::Resolved(call, address) => self.call(&call, address),
+            Message::Resolved(name, address) => {
+                for call in self.resolver.take_waiting(&name) {
+                    let address = address.clone().map_err(io::Error::other);
+                    self.call(&call, address.and_then(Stream::connect));
+                }
+            }
             Message::LookedUp(connection, found) => {
                 self.sockets.looked_up(&mut self.node, connection, found, now);
             }

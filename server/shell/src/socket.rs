@@ -1,11 +1,11 @@
 //! Sockets that are read and written as far as they go, and no further.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use detcd::config::url::{Url, behind_scheme};
+use detcd::config::url::Url;
 use detcd_wire::tls::{Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -20,8 +20,8 @@ pub const TURN_BYTES: usize = 1 << 20;
 /// A silent connection is asked this often whether it still stands.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Who comes and is not taken yet.
-const BACKLOG: i32 = 1024;
+/// Who comes and is not taken yet: as many as the system allows.
+const BACKLOG: i32 = i32::MAX;
 
 /// What is asked of a connection at once.
 pub const READ_BYTES: usize = 1 << 16;
@@ -45,17 +45,21 @@ impl Listener {
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
         let parsed = Url::parse(url).map_err(|error| io::Error::other(error.to_string()))?;
         let is_secure = matches!(&*parsed.scheme, "https" | "unixs");
-        let Some((host, port)) = parsed.host_port() else {
-            let path = behind_scheme(url);
+        let Some((host, port)) = parsed.host_port().filter(|_| !parsed.is_unix()) else {
+            let path = url.split_once(':').map_or(url, |(_, path)| path);
+            let path = path.strip_prefix("//").unwrap_or(path);
             // What a process before has left behind; nobody listens there any more.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, is_secure });
         };
         let address = resolve(host, port)?;
-        let socket = match shares_port {
-            true => listen_beside_others(address)?,
-            false => TcpListener::bind(address)?,
+        let listen = |address| listen(address, shares_port);
+        // As in Go, the wildcard of either family stands for both, where the machine has both.
+        let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
+        let socket = match address.ip().is_unspecified() {
+            true => listen(both).or_else(|_| listen(address))?,
+            false => listen(address)?,
         };
         Ok(Listener { socket: Listening::Tcp(socket), is_secure })
     }
@@ -67,7 +71,10 @@ impl Listener {
             Listening::Tcp(listener) => {
                 let (stream, address) = listener.accept()?;
                 stream.set_nodelay(true)?;
-                Ok((Stream::Tcp(stream), Some(address)))
+                Ok((
+                    Stream::Tcp(stream),
+                    Some((address.ip().to_canonical(), address.port()).into()),
+                ))
             }
             Listening::Unix(listener) => Ok((Stream::Unix(listener.accept()?.0), None)),
         }
@@ -82,8 +89,8 @@ impl Listener {
     }
 }
 
-/// `--socket-reuse-port`: has to be said of a socket before it has its address.
-fn listen_beside_others(address: SocketAddr) -> io::Result<TcpListener> {
+/// Options have to be set on a socket before it has its address.
+fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
     let family = match address {
         SocketAddr::V4(_) => net::AddressFamily::INET,
         SocketAddr::V6(_) => net::AddressFamily::INET6,
@@ -91,7 +98,10 @@ fn listen_beside_others(address: SocketAddr) -> io::Result<TcpListener> {
     let flags = net::SocketFlags::NONBLOCK | net::SocketFlags::CLOEXEC;
     let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
-    sockopt::set_socket_reuseport(&socket, true)?;
+    sockopt::set_socket_reuseport(&socket, shares_port)?;
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     net::bind(&socket, &address)?;
     net::listen(&socket, BACKLOG)?;
     Ok(TcpListener::from_std(socket.into()))
@@ -117,6 +127,13 @@ pub enum Stream {
 }
 
 impl Stream {
+    /// Begins to connect.
+    pub fn connect(address: SocketAddr) -> io::Result<Stream> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        Ok(Stream::Tcp(stream))
+    }
+
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.read(buffer),

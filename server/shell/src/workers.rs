@@ -31,7 +31,6 @@ use crate::collector::Collector;
 use crate::discovery;
 use crate::files::{self, locate};
 use crate::profile;
-use crate::socket::resolve;
 use crate::srv;
 
 /// How many do what takes long.
@@ -57,8 +56,8 @@ pub enum Message {
     Work(WorkDone),
     /// The profile that a client waits for, or why there is none.
     Profile(u32, Result<Vec<u8>, String>),
-    /// A host's address was looked up.
-    Resolved(Call, io::Result<SocketAddr>),
+    /// The address of a host and port was looked up.
+    Resolved((String, String), Result<SocketAddr, String>),
     /// Whether who called on a connection has one of its certificate's names.
     LookedUp(u32, Result<(), String>),
     /// There is something to log.
@@ -90,19 +89,6 @@ impl Mailbox {
     }
 }
 
-/// Somebody whom the process calls.
-#[derive(Clone, Debug)]
-pub struct Call {
-    /// The number of the connection.
-    pub connection: u32,
-    /// Whom.
-    pub host: String,
-    /// Where.
-    pub port: String,
-    /// With TLS.
-    pub is_secure: bool,
-}
-
 /// What the log's worker is asked for.
 #[derive(Debug)]
 enum LogTask {
@@ -116,7 +102,6 @@ pub struct Workers {
     log: Sender<LogTask>,
     database: Sender<DatabaseJob>,
     tasks: Sender<Box<Work>>,
-    calls: Sender<Call>,
     traces: SyncSender<Bytes>,
 }
 
@@ -136,16 +121,7 @@ impl Workers {
             let (waiting, own) = (Arc::clone(&waiting), mailbox.clone());
             Builder::new().name("helper".to_owned()).spawn(move || help(&waiting, &own))?;
         }
-        // A name server that does not answer holds up nobody but those who ask it.
-        let (calls, waiting) = channel::<Call>();
-        let own = mailbox.clone();
-        Builder::new().name("names".to_owned()).spawn(move || {
-            for call in waiting {
-                let address = resolve(&call.host, &call.port);
-                own.tell(Message::Resolved(call, address));
-            }
-        })?;
-        Ok(Workers { log, database, tasks, calls, traces })
+        Ok(Workers { log, database, tasks, traces })
     }
 
     /// Gives the log's worker a job.
@@ -171,11 +147,6 @@ impl Workers {
     /// Tells the collector of traces something, unless it is far behind.
     pub fn trace(&self, spans: Bytes) {
         let _ = self.traces.try_send(spans);
-    }
-
-    /// Looks up a host.
-    pub fn resolve(&self, call: Call) {
-        let _ = self.calls.send(call);
     }
 }
 
@@ -319,6 +290,6 @@ pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
 }
 
 /// A thread that waits for something outside of the process.
-pub fn listen(wait: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    Builder::new().name("signals".to_owned()).spawn(wait).map(drop)
+pub fn spawn(name: &str, wait: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    Builder::new().name(name.to_owned()).spawn(wait).map(drop)
 }

@@ -101,7 +101,7 @@ pub struct Cluster {
     names: Vec<String>,
     /// For clients and for peers.
     ports: Vec<(u16, u16)>,
-    scheme: &'static str,
+    pub scheme: &'static str,
     /// Nobody tells members of each other.
     pub is_discovered: bool,
     /// What every member is told besides.
@@ -217,6 +217,7 @@ impl Cluster {
             .arg(format!("--listen-client-urls={client_url}"))
             .arg(format!("--advertise-client-urls={client_url}"))
             .arg(format!("--listen-peer-urls={}", self.peer_url(place)))
+            .current_dir(&self.directory)
             .args(&self.flags)
             .envs(self.environment.clone())
             .stderr(File::create(&log).expect("a log can be written"))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 
 use detcd::config::CompatVersion;
@@ -155,4 +156,34 @@ fn deprecated_flags_are_warned_of_as_by_etcd() {
     assert!(theirs.len() > 10, "{theirs:?}");
     cluster.flags.push("--compat-version=3.6".to_owned());
     assert_eq!(warnings(cluster.start(0, &detcd())), theirs);
+}
+
+#[test]
+fn a_unix_url_with_a_port_names_a_file_for_clients_and_peers() {
+    for program in both_servers("a_unix_url_with_a_port_names_a_file_for_clients_and_peers") {
+        let scratch = Scratch::new("unix-peers");
+        let mut cluster = Cluster::new(&scratch, &["n1", "n2"]);
+        cluster.scheme = "unix";
+        for member in &mut cluster.start_all(&[&detcd(), &program]) {
+            member.wait_until_it_says("serving client traffic");
+            for port in [member.client_port, member.peer_port] {
+                assert!(scratch.path(&format!("127.0.0.1:{port}")).exists());
+            }
+        }
+    }
+}
+
+#[test]
+fn the_wildcard_address_stands_for_both_families() {
+    for program in both_servers("the_wildcard_address_stands_for_both_families") {
+        let (scratch, port) = (Scratch::new("wildcard"), free_port());
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags.push(format!("--listen-metrics-urls=http://0.0.0.0:{port}"));
+        let mut member = cluster.start(0, &program);
+        member.wait_until_it_says("serving metrics");
+        for host in ["127.0.0.1", "::1"] {
+            let exists = TcpListener::bind((host, 0)).is_ok();
+            assert_eq!(TcpStream::connect((host, port)).is_ok(), exists, "{program:?} at {host}");
+        }
+    }
 }

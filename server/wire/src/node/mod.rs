@@ -49,6 +49,8 @@ pub enum Order {
         port: String,
         /// With TLS.
         is_secure: bool,
+        /// Through a Unix socket, whose file is named `host:port`.
+        is_unix: bool,
     },
     /// A connection is to be closed, if it still stands.
     Close(u32),

@@ -321,11 +321,14 @@ impl PeerConnections {
         let role = Role::Client { purpose, reader, head, body, limit_ns, answer_ns };
         self.connections.insert(number, Connection { output, database, role });
         let parsed = Url::parse(url).ok();
-        let is_secure = parsed.as_ref().is_some_and(|url| url.scheme == "https");
+        let is_secure =
+            parsed.as_ref().is_some_and(|url| matches!(&*url.scheme, "https" | "unixs"));
+        let is_unix = parsed.as_ref().is_some_and(Url::is_unix);
         match parsed.as_ref().and_then(Url::host_port) {
             Some((host, port)) => {
                 let (host, port) = (host.to_owned(), port.to_owned());
-                around.orders.push(Order::Connect { connection: number, host, port, is_secure });
+                let order = Order::Connect { connection: number, host, port, is_secure, is_unix };
+                around.orders.push(order);
             }
             None => self.lost(around, number, "the address has no host and port"),
         }

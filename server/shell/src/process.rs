@@ -30,8 +30,13 @@ use crate::sockets::Sockets;
 use crate::tls::Tls;
 use crate::workers::{self, Message};
 
-/// Files that are kept for logs, databases and peers, as etcd keeps them.
-const FILES_KEPT: usize = 150;
+/// File descriptors that no connection gets: a member that cannot open a file has to stop.
+const FILES_KEPT: usize = 50;
+
+/// Connections that one port accepts, and steps that the node makes, before all sockets are polled
+/// again: no client keeps the process from hearing its peers.
+const TURN_ACCEPTS: usize = 32;
+const TURN_STEPS: usize = 8;
 
 /// Who cannot be taken because there are too many is looked for this often.
 const FULL_FOR: Duration = Duration::from_millis(100);
@@ -50,10 +55,21 @@ pub struct Process {
     node: Node,
     /// What the member's random numbers follow from.
     seed: [u8; 32],
-    /// Connections that there can be, and whether somebody waits because there are as many.
+    /// Connections that there can be.
     connections_max: usize,
-    is_full: bool,
+    /// How soon to look again for callers that were left waiting.
+    accept_in: Option<Duration>,
+    is_ready: bool,
     signal: Option<i32>,
+}
+
+/// Connections that a port leaves to those that matter more, the member's own calls above all.
+fn kept_from(port: Port) -> usize {
+    match port {
+        Port::Peers => 50,
+        Port::Clients(Offer::Metrics) => 90,
+        Port::Clients(_) => 100,
+    }
 }
 
 impl Process {
@@ -83,7 +99,8 @@ impl Process {
             node: Node::new(config.clone()),
             seed,
             connections_max: files::raise_limit().saturating_sub(FILES_KEPT),
-            is_full: false,
+            accept_in: None,
+            is_ready: false,
             signal: None,
             config,
         })
@@ -91,20 +108,27 @@ impl Process {
 
     /// Runs until the node is at its end.
     pub fn run(mut self) -> ExitCode {
+        if let Err(error) = self.listen_for_signals() {
+            self.say(Level::Warn, "cannot listen for signals", &error.to_string());
+        }
         let mut events = Events::with_capacity(1024);
         loop {
-            if let Err(error) = self.poll.poll(&mut events, self.patience())
+            if let Err(error) = self.poll.poll(&mut events, Some(self.patience()))
                 && error.kind() != io::ErrorKind::Interrupted
             {
                 self.say(Level::Fatal, "cannot wait for sockets", &error.to_string());
                 return ExitCode::from(1);
             }
-            self.wake(&events);
-            if std::mem::take(&mut self.is_full) {
+            if self.accept_in.take().is_some() {
                 // Those who could not be taken may have room now.
                 self.accept_all();
             }
+            self.wake(&events);
             self.settle();
+            if let Some(signal) = self.signal.filter(|_| !self.is_ready) {
+                // Before it serves, a signal just ends it.
+                return self.exit(128 + signal as u8);
+            }
             if let Some(code) = self.node.exit_code() {
                 return self.exit(code);
             }
@@ -121,15 +145,13 @@ impl Process {
     }
 
     /// How long there is nothing to do unless somebody comes.
-    fn patience(&self) -> Option<Duration> {
-        if self.sockets.has_more() {
-            return Some(Duration::ZERO);
+    fn patience(&self) -> Duration {
+        if self.sockets.has_more() || self.node.has_news() {
+            return Duration::ZERO;
         }
-        if self.is_full {
-            return Some(FULL_FOR);
-        }
-        let due = self.node.next_deadline_ns();
-        (due < u64::MAX).then(|| Duration::from_nanos(due.saturating_sub(self.clock.nanos())))
+        let due = self.node.next_deadline_ns().min(self.sockets.next_deadline_ns());
+        let left = Duration::from_nanos(due.saturating_sub(self.clock.nanos()));
+        self.accept_in.map_or(left, |time| time.min(left))
     }
 
     fn wake(&mut self, events: &Events) {
@@ -145,18 +167,21 @@ impl Process {
 
     fn accept_from(&mut self, place: usize) {
         let port = self.doors.listeners[place].0;
-        while self.node.takes(port) {
-            let is_limited = !matches!(port, Port::Peers | Port::Clients(Offer::Metrics));
-            if is_limited && self.node.clients() >= self.connections_max {
-                self.is_full = true;
+        if !self.node.takes(port) {
+            return;
+        }
+        for _ in 0..TURN_ACCEPTS {
+            if self.sockets.count() + kept_from(port) >= self.connections_max {
+                self.accept_in.get_or_insert(FULL_FOR);
                 return;
             }
             let listener = &mut self.doors.listeners[place].1;
             let (stream, address) = match listener.accept() {
                 Ok(accepted) => accepted,
-                Err(error) => {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                Err(_) => {
                     // Whoever is left waits until there is room.
-                    self.is_full |= error.kind() != io::ErrorKind::WouldBlock;
+                    self.accept_in.get_or_insert(FULL_FOR);
                     return;
                 }
             };
@@ -165,11 +190,13 @@ impl Process {
             let number = self.node.accept(port, listener.is_secure);
             self.node.is_at(number, || address);
             let caller = listener.is_secure.then(|| Caller::new(&self.config.flags, port, address));
-            if let Err(error) = tls.and_then(|tls| self.sockets.add(number, stream, tls, caller)) {
+            let add = |tls| self.sockets.add(number, stream, tls, caller, self.clock.nanos());
+            if let Err(error) = tls.and_then(add) {
                 self.node.closed(number, "", self.clock.now());
                 self.say(Level::Warn, "cannot take a connection", &error.to_string());
             }
         }
+        self.accept_in = Some(Duration::ZERO);
     }
 
     fn accept_all(&mut self) {
@@ -180,9 +207,9 @@ impl Process {
         self.log.write(&LogLine::new(level, text).with("error", error));
     }
 
-    /// Does all that can be done now.
+    /// Does what can be done now.
     fn settle(&mut self) {
-        loop {
+        for _ in 0..TURN_STEPS {
             while let Ok(message) = self.doors.messages.try_recv() {
                 self.hear(message);
             }
@@ -233,16 +260,23 @@ impl Process {
     /// Goes on with a call that has a socket, or has failed.
     fn call(&mut self, call: &Call, stream: io::Result<Stream>) {
         let connected = stream.and_then(|stream| {
+            if self.sockets.count() >= self.connections_max {
+                return Err(io::Error::other("too many open files"));
+            }
             let tls = call.is_secure.then(|| self.peer_tls.connect(&call.host)).transpose()?;
-            self.sockets.add(call.connection, stream, tls, None)
+            self.sockets.add(call.connection, stream, tls, None, self.clock.nanos())
         });
         if let Err(error) = connected {
             self.node.closed(call.connection, &error.to_string(), self.clock.now());
         }
     }
 
-    /// Clients are served from now on, and signals are heard.
+    /// Clients are served from now on.
     fn became_ready(&mut self) {
+        if self.signal.is_some() {
+            return;
+        }
+        self.is_ready = true;
         notify::ready().iter().for_each(|line| self.log.write(line));
         self.accept_all();
         for url in self.config.listen_client_urls.clone() {
@@ -251,9 +285,6 @@ impl Process {
                 false => "serving client traffic insecurely; this is strongly discouraged!",
             };
             self.log.write(&LogLine::new(Level::Info, text).with("address", behind_scheme(&url)));
-        }
-        if let Err(error) = self.listen_for_signals() {
-            self.say(Level::Warn, "cannot listen for signals", &error.to_string());
         }
     }
 
@@ -297,12 +328,16 @@ impl Process {
             Message::LookedUp(connection, found) => {
                 self.sockets.looked_up(&mut self.node, connection, found, now);
             }
+            Message::Signal(signal) if !self.is_ready => self.signal = Some(signal),
             Message::Signal(signal) => {
                 let text = "received signal; shutting down";
                 let name = if signal == SIGINT { "interrupt" } else { "terminated" };
                 self.log.write(&LogLine::new(Level::Info, text).with("signal", name));
                 self.signal = Some(signal);
-                self.node.shut_down();
+                // Clients that are refused try another member at once. The listeners of peers
+                // come first, and keep their places.
+                self.doors.listeners.retain(|(port, _)| *port == Port::Peers);
+                self.node.shut_down(now);
             }
         }
     }

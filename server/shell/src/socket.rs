@@ -1,7 +1,7 @@
 //! Sockets that are read and written as far as they go, and no further.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -223,6 +223,10 @@ pub struct Socket {
     is_ending: bool,
     /// The other end has said all.
     pub is_finished: bool,
+    /// The connection was reset, or has timed out.
+    pub is_broken: bool,
+    /// This end has said all, and waits for the other to close.
+    pub is_lingering: bool,
 }
 
 impl Socket {
@@ -255,6 +259,8 @@ impl Socket {
             may_write: false,
             is_ending: false,
             is_finished: false,
+            is_broken: false,
+            is_lingering: false,
         })
     }
 
@@ -282,6 +288,7 @@ impl Socket {
     pub fn wake(&mut self, event: &mio::event::Event) {
         self.may_read |= event.is_readable() || event.is_read_closed() || event.is_error();
         self.may_write |= event.is_writable();
+        self.is_broken |= event.is_error();
         self.is_ending |= event.is_read_closed();
     }
 
@@ -341,6 +348,31 @@ impl Socket {
             }
         }
         self.stream.fill(&mut self.sent, &mut self.may_write)
+    }
+
+    /// Whether TLS is still being set up.
+    pub fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
+    }
+
+    /// Whether TLS has something of its own to send.
+    pub fn wants_write(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.wants_write())
+    }
+
+    /// Says that nothing more comes, once all is written. A socket that is closed while the other
+    /// end still sends is reset, and what it has not delivered is lost; so it stays open.
+    pub fn linger(&mut self) -> io::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            tls.close();
+            self.write(&mut Vec::new())?;
+        }
+        self.is_lingering = !self.has_unsent();
+        match &self.stream {
+            _ if !self.is_lingering => Ok(()),
+            Stream::Tcp(stream) => stream.shutdown(Shutdown::Write),
+            Stream::Unix(stream) => stream.shutdown(Shutdown::Write),
+        }
     }
 
     /// Whether something waits that `write` has taken.

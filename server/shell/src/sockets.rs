@@ -17,6 +17,19 @@ use crate::doors::CONNECTIONS;
 use crate::figures::figures;
 use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
 
+/// How long a TLS handshake may take, as in etcd.
+const HANDSHAKE_NS: u64 = 10_000_000_000;
+
+/// How long the other end has to close, once all is written.
+const LINGER_NS: u64 = 1_000_000_000;
+
+/// What the other end has only so much time for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Awaited {
+    Handshake,
+    Close,
+}
+
 /// All connections.
 #[derive(Debug)]
 pub struct Sockets {
@@ -26,6 +39,8 @@ pub struct Sockets {
     readable: BTreeSet<u32>,
     /// Those that may have room to write.
     writable: BTreeSet<u32>,
+    /// Until when which connection waits for what. Those that were met stay until they are due.
+    deadlines: BTreeSet<(u64, u32, Awaited)>,
     buffer: Vec<u8>,
     /// Who waits for a profile of so much time.
     pub profiles: Vec<(u32, Duration)>,
@@ -37,6 +52,9 @@ pub struct Sockets {
 
 /// Tells the node what was received, as far as it listens.
 fn hear(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
+    if socket.is_lingering {
+        return socket.input.clear();
+    }
     if socket.caller.is_some() {
         return;
     }
@@ -57,6 +75,7 @@ impl Sockets {
             sockets: BTreeMap::new(),
             readable: BTreeSet::new(),
             writable: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
             profiles: Vec::new(),
             lookups: Vec::new(),
@@ -71,10 +90,14 @@ impl Sockets {
         stream: Stream,
         tls: Option<Session>,
         caller: Option<Caller>,
+        now_ns: u64,
     ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);
         let mut socket = Socket::new(stream, tls, &self.registry, token)?;
         socket.caller = caller.map(Box::new);
+        if socket.is_handshaking() {
+            self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+        }
         self.sockets.insert(number, socket);
         self.writable.insert(number);
         Ok(())
@@ -99,18 +122,46 @@ impl Sockets {
         !self.readable.is_empty() || !self.writable.is_empty()
     }
 
+    /// How many are open.
+    pub fn count(&self) -> usize {
+        self.sockets.len()
+    }
+
+    /// When `expire` is due.
+    pub fn next_deadline_ns(&self) -> u64 {
+        self.deadlines.first().map_or(u64::MAX, |(at_ns, ..)| *at_ns)
+    }
+
+    /// Closes those that have waited too long.
+    fn expire(&mut self, node: &mut Node, now: Now) {
+        while self.next_deadline_ns() <= now.monotonic.as_nanos()
+            && let Some((_, number, awaited)) = self.deadlines.pop_first()
+        {
+            let is_late = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
+            if self.sockets.get(&number).is_some_and(is_late) {
+                self.lost(node, number, "i/o timeout", now);
+            }
+        }
+    }
+
     /// Reads what others say, each in its turn.
     pub fn read(&mut self, node: &mut Node, now: Now) {
         for number in std::mem::take(&mut self.readable) {
             let Some(socket) = self.sockets.get_mut(&number) else { continue };
-            if !node.hears(number) {
-                // It is read again once something was written.
+            if !node.hears(number) && !socket.is_lingering {
+                // It is read again once something was written, which may be never.
+                if socket.is_broken {
+                    self.lost(node, number, "connection reset by peer", now);
+                }
                 continue;
             }
             let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
             let read =
                 read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
             hear(node, number, socket, now);
+            if socket.wants_write() {
+                self.writable.insert(number);
+            }
             match read {
                 Err(error) => self.lost(node, number, &error.to_string(), now),
                 Ok(()) if socket.is_finished => self.lost(node, number, "EOF", now),
@@ -118,6 +169,7 @@ impl Sockets {
                 Ok(()) => {}
             }
         }
+        self.expire(node, now);
     }
 
     /// Name servers have told whether a caller is let in.
@@ -144,6 +196,9 @@ impl Sockets {
         writable.append(&mut self.writable);
         for number in writable {
             let Some(socket) = self.sockets.get_mut(&number) else { continue };
+            if socket.is_lingering {
+                continue;
+            }
             let mut total = 0;
             let end = loop {
                 // What came while an answer was awaited has its turn now.
@@ -156,7 +211,7 @@ impl Sockets {
                 let Some(output) = node.output(number, now) else { break Some("closed".into()) };
                 match socket.write(output) {
                     Ok(0) if output.is_empty() && !socket.has_unsent() && node.is_over(number) => {
-                        break Some("closed".into());
+                        break socket.linger().err().map(|error| error.to_string());
                     }
                     Ok(0) => break None,
                     Ok(written) => {
@@ -172,6 +227,11 @@ impl Sockets {
             };
             match end {
                 Some(why) => self.lost(node, number, &why, now),
+                None if socket.is_lingering => {
+                    let until_ns = now.monotonic.as_nanos() + LINGER_NS;
+                    self.deadlines.insert((until_ns, number, Awaited::Close));
+                    self.readable.insert(number);
+                }
                 None if socket.may_read() && node.hears(number) => {
                     self.readable.insert(number);
                 }

@@ -16,6 +16,9 @@ use crate::http::{Access, HttpConnection};
 /// What waits for a client that does not read, before nothing more is heard of it.
 pub(crate) const OUTPUT_MAX: usize = 1 << 20;
 
+/// What may wait behind a request of HTTP/1.1 that has no answer yet.
+const BACKLOG_MAX: usize = 1 << 16;
+
 /// What clients may do.
 #[derive(Clone, Debug)]
 pub struct ClientSettings {
@@ -64,6 +67,8 @@ pub struct ClientConnection {
     /// Who is at the other end, as far as its certificate tells.
     caller: Credentials,
     speaks: Speaks,
+    /// What was received and not taken.
+    backlog: usize,
 }
 
 impl ClientConnection {
@@ -75,7 +80,7 @@ impl ClientConnection {
         is_secure: bool,
     ) -> ClientConnection {
         let (caller, speaks) = (Credentials::None, Speaks::Unknown(Vec::new()));
-        ClientConnection { number, settings, offer, is_secure, caller, speaks }
+        ClientConnection { number, settings, offer, is_secure, caller, speaks, backlog: 0 }
     }
 
     /// Whether nothing is known of the client yet.
@@ -96,6 +101,13 @@ impl ClientConnection {
             Speaks::Grpc(grpc) => grpc.output(),
             Speaks::Http(http) => http.output(),
         }
+    }
+
+    /// Whether more is to be read: not while answers or requests pile up.
+    pub fn hears(&mut self) -> bool {
+        let is_held_up = self.backlog > BACKLOG_MAX
+            && matches!(&self.speaks, Speaks::Http(http) if !http.takes_input());
+        !is_held_up && self.output().len() <= OUTPUT_MAX
     }
 
     /// Whether the socket is to be closed once the output is written.
@@ -175,6 +187,7 @@ impl ClientConnection {
             Speaks::Grpc(grpc) => grpc.receive(bytes, now_ns, inputs),
             Speaks::Http(http) => http.receive(bytes, now_ns, inputs),
         }
+        self.backlog = bytes.len();
         if bytes.is_empty() {
             *bytes = BytesMut::new(); // Whoever is silent takes no room.
         }
@@ -219,7 +232,7 @@ impl ClientConnection {
     /// Serves what was asked for and nothing more.
     pub fn shut_down(&mut self) {
         match &mut self.speaks {
-            Speaks::Unknown(_) | Speaks::InVain(_) => {}
+            Speaks::Unknown(_) | Speaks::InVain(_) => self.speaks = Speaks::InVain(Vec::new()),
             Speaks::Grpc(grpc) => grpc.shut_down(),
             Speaks::Http(http) => http.shut_down(),
         }

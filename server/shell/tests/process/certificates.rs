@@ -1,6 +1,7 @@
 //! Who is let in over TLS. Where a real etcd is asked too, it must decide alike.
 
-use std::io::{Read, Write};
+use std::fs::File;
+use std::io::{Read, Write, read_to_string};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use scripts::peers;
 
 use super::ask;
 use super::member::{
-    Certificates, Cluster, Member, PATIENCE, Scratch, both_servers, detcd, free_port,
+    Certificates, Cluster, Member, PATIENCE, Scratch, both_servers, detcd, free_port, send,
 };
 
 const HERE: &str = "127.0.0.1";
@@ -282,4 +283,31 @@ fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
         let [first, second] = [1, 2].map(|place| call(&members[place], &["get", "", "--prefix"]));
         assert!(first == second && first.lines().count() == 62, "{one:?}");
     }
+}
+
+#[test]
+fn a_handshake_has_a_time_limit_and_a_session_a_clean_end() {
+    let (scratch, root) = (Scratch::new("handshake"), Holder::root());
+    let member = serve(&scratch, &root, &detcd(), &[]);
+    let mut good = root.sign(3, &[]).connect(member.client_port);
+    good.write_all(b"GET /version HTTP/1.0\r\n").expect("it is let in");
+    read_to_string(send(member.client_port, [22, 3])).expect("it is closed");
+    good.write_all(b"\r\n").expect("it is still open");
+    assert!(read_to_string(good).expect("it is not cut off").contains("etcdserver"));
+}
+
+#[test]
+fn a_hello_that_comes_before_the_data_is_read_is_answered() {
+    let (scratch, root) = (Scratch::new("early"), Holder::root());
+    serve(&scratch, &root, &detcd(), &[]).terminate();
+    let database = File::open(scratch.path("n1/member/snap/db")).expect("it is there");
+    database.lock().expect("nobody else has it");
+    let mut member = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch)).start(0, &detcd());
+    member.wait_until_it_says("starting an etcd server");
+    let mut early = root.sign(3, &[]).connect(member.peer_port);
+    early.conn.write_tls(&mut early.sock).expect("there is room");
+    // Nothing shows that the process has seen it and put it off.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    database.unlock().expect("it was locked here");
+    early.conn.complete_io(&mut early.sock).expect("the handshake goes on");
 }

@@ -4,6 +4,7 @@
 
 mod certificates;
 mod conformance;
+mod connections;
 mod ctl;
 mod discovery;
 mod grpc;

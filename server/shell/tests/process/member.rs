@@ -107,6 +107,8 @@ pub struct Cluster {
     /// What every member is told besides.
     pub flags: Vec<String>,
     pub environment: Vec<(&'static str, PathBuf)>,
+    /// How many files a member may have open.
+    pub files_max: Option<usize>,
 }
 
 /// A port that no other test gets. It lies below those that the system gives to outgoing
@@ -153,6 +155,7 @@ impl Cluster {
             is_discovered: false,
             flags,
             environment: Vec::new(),
+            files_max: None,
         }
     }
 
@@ -212,7 +215,14 @@ impl Cluster {
         let (client_port, peer_port) = self.ports[place];
         let client_url = format!("{}://127.0.0.1:{client_port}", self.scheme);
         let log = self.directory.join(format!("{}.log", self.names[place]));
-        let child = command(program)
+        let mut command = command(program);
+        if let Some(files) = self.files_max {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!(r#"ulimit -n {files} && exec "$0" "$@""#)]);
+            shell.arg(program).args(command.get_args());
+            command = shell;
+        }
+        let child = command
             .args(self.identity(place))
             .arg(format!("--listen-client-urls={client_url}"))
             .arg(format!("--advertise-client-urls={client_url}"))
@@ -326,9 +336,13 @@ impl Member {
         Watch { child, _input: input, lines }
     }
 
-    fn end(&mut self, signal: &str) -> Ended {
+    pub fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
         let _ = Command::new("kill").args([signal, &pid]).status();
+    }
+
+    fn end(&mut self, signal: &str) -> Ended {
+        self.signal(signal);
         let status = self.child.wait().expect("it was started here");
         Ended { signal: status.signal() }
     }

@@ -1,13 +1,13 @@
 //! What other members meet at the peer port, of detcd and of a real etcd.
 
-use std::io::Read;
+use std::io::{Read, read_to_string};
 
 use bytes::BytesMut;
 use detcd_wire::h1::{Message, Reader};
 use scripts::peers;
 
 use super::ask;
-use super::member::{Cluster, Member, Scratch, detcd, send};
+use super::member::{Cluster, Member, Scratch, both_servers, detcd, send};
 
 /// The fields of a member of a cluster, with the end of the head.
 fn introduction(cluster: &str) -> String {
@@ -76,4 +76,25 @@ fn an_etcd_that_was_removed_while_it_was_down_is_told() {
     ask(&ctl, &[&at, "member", "remove", id]);
     let log = cluster.start(2, &etcd).wait_for_its_end();
     assert!(log.contains("permanently removed from the cluster"), "{log}");
+}
+
+#[test]
+fn silent_callers_are_closed_and_half_a_snapshot_is_removed() {
+    for program in both_servers("silent_callers_are_closed_and_half_a_snapshot_is_removed") {
+        let scratch = Scratch::new("stalled");
+        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_ready();
+        // From member 9 to member 2, at index 99 of term 1.
+        let message = "\x08\x07\x10\x02\x18\x09\x4a\x06\x12\x04\x10\x63\x18\x01";
+        let request = format!(
+            "POST /raft/snapshot HTTP/1.1\r\nContent-Length: 999\r\n{}\0\0\0\0\0\0\0\x0e{message}db",
+            introduction(&cluster_id(&member))
+        );
+        let files = || scratch.path("n1/member/snap").read_dir().expect("it is there").count();
+        let before = files();
+        let [idle, _sender] = ["", &request].map(|sent| send(member.peer_port, sent));
+        member.wait_until(|_| files() > before);
+        member.wait_until(|_| files() == before);
+        read_to_string(idle).expect("it is closed");
+    }
 }

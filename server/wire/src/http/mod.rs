@@ -142,6 +142,11 @@ impl HttpConnection {
         self.is_over
     }
 
+    /// Whether `receive` takes anything now.
+    pub fn takes_input(&self) -> bool {
+        !self.is_over && matches!(self.exchange, None | Some(Exchange::Stream(.., Form::Socket(_))))
+    }
+
     /// Takes what was received.
     pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
         while self.exchange.is_none() && !self.is_over && self.output.len() <= OUTPUT_MAX {

@@ -11,7 +11,7 @@ use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
 
 use super::alarms::Alarms;
 use super::metrics::Metrics;
-use crate::client::{self, ClientConnection, ClientSettings, Figures, OUTPUT_MAX, Offer};
+use crate::client::{self, ClientConnection, ClientSettings, Figures, Offer};
 use crate::grpc::Broadcasts;
 use crate::grpc::{Handled, Traced};
 use crate::ids;
@@ -78,10 +78,10 @@ impl Clients {
         self.clients.contains_key(&number)
     }
 
-    /// Whether the answers for a client have room.
+    /// Whether more is to be read from a client.
     pub fn hears(&mut self, number: u32) -> bool {
         let client = self.clients.get_mut(&number);
-        client.is_some_and(|client| client.output().len() <= OUTPUT_MAX)
+        client.is_some_and(ClientConnection::hears)
     }
 
     /// Whether the name in a client's certificate counts, and is not known yet.

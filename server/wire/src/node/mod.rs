@@ -6,6 +6,8 @@ mod alarms;
 mod clients;
 mod metrics;
 mod peers;
+#[cfg(test)]
+mod tests;
 mod traces;
 mod variables;
 
@@ -18,6 +20,7 @@ use detcd::api::{ApiError, CallError};
 use detcd::config::Config;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone, LogJob};
 use detcd::driver::open::OpenError;
+use detcd::driver::peers::READ_TIMEOUT_NS;
 use detcd::member::io::{Input, Note, Output, Outputs};
 use detcd::member::work::{Work, WorkDone};
 use detcd::member::{DiskImage, Member};
@@ -84,6 +87,10 @@ pub enum Port {
 enum Ending {
     /// It does not.
     None,
+    /// Clients may finish what they have begun, until this time.
+    Draining(u64),
+    /// The member hands its leadership over.
+    Leaving,
     /// What was to be written is written first.
     WindingUp(u8),
     /// The log is being closed.
@@ -97,8 +104,11 @@ pub struct Node {
     member: Option<Member>,
     clients: Clients,
     peers: PeerConnections,
-    /// The last number that a connection got.
-    last: u32,
+    /// The last numbers that connections got.
+    last_peer: u32,
+    last_client: u32,
+    /// When peers are next checked for connections that stand still.
+    stall_check_ns: u64,
     disk: DiskQueue,
     /// The log's worker has something to do, and the database's.
     is_log_busy: bool,
@@ -135,7 +145,9 @@ impl Node {
             metrics: Metrics::new(config.compat),
             config,
             member: None,
-            last: 0,
+            last_peer: 0,
+            last_client: ids::CONNECTIONS,
+            stall_check_ns: 0,
             disk: DiskQueue::default(),
             is_log_busy: false,
             is_database_busy: false,
@@ -185,19 +197,20 @@ impl Node {
         }
     }
 
-    /// Clients that are connected.
-    pub fn clients(&self) -> usize {
-        self.clients.count()
-    }
-
     /// Somebody came; returns the number of the connection.
     pub fn accept(&mut self, port: Port, is_secure: bool) -> u32 {
-        self.last += 1;
         match port {
-            Port::Peers => self.peers.accept(self.last),
-            Port::Clients(offer) => self.clients.accept(self.last, offer, is_secure),
+            Port::Peers => {
+                let number = self.peers.next_number(&mut self.last_peer);
+                self.peers.accept(number);
+                number
+            }
+            Port::Clients(offer) => {
+                let number = ids::next_connection(&mut self.last_client, |it| self.clients.has(it));
+                self.clients.accept(number, offer, is_secure);
+                number
+            }
         }
-        self.last
     }
 
     /// Who called on a connection is at this address, which only traces want to know.
@@ -309,13 +322,24 @@ impl Node {
             || !self.peer_inputs.is_empty()
             || !self.orders.is_empty()
             || self.has_job()
+            || self.drain_end_ns() == 0
     }
 
     /// When `step` is due though nothing happens.
     pub fn next_deadline_ns(&self) -> u64 {
         let member = self.member.as_ref().and_then(Member::next_deadline);
         let connections = self.peers.next_deadline_ns().min(self.clients.next_deadline_ns());
-        member.map_or(u64::MAX, |at| at.as_nanos()).min(connections)
+        let own = self.stall_check_ns.min(self.drain_end_ns());
+        member.map_or(u64::MAX, |at| at.as_nanos()).min(connections).min(own)
+    }
+
+    /// When the member is to leave, while clients are drained.
+    fn drain_end_ns(&self) -> u64 {
+        match self.ending {
+            Ending::Draining(_) if self.clients.count() == 0 => 0,
+            Ending::Draining(until_ns) => until_ns,
+            _ => u64::MAX,
+        }
     }
 
     /// Tells the collector of calls that ended.
@@ -327,7 +351,20 @@ impl Node {
 
     /// Does all that can be done now.
     pub fn step(&mut self, now: Now) {
-        self.clients.tick(now.monotonic.as_nanos(), &mut self.inputs);
+        if let Ending::Over(_) = self.ending {
+            // Nothing may be written behind a write that failed.
+            return;
+        }
+        let now_ns = now.monotonic.as_nanos();
+        if self.drain_end_ns() <= now_ns {
+            self.ending = Ending::Leaving;
+            self.inputs.push(Input::Shutdown);
+        }
+        if self.stall_check_ns <= now_ns {
+            self.stall_check_ns = now_ns + READ_TIMEOUT_NS;
+            self.with_peers(now, PeerConnections::close_stalled);
+        }
+        self.clients.tick(now_ns, &mut self.inputs);
         self.with_peers(now, PeerConnections::tick);
         self.trace(now);
         loop {
@@ -385,7 +422,7 @@ impl Node {
         act: impl FnOnce(&mut PeerConnections, &mut Around<'_>) -> T,
     ) -> T {
         let Some(member) = &self.member else { return T::default() };
-        let (last, disk) = (&mut self.last, &mut self.disk);
+        let (last, disk) = (&mut self.last_peer, &mut self.disk);
         let (inputs, orders) = (&mut self.peer_inputs, &mut self.orders);
         let introduce = &|to| member.peer_header(to);
         act(&mut self.peers, &mut Around { introduce, now, last, disk, inputs, orders })
@@ -452,9 +489,14 @@ impl Node {
         self.orders.push(Order::LogLine(line));
     }
 
-    /// The member is asked to end in good order.
-    pub fn shut_down(&mut self) {
-        self.inputs.push(Input::Shutdown);
+    /// Ends in good order. As in etcd, the member goes on until clients have their answers, for as
+    /// long as a request may take (contract-cluster.md, section 9.2).
+    pub fn shut_down(&mut self, now: Now) {
+        if self.ending == Ending::None {
+            self.clients.shut_down();
+            let until = now.monotonic.after(self.config.request_timeout());
+            self.ending = Ending::Draining(until.as_nanos());
+        }
     }
 
     /// The code to exit with, once the node is at its end.

@@ -4,6 +4,7 @@
 mod called;
 mod databases;
 mod probing;
+mod timers;
 mod writing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use detcd::config::url::{Url, behind_scheme};
 use detcd::driver::disk::{DiskQueue, SentDatabase};
-use detcd::driver::peers::{Attempt, Dialed, KEEP_ALIVE_NS, PeerAction, Peers, READ_TIMEOUT_NS};
+use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers, READ_TIMEOUT_NS};
 use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
@@ -26,6 +27,7 @@ use self::writing::Unsent;
 use super::Order;
 use super::metrics::Traffic;
 use crate::h1::{self, Head, Message, Reader, Start};
+use crate::ids;
 use crate::peer::{self, Asked, StreamReader, StreamWriter};
 
 /// Who does not read so much of its answers is not listened to.
@@ -79,6 +81,8 @@ struct Connection {
     /// The database that follows.
     database: Option<Outgoing>,
     role: Role,
+    /// It waited for the other end at the last check, and no byte has passed since.
+    is_stalling: bool,
 }
 
 /// What is at hand when something happens between members.
@@ -140,10 +144,16 @@ impl PeerConnections {
         }
     }
 
+    /// The number of a new connection.
+    pub(super) fn next_number(&self, last: &mut u32) -> u32 {
+        ids::next_connection(last, |number| self.connections.contains_key(&number))
+    }
+
     /// Somebody came.
     pub fn accept(&mut self, number: u32) {
         let role = Role::Server { reader: Reader::of_requests(), is_busy: false, upload: None };
-        let connection = Connection { output: Vec::new(), database: None, role };
+        let connection =
+            Connection { output: Vec::new(), database: None, role, is_stalling: false };
         self.connections.insert(number, connection);
     }
 
@@ -171,9 +181,9 @@ impl PeerConnections {
 
     /// Something was written to a connection: whoever was called is there.
     pub fn wrote(&mut self, number: u32, now_ns: u64) {
-        let connection = self.connections.get_mut(&number);
-        if let Some(Role::Client { limit_ns, answer_ns, .. }) =
-            connection.map(|connection| &mut connection.role)
+        let Some(connection) = self.connections.get_mut(&number) else { return };
+        connection.is_stalling = false;
+        if let Role::Client { limit_ns, answer_ns, .. } = &mut connection.role
             && let Some(answer_ns) = answer_ns.take()
         {
             *limit_ns = now_ns.saturating_add(answer_ns);
@@ -314,12 +324,11 @@ impl PeerConnections {
         (output, database): (Vec<u8>, Option<Outgoing>),
         (patience_ns, answer_ns): (u64, Option<u64>),
     ) {
-        *around.last += 1;
-        let number = *around.last;
+        let number = self.next_number(around.last);
         let (reader, head, body) = (Reader::of_responses(), None, BytesMut::new());
         let limit_ns = around.now_ns() + patience_ns;
         let role = Role::Client { purpose, reader, head, body, limit_ns, answer_ns };
-        self.connections.insert(number, Connection { output, database, role });
+        self.connections.insert(number, Connection { output, database, role, is_stalling: false });
         let parsed = Url::parse(url).ok();
         let is_secure =
             parsed.as_ref().is_some_and(|url| matches!(&*url.scheme, "https" | "unixs"));
@@ -421,6 +430,7 @@ impl PeerConnections {
         loop {
             let is_heard = self.hears(number);
             let Some(connection) = self.connections.get_mut(&number) else { return Ok(()) };
+            connection.is_stalling = false;
             match &mut connection.role {
                 Role::Server { .. } if !is_heard => return Ok(()),
                 Role::Server { .. } => {
@@ -501,67 +511,6 @@ impl PeerConnections {
         let idle = self.connections.iter().filter(|(_, connection)| is_idle(&connection.role));
         for number in idle.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.forget(around, number);
-        }
-    }
-
-    /// When something is due that nobody wakes the process for.
-    pub fn next_deadline_ns(&self) -> u64 {
-        let of = |connection: &Connection| match &connection.role {
-            Role::Server { .. } => u64::MAX,
-            Role::Writer { spoke_ns, .. } => spoke_ns + KEEP_ALIVE_NS,
-            Role::Client { limit_ns, .. } => *limit_ns,
-            Role::Reader { heard_ns, .. } => heard_ns + READ_TIMEOUT_NS,
-        };
-        let dials = self.delayed.iter().map(|(at, ..)| *at);
-        let has_peers = self.peers.addresses().next().is_some();
-        let probes = has_peers.then(|| self.prober.next_deadline_ns());
-        let all = self.connections.values().map(of).chain(dials).chain(probes);
-        all.min().unwrap_or(u64::MAX)
-    }
-
-    /// Does what is due.
-    pub fn tick(&mut self, around: &mut Around<'_>) {
-        let now_ns = around.now_ns();
-        if self.next_deadline_ns() > now_ns {
-            return;
-        }
-        self.probe(around);
-        let is_due = |(at, ..): &(u64, Attempt, String)| *at <= now_ns;
-        let (due, delayed): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.delayed).into_iter().partition(is_due);
-        self.delayed = delayed;
-        for (_, attempt, url) in due {
-            if self.peers.is_dialing(&attempt) {
-                self.dial(around, attempt, &url);
-            }
-        }
-        let mut silent = Vec::new();
-        for (number, connection) in &mut self.connections {
-            match &mut connection.role {
-                Role::Writer { writer, unsent, spoke_ns, .. }
-                    if *spoke_ns + KEEP_ALIVE_NS <= now_ns =>
-                {
-                    *spoke_ns = now_ns;
-                    if unsent.has_room(connection.output.len()) {
-                        let mut frame = Vec::new();
-                        writer.keep_alive(&mut frame);
-                        unsent.write(&frame, &mut connection.output);
-                        self.touched.insert(*number);
-                    }
-                }
-                Role::Client { limit_ns, .. } if *limit_ns <= now_ns => silent.push(*number),
-                Role::Reader { heard_ns, from, .. } if *heard_ns + READ_TIMEOUT_NS <= now_ns => {
-                    let text = "lost TCP streaming connection with remote peer";
-                    let line = LogLine::new(Level::Warn, text);
-                    let line = line.with("remote-peer-id", from.to_string());
-                    around.orders.push(Order::LogLine(line));
-                    silent.push(*number);
-                }
-                _ => {}
-            }
-        }
-        for number in silent {
-            self.lost(around, number, "context deadline exceeded");
         }
     }
 }

@@ -1,0 +1,116 @@
+//! What connections can take from a process, and what they are owed when it stops.
+
+use std::io::{ErrorKind, Read, Write, read_to_string};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use super::member::{Cluster, Member, Scratch, detcd, free_port, send};
+
+const METRICS: &str = "GET /metrics HTTP/1.0\r\n\r\n";
+
+fn start(scratch: &Scratch) -> Member {
+    let mut member = Cluster::new(scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    member
+}
+
+fn post(member: &Member, path: &str, body: &str) -> TcpStream {
+    let head = format!("POST {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {}", body.len());
+    send(member.client_port, format!("{head}\r\n\r\n{body}"))
+}
+
+/// A watch that has begun.
+fn watch(member: &Member) -> TcpStream {
+    let mut stream = post(member, "/v3/watch", r#"{"create_request":{"key":"dw=="}}"#);
+    stream.read_exact(&mut [0]).expect("it begins");
+    stream
+}
+
+fn figure(page: &str, name: &str) -> usize {
+    page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
+}
+
+#[test]
+fn what_is_sent_behind_a_watch_is_not_read_without_end() {
+    let scratch = Scratch::new("backlog");
+    let mut member = start(&scratch);
+    let mut stream = watch(&member);
+    stream.set_write_timeout(Some(Duration::from_secs(2))).expect("it is open");
+    let megabyte = vec![b'x'; 1 << 20];
+    let sent = (0..200).try_for_each(|_| stream.write_all(&megabyte));
+    assert_eq!(sent.map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
+    drop(stream);
+    let watchers = "etcd_debugging_mvcc_watcher_total";
+    member.wait_until(|member| figure(&member.get("/metrics"), watchers) == 0);
+}
+
+#[test]
+fn no_port_takes_the_files_that_the_member_needs() {
+    let (scratch, metrics) = (Scratch::new("files"), free_port());
+    let mut cluster = Cluster::new(&scratch, &["n1"]);
+    cluster.flags.push(format!("--listen-metrics-urls=http://127.0.0.1:{metrics}"));
+    cluster.files_max = Some(170);
+    let mut member = cluster.start(0, &detcd());
+    member.wait_until_ready();
+    let mut client = send(member.client_port, "POST /v3/maintenance/defragment HTTP/1.0\r\n");
+    member.wait_until_ready();
+    let ports = [metrics, member.peer_port].repeat(100);
+    let flood: Vec<TcpStream> = ports.into_iter().map(|port| send(port, "")).collect();
+    client.write_all(b"\r\n").expect("it reads");
+    let answer = read_to_string(client).expect("it answers");
+    assert!(answer.contains(" 200 OK"), "{answer}\n{}", member.log());
+    drop(flood);
+    member.wait_until_ready();
+}
+
+#[test]
+fn a_client_waits_neither_for_a_long_pipeline_nor_for_a_crowd() {
+    let scratch = Scratch::new("turns");
+    let mut member = start(&scratch);
+    let mut hasty = send(member.client_port, "");
+    member.wait_until_ready();
+    // All of it is there at once.
+    member.signal("-STOP");
+    let pipeline = "GET /version HTTP/1.1\r\n\r\n".repeat(1000);
+    hasty.write_all(pipeline.as_bytes()).expect("there is room");
+    let client = send(member.client_port, METRICS);
+    let crowd: Vec<TcpStream> = (0..120).map(|_| send(member.client_port, "")).collect();
+    member.signal("-CONT");
+    let page = read_to_string(client).expect("it answers");
+    assert!(figure(&page, "etcd_network_client_grpc_received_bytes_total") < pipeline.len());
+    assert!(figure(&page, "process_open_fds") < crowd.len());
+}
+
+#[test]
+fn a_refusal_reaches_a_client_that_is_still_sending() {
+    let scratch = Scratch::new("linger");
+    let member = start(&scratch);
+    let answer = read_to_string(post(&member, "/v3/kv/put", &"x".repeat(8 << 20)));
+    assert!(answer.expect("it is not reset").contains("too large"));
+}
+
+#[test]
+fn a_member_that_stops_finishes_its_answers_and_takes_nobody_new() {
+    let scratch = Scratch::new("drain");
+    let mut member = start(&scratch);
+    // The second waits for the lock until the lease of the first has expired.
+    member.post("/v3/lease/grant", r#"{"ID":1,"TTL":4}"#);
+    member.post("/v3/lease/grant", r#"{"ID":2,"TTL":600}"#);
+    member.post("/v3/lock/lock", r#"{"name":"YQ==","lease":1}"#);
+    let second = post(&member, "/v3/lock/lock", r#"{"name":"YQ==","lease":2}"#);
+    let _endless = watch(&member);
+    member.signal("-TERM");
+    let answer = read_to_string(second).expect("it answers");
+    assert!(answer.contains(" 200 OK"), "{answer}");
+    assert!(TcpStream::connect(("127.0.0.1", member.client_port)).is_err());
+    assert!(member.wait_for_its_end().contains("closed etcd server"));
+}
+
+#[test]
+fn a_signal_ends_a_member_that_waits_for_its_quorum() {
+    let scratch = Scratch::new("unready");
+    let mut member = Cluster::new(&scratch, &["n1", "n2"]).start(0, &detcd());
+    member.wait_until_it_says("starting local member");
+    assert_eq!(member.terminate().signal, Some(15));
+    assert!(!member.log().contains("received signal"));
+}

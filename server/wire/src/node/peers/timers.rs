@@ -1,0 +1,88 @@
+//! What is due between members though nobody says anything: dials, keep-alives and timeouts.
+
+use detcd::driver::peers::{Attempt, KEEP_ALIVE_NS, READ_TIMEOUT_NS};
+use detcd::report::{Level, LogLine};
+
+use super::{Around, Connection, Order, PeerConnections, Role};
+
+impl PeerConnections {
+    /// When something is due that nobody wakes the process for.
+    pub fn next_deadline_ns(&self) -> u64 {
+        let of = |connection: &Connection| match &connection.role {
+            Role::Server { .. } => u64::MAX,
+            Role::Writer { spoke_ns, .. } => spoke_ns + KEEP_ALIVE_NS,
+            Role::Client { limit_ns, .. } => *limit_ns,
+            Role::Reader { heard_ns, .. } => heard_ns + READ_TIMEOUT_NS,
+        };
+        let dials = self.delayed.iter().map(|(at, ..)| *at);
+        let has_peers = self.peers.addresses().next().is_some();
+        let probes = has_peers.then(|| self.prober.next_deadline_ns());
+        let all = self.connections.values().map(of).chain(dials).chain(probes);
+        all.min().unwrap_or(u64::MAX)
+    }
+
+    /// Does what is due.
+    pub fn tick(&mut self, around: &mut Around<'_>) {
+        let now_ns = around.now_ns();
+        if self.next_deadline_ns() > now_ns {
+            return;
+        }
+        self.probe(around);
+        let is_due = |(at, ..): &(u64, Attempt, String)| *at <= now_ns;
+        let (due, delayed): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.delayed).into_iter().partition(is_due);
+        self.delayed = delayed;
+        for (_, attempt, url) in due {
+            if self.peers.is_dialing(&attempt) {
+                self.dial(around, attempt, &url);
+            }
+        }
+        let mut silent = Vec::new();
+        for (number, connection) in &mut self.connections {
+            match &mut connection.role {
+                Role::Writer { writer, unsent, spoke_ns, .. }
+                    if *spoke_ns + KEEP_ALIVE_NS <= now_ns =>
+                {
+                    *spoke_ns = now_ns;
+                    if unsent.has_room(connection.output.len()) {
+                        let mut frame = Vec::new();
+                        writer.keep_alive(&mut frame);
+                        unsent.write(&frame, &mut connection.output);
+                        self.touched.insert(*number);
+                    }
+                }
+                Role::Client { limit_ns, .. } if *limit_ns <= now_ns => silent.push(*number),
+                Role::Reader { heard_ns, from, .. } if *heard_ns + READ_TIMEOUT_NS <= now_ns => {
+                    let text = "lost TCP streaming connection with remote peer";
+                    let line = LogLine::new(Level::Warn, text);
+                    let line = line.with("remote-peer-id", from.to_string());
+                    around.orders.push(Order::LogLine(line));
+                    silent.push(*number);
+                }
+                _ => {}
+            }
+        }
+        for number in silent {
+            self.lost(around, number, "context deadline exceeded");
+        }
+    }
+
+    /// Closes accepted connections that have waited for the other end since the last call, without
+    /// a byte passing: idle ones, snapshots that break off, streams that are not read.
+    pub fn close_stalled(&mut self, around: &mut Around<'_>) {
+        let mut stalled = Vec::new();
+        for (number, connection) in &mut self.connections {
+            let waits = match connection.role {
+                Role::Server { is_busy, .. } => !is_busy,
+                Role::Writer { .. } => !connection.output.is_empty(),
+                _ => false,
+            };
+            if std::mem::replace(&mut connection.is_stalling, waits) && waits {
+                stalled.push(*number);
+            }
+        }
+        for number in stalled {
+            self.lost(around, number, "i/o timeout");
+        }
+    }
+}

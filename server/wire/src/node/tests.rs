@@ -1,0 +1,37 @@
+//! What no test of a process gets to see.
+
+use detcd::config::flags::parse;
+use detcd::storage::backend::Cause;
+use detcd::time::{Monotonic, Wall};
+
+use super::*;
+
+#[test]
+fn numbers_of_connections_begin_again_and_skip_those_in_use() {
+    let mut node = Node::new(parse(&[]).unwrap());
+    let accept = |node: &mut Node| {
+        [Port::Peers, Port::Clients(Offer::All)].map(|port| node.accept(port, false))
+    };
+    assert_eq!(accept(&mut node), [1, ids::CONNECTIONS + 1]);
+    (node.last_peer, node.last_client) = (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
+    assert_eq!(accept(&mut node), [2, ids::CONNECTIONS]);
+    assert_eq!(accept(&mut node), [3, ids::CONNECTIONS + 2]);
+}
+
+#[test]
+fn no_job_follows_one_that_failed() {
+    let now = Now { monotonic: Monotonic::from_nanos(1), wall: Wall::from_unix_nanos(1) };
+    let starts_job = |node: &mut Node| {
+        node.disk.snapshot(SnapshotTask::Purge);
+        node.step(now);
+        node.take_orders().iter().any(|order| matches!(order, Order::Log(_)))
+    };
+    let mut node = Node::new(parse(&[]).unwrap());
+    node.opened(Ok(DiskImage::default()), [0; 32], now);
+    assert!(starts_job(&mut node));
+    let source = std::io::ErrorKind::StorageFull.into();
+    let cause = Cause::Io { operation: "write", path: "wal".to_owned(), source };
+    let failure = Failure { message: "failed", exit_code: 1, cause, place: None };
+    node.log_done(Err(failure), Duration::ZERO, now);
+    assert!(!starts_job(&mut node));
+}

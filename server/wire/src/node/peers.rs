@@ -4,6 +4,7 @@
 mod called;
 mod databases;
 mod probing;
+mod reuse;
 mod timers;
 mod writing;
 
@@ -50,7 +51,8 @@ struct Inbound {
 enum Purpose {
     Dial(Attempt),
     Post(u64),
-    Call(CallId, PeerCall),
+    /// With the URL that is asked.
+    Call(CallId, PeerCall, String),
     Probe(Probe),
 }
 
@@ -71,6 +73,8 @@ enum Role {
         /// another matter than how long nobody does.
         answer_ns: Option<u64>,
     },
+    /// A call was answered, and the next one to this URL may follow.
+    Idle { url: String, limit_ns: u64 },
     /// A peer sends messages.
     Reader { from: MemberId, reader: Reader, frames: StreamReader, body: BytesMut, heard_ns: u64 },
 }
@@ -166,7 +170,7 @@ impl PeerConnections {
     pub fn hears(&self, number: u32) -> bool {
         self.connections.get(&number).is_some_and(|connection| match connection.role {
             Role::Server { is_busy, .. } => !is_busy && connection.output.len() < UNREAD_MAX,
-            Role::Writer { .. } | Role::Client { .. } | Role::Reader { .. } => true,
+            _ => true,
         })
     }
 
@@ -313,7 +317,8 @@ impl PeerConnections {
         let mut request = Vec::new();
         peer::request(&mut request, host_of(url), &call);
         let limits = (timeout.as_nanos() as u64, None);
-        self.connect(around, url, Purpose::Call(id, call), (request, None), limits);
+        let purpose = Purpose::Call(id, call, url.to_owned());
+        self.connect(around, url, purpose, (request, None), limits);
     }
 
     fn connect(
@@ -324,11 +329,16 @@ impl PeerConnections {
         (output, database): (Vec<u8>, Option<Outgoing>),
         (patience_ns, answer_ns): (u64, Option<u64>),
     ) {
-        let number = self.next_number(around.last);
+        let idle = purpose.reused_for().and_then(|url| self.idle(url, around.now_ns()));
+        let number = idle.unwrap_or_else(|| self.next_number(around.last));
         let (reader, head, body) = (Reader::of_responses(), None, BytesMut::new());
         let limit_ns = around.now_ns() + patience_ns;
         let role = Role::Client { purpose, reader, head, body, limit_ns, answer_ns };
         self.connections.insert(number, Connection { output, database, role, is_stalling: false });
+        if idle.is_some() {
+            self.touched.insert(number);
+            return;
+        }
         let parsed = Url::parse(url).ok();
         let is_secure =
             parsed.as_ref().is_some_and(|url| matches!(&*url.scheme, "https" | "unixs"));
@@ -356,6 +366,7 @@ impl PeerConnections {
                 Some(Upload::Begun { id, .. }) => drop(self.inbound.remove(&id)),
                 Some(Upload::Unwanted) | None => {}
             },
+            Role::Idle { .. } => {}
             Role::Writer { .. } | Role::Reader { .. } => {
                 self.change(around, |peers, out| peers.broken(number, out));
             }
@@ -368,7 +379,7 @@ impl PeerConnections {
                     self.posted(around, post, Err(None));
                 }
                 (Purpose::Probe(probe), None) => self.probed(around, probe, Err(why)),
-                (Purpose::Call(id, _), None) => {
+                (Purpose::Call(id, ..), None) => {
                     let result = Err(PeerCallError::Unreachable(why.to_owned()));
                     around.inputs.push(Input::PeerCallDone { id, result: Box::new(result) });
                 }
@@ -404,7 +415,7 @@ impl PeerConnections {
                 let result = if status == 204 { Ok(()) } else { Err(refusal) };
                 self.posted(around, number, result);
             }
-            Purpose::Call(id, call) => {
+            Purpose::Call(id, call, _) => {
                 let result = Box::new(peer::read_answer(&call, message));
                 around.inputs.push(Input::PeerCallDone { id, result });
             }
@@ -438,8 +449,8 @@ impl PeerConnections {
                         return Ok(());
                     }
                 }
-                // Who reads says nothing.
-                Role::Writer { .. } => {
+                // Who reads, or was not asked, says nothing.
+                Role::Writer { .. } | Role::Idle { .. } => {
                     input.clear();
                     return Ok(());
                 }
@@ -475,7 +486,7 @@ impl PeerConnections {
                     if !reader.body(input, body).map_err(|error| error.to_string())? {
                         return Ok(());
                     }
-                    let role = self.forget(around, number).map(|connection| connection.role);
+                    let role = self.release(around, number);
                     if let Some(Role::Client { purpose, head: Some(head), body, .. }) = role {
                         let message = Message { head, body: body.freeze() };
                         self.answered(around, purpose, &message);

@@ -91,7 +91,7 @@ impl PeerConnections {
     fn upload(&mut self, number: u32) -> Option<(&mut bool, &mut Option<Upload>)> {
         match &mut self.connections.get_mut(&number)?.role {
             Role::Server { is_busy, upload, .. } => Some((is_busy, upload)),
-            Role::Writer { .. } | Role::Client { .. } | Role::Reader { .. } => None,
+            _ => None,
         }
     }
 

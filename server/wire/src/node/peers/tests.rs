@@ -99,3 +99,26 @@ fn a_snapshot_that_is_being_taken_may_last() {
     side.connections.wrote(connection, 2 * SECOND_NS);
     assert!(!side.has_failed_by(3_600 * SECOND_NS));
 }
+
+#[test]
+fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
+    let mut side = Side::new();
+    let mut renew = |url: &str, connection| {
+        let (told, orders) = side.with(|peers, around| {
+            let call = PeerCall::LeaseKeepAlive(Default::default());
+            peers.call(around, CallId(1), url, call, Duration::from_secs(5));
+            let sent = peers.output(connection, around.disk).map(std::mem::take);
+            assert!(sent.is_some_and(|sent| sent.starts_with(b"POST /leases")));
+            let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+            peers.receive(around, connection, &mut answer.into());
+        });
+        assert!(matches!(&told[..], [Input::PeerCallDone { result, .. }] if result.is_ok()));
+        orders
+    };
+    assert!(matches!(renew("http://a:1", 1)[..], [Order::Connect { .. }]));
+    assert!(renew("http://a:1", 1).is_empty());
+    assert!(matches!(renew("http://b:1", 2)[..], [Order::Connect { .. }]));
+    side.now_ns.set(3 * SECOND_NS);
+    let (_, orders) = side.with(PeerConnections::tick);
+    assert!(matches!(orders[..], [.., Order::Close(1), Order::Close(2)]));
+}

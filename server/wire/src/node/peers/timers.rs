@@ -11,7 +11,7 @@ impl PeerConnections {
         let of = |connection: &Connection| match &connection.role {
             Role::Server { .. } => u64::MAX,
             Role::Writer { spoke_ns, .. } => spoke_ns + KEEP_ALIVE_NS,
-            Role::Client { limit_ns, .. } => *limit_ns,
+            Role::Client { limit_ns, .. } | Role::Idle { limit_ns, .. } => *limit_ns,
             Role::Reader { heard_ns, .. } => heard_ns + READ_TIMEOUT_NS,
         };
         let dials = self.delayed.iter().map(|(at, ..)| *at);
@@ -51,7 +51,11 @@ impl PeerConnections {
                         self.touched.insert(*number);
                     }
                 }
-                Role::Client { limit_ns, .. } if *limit_ns <= now_ns => silent.push(*number),
+                Role::Client { limit_ns, .. } | Role::Idle { limit_ns, .. }
+                    if *limit_ns <= now_ns =>
+                {
+                    silent.push(*number)
+                }
                 Role::Reader { heard_ns, from, .. } if *heard_ns + READ_TIMEOUT_NS <= now_ns => {
                     let text = "lost TCP streaming connection with remote peer";
                     let line = LogLine::new(Level::Warn, text);

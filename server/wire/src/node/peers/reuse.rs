@@ -1,0 +1,43 @@
+//! A follower forwards calls about leases as often as its clients make them. A connection for each
+//! would cost a handshake, and a local port for a minute; so they are kept for the next.
+
+use detcd::member::io::PeerCall;
+
+use super::{Around, PeerConnections, Purpose, Role};
+
+/// Well below the time after which the other end closes an idle connection.
+const IDLE_NS: u64 = 1_000_000_000;
+
+impl Purpose {
+    /// The URL, if this shares its connection with other calls there.
+    pub(super) fn reused_for(&self) -> Option<&str> {
+        match self {
+            Purpose::Call(_, PeerCall::LeaseKeepAlive(_) | PeerCall::LeaseTimeToLive(_), url) => {
+                Some(url)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl PeerConnections {
+    /// A connection that waits for the next call to a URL.
+    pub(super) fn idle(&self, wanted: &str, now_ns: u64) -> Option<u32> {
+        self.connections.iter().find_map(|(number, connection)| match &connection.role {
+            Role::Idle { url, limit_ns } if url == wanted && now_ns < *limit_ns => Some(*number),
+            _ => None,
+        })
+    }
+
+    /// An answer is whole: its connection is kept or closed. Returns what that was until now.
+    pub(super) fn release(&mut self, around: &mut Around<'_>, number: u32) -> Option<Role> {
+        let role = &mut self.connections.get_mut(&number)?.role;
+        if let Role::Client { purpose, head: Some(head), .. } = role
+            && let Some(url) = purpose.reused_for().filter(|_| !head.is_last())
+        {
+            let idle = Role::Idle { url: url.to_owned(), limit_ns: around.now_ns() + IDLE_NS };
+            return Some(std::mem::replace(role, idle));
+        }
+        self.forget(around, number).map(|connection| connection.role)
+    }
+}

@@ -32,6 +32,7 @@ const VARYING: &[(&str, &str)] = &[
     (r#""(dbSize|dbSizeInUse|DbSize|DbSizeInUse)" ?: ?"?\d+"?"#, r#""$1":SIZE"#),
     (r"\b\d+(\.\d+)?(ns|µs|ms|s)\b", "TIME"),
     (r#""TTL":"\d+","grantedTTL""#, r#""TTL":LEFT,"grantedTTL""#),
+    (r#""TTL" : \d+\n"GrantedTTL""#, r#""TTL" : LEFT "GrantedTTL""#),
     (r"\b\d+(\.\d+)? (B|kB|MB)\b", "SIZE"),
     (r"\b\d+%", "SHARE"),
     (r"(eHh4){20,}", "LONG"),

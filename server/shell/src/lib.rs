@@ -6,7 +6,6 @@
 
 mod admission;
 mod arguments;
-mod certificate;
 mod clock;
 mod collector;
 mod discovery;
@@ -17,6 +16,7 @@ mod log;
 mod notify;
 mod process;
 mod profile;
+mod resolver;
 mod rotation;
 mod self_signed;
 mod signatures;

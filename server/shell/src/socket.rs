@@ -1,20 +1,18 @@
 //! Sockets that are read and written as far as they go, and no further.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use detcd::config::url::{Url, behind_scheme};
+use detcd::config::url::Url;
+use detcd_wire::tls::{Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use rustix::net::{self, sockopt};
-use rustls::Connection;
 
-use crate::admission::{Caller, Lookup};
-use crate::certificate::common_name;
-use crate::tls;
+use crate::admission::Caller;
 
 /// A connection reads so much before others have their turn.
 pub const TURN_BYTES: usize = 1 << 20;
@@ -22,8 +20,8 @@ pub const TURN_BYTES: usize = 1 << 20;
 /// A silent connection is asked this often whether it still stands.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Who comes and is not taken yet.
-const BACKLOG: i32 = 1024;
+/// Who comes and is not taken yet: as many as the system allows.
+const BACKLOG: i32 = i32::MAX;
 
 /// What is asked of a connection at once.
 pub const READ_BYTES: usize = 1 << 16;
@@ -47,17 +45,21 @@ impl Listener {
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
         let parsed = Url::parse(url).map_err(|error| io::Error::other(error.to_string()))?;
         let is_secure = matches!(&*parsed.scheme, "https" | "unixs");
-        let Some((host, port)) = parsed.host_port() else {
-            let path = behind_scheme(url);
+        let Some((host, port)) = parsed.host_port().filter(|_| !parsed.is_unix()) else {
+            let path = url.split_once(':').map_or(url, |(_, path)| path);
+            let path = path.strip_prefix("//").unwrap_or(path);
             // What a process before has left behind; nobody listens there any more.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, is_secure });
         };
         let address = resolve(host, port)?;
-        let socket = match shares_port {
-            true => listen_beside_others(address)?,
-            false => TcpListener::bind(address)?,
+        let listen = |address| listen(address, shares_port);
+        // As in Go, the wildcard of either family stands for both, where the machine has both.
+        let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
+        let socket = match address.ip().is_unspecified() {
+            true => listen(both).or_else(|_| listen(address))?,
+            false => listen(address)?,
         };
         Ok(Listener { socket: Listening::Tcp(socket), is_secure })
     }
@@ -69,7 +71,10 @@ impl Listener {
             Listening::Tcp(listener) => {
                 let (stream, address) = listener.accept()?;
                 stream.set_nodelay(true)?;
-                Ok((Stream::Tcp(stream), Some(address)))
+                Ok((
+                    Stream::Tcp(stream),
+                    Some((address.ip().to_canonical(), address.port()).into()),
+                ))
             }
             Listening::Unix(listener) => Ok((Stream::Unix(listener.accept()?.0), None)),
         }
@@ -84,8 +89,8 @@ impl Listener {
     }
 }
 
-/// `--socket-reuse-port`: has to be said of a socket before it has its address.
-fn listen_beside_others(address: SocketAddr) -> io::Result<TcpListener> {
+/// Options have to be set on a socket before it has its address.
+fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
     let family = match address {
         SocketAddr::V4(_) => net::AddressFamily::INET,
         SocketAddr::V6(_) => net::AddressFamily::INET6,
@@ -93,7 +98,10 @@ fn listen_beside_others(address: SocketAddr) -> io::Result<TcpListener> {
     let flags = net::SocketFlags::NONBLOCK | net::SocketFlags::CLOEXEC;
     let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
-    sockopt::set_socket_reuseport(&socket, true)?;
+    sockopt::set_socket_reuseport(&socket, shares_port)?;
+    if address.is_ipv6() {
+        sockopt::set_ipv6_v6only(&socket, false)?;
+    }
     net::bind(&socket, &address)?;
     net::listen(&socket, BACKLOG)?;
     Ok(TcpListener::from_std(socket.into()))
@@ -119,6 +127,13 @@ pub enum Stream {
 }
 
 impl Stream {
+    /// Begins to connect.
+    pub fn connect(address: SocketAddr) -> io::Result<Stream> {
+        let stream = TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        Ok(Stream::Tcp(stream))
+    }
+
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.read(buffer),
@@ -136,7 +151,7 @@ impl Stream {
 
 /// Bytes on their way out. What has gone moves nothing.
 #[derive(Debug, Default)]
-pub struct Outbox {
+struct Outbox {
     bytes: Vec<u8>,
     gone: usize,
 }
@@ -193,7 +208,7 @@ impl Stream {
 #[derive(Debug)]
 pub struct Socket {
     stream: Stream,
-    tls: Option<Box<Connection>>,
+    tls: Option<Box<Session>>,
     /// Who has called and is not let in yet: nobody hears the input.
     pub caller: Option<Box<Caller>>,
     /// What TLS has not sealed yet.
@@ -208,13 +223,17 @@ pub struct Socket {
     is_ending: bool,
     /// The other end has said all.
     pub is_finished: bool,
+    /// The connection was reset, or has timed out.
+    pub is_broken: bool,
+    /// This end has said all, and waits for the other to close.
+    pub is_lingering: bool,
 }
 
 impl Socket {
     /// Watches a connection, which may have TLS.
     pub fn new(
         mut stream: Stream,
-        tls: Option<Connection>,
+        tls: Option<Session>,
         registry: &Registry,
         token: Token,
     ) -> io::Result<Socket> {
@@ -240,14 +259,15 @@ impl Socket {
             may_write: false,
             is_ending: false,
             is_finished: false,
+            is_broken: false,
+            is_lingering: false,
         })
     }
 
     /// The common name in the certificate of the other end, if it has shown one; empty if that has
     /// none.
     pub fn certified_name(&self) -> Option<String> {
-        let certificate = self.tls.as_ref()?.peer_certificates()?.first()?;
-        Some(common_name(certificate).unwrap_or_default())
+        self.tls.as_ref()?.common_name()
     }
 
     /// Lets the caller in once the handshake is over, unless there is something to look up first.
@@ -256,8 +276,7 @@ impl Socket {
         if tls.is_handshaking() || caller.is_waiting {
             return Ok(None);
         }
-        let shown = tls.peer_certificates().and_then(<[_]>::first);
-        let lookup = caller.judge(shown).map_err(io::Error::other)?;
+        let lookup = caller.judge(tls).map_err(io::Error::other)?;
         match lookup {
             Some(_) => caller.is_waiting = true,
             None => self.caller = None,
@@ -269,6 +288,7 @@ impl Socket {
     pub fn wake(&mut self, event: &mio::event::Event) {
         self.may_read |= event.is_readable() || event.is_read_closed() || event.is_error();
         self.may_write |= event.is_writable();
+        self.is_broken |= event.is_error();
         self.is_ending |= event.is_read_closed();
     }
 
@@ -305,12 +325,10 @@ impl Socket {
             self.input.extend_from_slice(received);
             return Ok(());
         };
-        let taken = tls::decrypt(tls, received, &mut self.input);
+        let taken = tls.decrypt(received, &mut self.input);
         if taken.is_err() {
             // The other end is told why, if it still listens.
-            let mut alert = Vec::new();
-            let _ = tls.write_tls(&mut alert);
-            let _ = self.stream.write(&alert);
+            let _ = self.write(&mut Vec::new());
         }
         taken
     }
@@ -323,12 +341,38 @@ impl Socket {
                 self.plain.refill(output);
                 if self.sent.is_empty() {
                     let mut sealed = Vec::new();
-                    tls::encrypt(tls, &mut self.plain, &mut sealed)?;
+                    let taken = tls.encrypt(self.plain.rest(), &mut sealed)?;
+                    self.plain.take(taken);
                     self.sent.refill(&mut sealed);
                 }
             }
         }
         self.stream.fill(&mut self.sent, &mut self.may_write)
+    }
+
+    /// Whether TLS is still being set up.
+    pub fn is_handshaking(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_handshaking())
+    }
+
+    /// Whether TLS has something of its own to send.
+    pub fn wants_write(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.wants_write())
+    }
+
+    /// Says that nothing more comes, once all is written. A socket that is closed while the other
+    /// end still sends is reset, and what it has not delivered is lost; so it stays open.
+    pub fn linger(&mut self) -> io::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            tls.close();
+            self.write(&mut Vec::new())?;
+        }
+        self.is_lingering = !self.has_unsent();
+        match &self.stream {
+            _ if !self.is_lingering => Ok(()),
+            Stream::Tcp(stream) => stream.shutdown(Shutdown::Write),
+            Stream::Unix(stream) => stream.shutdown(Shutdown::Write),
+        }
     }
 
     /// Whether something waits that `write` has taken.

@@ -4,6 +4,7 @@
 
 mod certificates;
 mod conformance;
+mod connections;
 mod ctl;
 mod discovery;
 mod grpc;
@@ -11,6 +12,7 @@ mod member;
 mod membership;
 mod metrics;
 mod migrate;
+mod peer_port;
 mod ports;
 mod settings;
 mod tokens;

@@ -101,12 +101,14 @@ pub struct Cluster {
     names: Vec<String>,
     /// For clients and for peers.
     ports: Vec<(u16, u16)>,
-    scheme: &'static str,
+    pub scheme: &'static str,
     /// Nobody tells members of each other.
     pub is_discovered: bool,
     /// What every member is told besides.
     pub flags: Vec<String>,
     pub environment: Vec<(&'static str, PathBuf)>,
+    /// How many files a member may have open.
+    pub files_max: Option<usize>,
 }
 
 /// A port that no other test gets. It lies below those that the system gives to outgoing
@@ -119,6 +121,14 @@ pub fn free_port() -> u16 {
     let mut ports = (0..PORTS).map(|_| (FIRST + next() % PORTS) as u16);
     // Not tried by listening: a process that is being started would have that socket for a moment.
     ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("one is free")
+}
+
+/// A connection to a port of this machine, on which so much was sent.
+pub fn send(port: u16, bytes: impl AsRef<[u8]>) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is open");
+    stream.write_all(bytes.as_ref()).expect("it reads");
+    stream
 }
 
 /// Says so much at a port of this machine, and hears what is said until the connection ends.
@@ -145,6 +155,7 @@ impl Cluster {
             is_discovered: false,
             flags,
             environment: Vec::new(),
+            files_max: None,
         }
     }
 
@@ -204,11 +215,19 @@ impl Cluster {
         let (client_port, peer_port) = self.ports[place];
         let client_url = format!("{}://127.0.0.1:{client_port}", self.scheme);
         let log = self.directory.join(format!("{}.log", self.names[place]));
-        let child = command(program)
+        let mut command = command(program);
+        if let Some(files) = self.files_max {
+            let mut shell = Command::new("sh");
+            shell.args(["-c", &format!(r#"ulimit -n {files} && exec "$0" "$@""#)]);
+            shell.arg(program).args(command.get_args());
+            command = shell;
+        }
+        let child = command
             .args(self.identity(place))
             .arg(format!("--listen-client-urls={client_url}"))
             .arg(format!("--advertise-client-urls={client_url}"))
             .arg(format!("--listen-peer-urls={}", self.peer_url(place)))
+            .current_dir(&self.directory)
             .args(&self.flags)
             .envs(self.environment.clone())
             .stderr(File::create(&log).expect("a log can be written"))
@@ -317,9 +336,13 @@ impl Member {
         Watch { child, _input: input, lines }
     }
 
-    fn end(&mut self, signal: &str) -> Ended {
+    pub fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
         let _ = Command::new("kill").args([signal, &pid]).status();
+    }
+
+    fn end(&mut self, signal: &str) -> Ended {
+        self.signal(signal);
         let status = self.child.wait().expect("it was started here");
         Ended { signal: status.signal() }
     }

@@ -1,9 +1,14 @@
 //! What a unit file, a configuration file and single flags make of the process.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 
+use detcd::config::CompatVersion;
+use detcd::config::flags::TABLE;
 use regex::Regex;
+use scripts::peers;
 
 use super::member::{Cluster, Member, PATIENCE, Scratch, both_servers, detcd, exchange, free_port};
 
@@ -128,4 +133,57 @@ fn tuning_without_an_effect_is_said_in_the_log() {
     let idle: Vec<&str> = idle.filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(idle, ["backend-batch-limit", "PriorityRequest"]);
     assert!(log.contains("--max-snapshots is deprecated"), "{log}");
+}
+
+#[test]
+fn deprecated_flags_are_warned_of_as_by_etcd() {
+    // This version has the most.
+    let name = "deprecated_flags_are_warned_of_as_by_etcd";
+    let Some(etcd) = peers::tool(name, "etcd", "3.6") else { return };
+    let scratch = Scratch::new("deprecated");
+    let mut cluster = Cluster::new(&scratch, &["n1"]);
+    let flags = TABLE.iter().filter(|flag| flag.is_in(CompatVersion::V3_6));
+    let flags = flags.filter(|flag| flag.name.starts_with("experimental-"));
+    let flags = flags.map(|flag| format!("--{}={}", flag.name, flag.default.replace("0s", "9m")));
+    cluster.flags = flags.chain(["--v2-deprecation=write-only".to_owned()]).collect();
+    let warnings = |mut member: Member| {
+        member.wait_until_it_says("configuring peer listeners");
+        let log = member.log();
+        let texts = log.split('"').filter(|text| text.contains("is deprecated"));
+        texts.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    let theirs = warnings(cluster.start(0, &etcd));
+    assert!(theirs.len() > 10, "{theirs:?}");
+    cluster.flags.push("--compat-version=3.6".to_owned());
+    assert_eq!(warnings(cluster.start(0, &detcd())), theirs);
+}
+
+#[test]
+fn a_unix_url_with_a_port_names_a_file_for_clients_and_peers() {
+    for program in both_servers("a_unix_url_with_a_port_names_a_file_for_clients_and_peers") {
+        let scratch = Scratch::new("unix-peers");
+        let mut cluster = Cluster::new(&scratch, &["n1", "n2"]);
+        cluster.scheme = "unix";
+        for member in &mut cluster.start_all(&[&detcd(), &program]) {
+            member.wait_until_it_says("serving client traffic");
+            for port in [member.client_port, member.peer_port] {
+                assert!(scratch.path(&format!("127.0.0.1:{port}")).exists());
+            }
+        }
+    }
+}
+
+#[test]
+fn the_wildcard_address_stands_for_both_families() {
+    for program in both_servers("the_wildcard_address_stands_for_both_families") {
+        let (scratch, port) = (Scratch::new("wildcard"), free_port());
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags.push(format!("--listen-metrics-urls=http://0.0.0.0:{port}"));
+        let mut member = cluster.start(0, &program);
+        member.wait_until_it_says("serving metrics");
+        for host in ["127.0.0.1", "::1"] {
+            let exists = TcpListener::bind((host, 0)).is_ok();
+            assert_eq!(TcpStream::connect((host, port)).is_ok(), exists, "{program:?} at {host}");
+        }
+    }
 }

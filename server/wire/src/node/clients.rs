@@ -256,8 +256,9 @@ fn note_calls(
     traces: &mut Vec<EndedCall>,
 ) {
     let (started, handled) = client.take_calls();
-    started.into_iter().for_each(|path| metrics.started(path));
-    handled.into_iter().for_each(|call| metrics.handled(call));
+    // The calls of a turn are mostly alike, and the counters are many.
+    started.chunk_by(PartialEq::eq).for_each(|run| metrics.started(run[0], run.len()));
+    handled.chunk_by(PartialEq::eq).for_each(|run| metrics.handled(run[0], run.len()));
     for (handled, traced) in client.take_traced() {
         metrics.took(handled.0, now_ns.saturating_sub(traced.began_ns));
         traces.push(EndedCall { handled, traced, ended_ns: now_ns, client: address });

@@ -124,14 +124,14 @@ impl Metrics {
         metrics
     }
 
-    /// A call began.
-    pub fn started(&mut self, path: &'static str) {
-        *self.started.entry(path).or_default() += 1;
+    /// Calls began.
+    pub fn started(&mut self, path: &'static str, count: usize) {
+        *self.started.entry(path).or_default() += count as u64;
     }
 
-    /// A call ended.
-    pub fn handled(&mut self, call: Handled) {
-        *self.calls.entry(call).or_default() += 1;
+    /// Calls ended.
+    pub fn handled(&mut self, call: Handled, count: usize) {
+        *self.calls.entry(call).or_default() += count as u64;
     }
 
     /// A call took so long.

@@ -94,7 +94,7 @@ pub enum State {
 
 /// A failure over all nights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Standing<'a> {
+pub struct FailureHistory<'a> {
     /// Checker and rule.
     pub signature: &'a str,
     /// What it is tonight.
@@ -113,19 +113,19 @@ pub struct Standing<'a> {
 ///
 /// One that had `r` of `n` seeds is gone once `3 n / r` seeds in a row are without it: had nothing
 /// changed, that would happen once in twenty times (the rule of three).
-pub fn standings(nights: &[Night]) -> Vec<Standing<'_>> {
+pub fn standings(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     let Some(tonight) = nights.last() else { return Vec::new() };
-    let mut all: BTreeMap<&str, Standing<'_>> = BTreeMap::new();
+    let mut all: BTreeMap<&str, FailureHistory<'_>> = BTreeMap::new();
     for night in nights {
         for (signature, failure) in &night.failures {
             let (first, state) = (night.number, State::New);
-            let new = Standing { signature, state, first, last: first, runs: 0, failure };
+            let new = FailureHistory { signature, state, first, last: first, runs: 0, failure };
             let standing = all.entry(signature).or_insert(new);
             standing.runs += failure.runs;
             (standing.last, standing.failure) = (night.number, failure);
         }
     }
-    let mut all: Vec<Standing<'_>> = all.into_values().collect();
+    let mut all: Vec<FailureHistory<'_>> = all.into_values().collect();
     for standing in &mut all {
         standing.state = state(standing, nights, tonight);
     }
@@ -133,7 +133,7 @@ pub fn standings(nights: &[Night]) -> Vec<Standing<'_>> {
     all
 }
 
-fn state(standing: &Standing<'_>, nights: &[Night], tonight: &Night) -> State {
+fn state(standing: &FailureHistory<'_>, nights: &[Night], tonight: &Night) -> State {
     match seeds_missing(standing.signature, nights) {
         Some(0) => return State::Resolved,
         Some(missing) => return State::Silent(missing),
@@ -166,12 +166,12 @@ fn seeds_missing(signature: &str, nights: &[Night]) -> Option<u64> {
 
 impl State {
     /// Whether it fails the night.
-    pub const fn is_news(self) -> bool {
+    pub const fn is_regression(self) -> bool {
         matches!(self, State::New | State::Back)
     }
 
     /// In a word or two.
-    pub fn told(self) -> String {
+    pub fn describe(self) -> String {
         match self {
             State::New => "new".to_owned(),
             State::Back => "back".to_owned(),
@@ -186,7 +186,7 @@ impl State {
 /// The last night in a few words.
 pub fn heading(nights: &[Night]) -> String {
     let number = nights.last().map_or(0, |night| night.number);
-    match standings(nights).iter().filter(|it| it.state.is_news()).count() {
+    match standings(nights).iter().filter(|it| it.state.is_regression()).count() {
         0 if is_blind(nights) => format!("Night {number}: {BLIND}"),
         0 => format!("Night {number}: nothing new"),
         1 => format!("Night {number}: 1 new failure"),
@@ -220,7 +220,7 @@ pub fn markdown(nights: &[Night]) -> String {
             format!("{} to {}", it.first, it.last)
         };
         let needs = &it.failure.needs;
-        let state = it.state.told();
+        let state = it.state.describe();
         let _ = writeln!(text, "| {} | {state} | {nights} | {} | {needs} |", it.signature, it.runs);
     }
     for it in standings.iter().filter(|it| it.last == tonight.number) {
@@ -228,7 +228,7 @@ pub fn markdown(nights: &[Night]) -> String {
         let _ = write!(
             text,
             "\n## {signature} ({})\n\n{}\n\n    {}\n",
-            it.state.told(),
+            it.state.describe(),
             failure.explanation,
             failure.command
         );
@@ -247,8 +247,8 @@ pub fn json(nights: &[Night]) -> String {
     let failures = standings(nights).into_iter().map(|it| {
         serde_json::json!({
             "signature": it.signature,
-            "state": it.state.told(),
-            "fails_the_night": it.state.is_news(),
+            "state": it.state.describe(),
+            "fails_the_night": it.state.is_regression(),
             "first_night": it.first,
             "last_night": it.last,
             "seeds": it.runs,
@@ -266,9 +266,9 @@ pub fn junit(nights: &[Night]) -> String {
     let seeds = nights.last().map_or(0, |night| night.seeds);
     let cases = standings.iter().map(|it| {
         let state = match it.state {
-            state if state.is_news() => junit::State::Failed(&it.failure.explanation),
+            state if state.is_regression() => junit::State::Failed(&it.failure.explanation),
             State::Resolved => junit::State::Passed,
-            _ => junit::State::Skipped(it.state.told()),
+            _ => junit::State::Skipped(it.state.describe()),
         };
         junit::Case { name: it.signature, state, text: &it.failure.command }
     });
@@ -284,8 +284,8 @@ pub fn annotations(nights: &[Night]) -> String {
     let escaped = |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
     let mut text = String::new();
     for it in standings(nights).iter().filter(|it| it.last == tonight) {
-        let kind = if it.state.is_news() { "error" } else { "warning" };
-        let title = escaped(&format!("{} ({})", it.signature, it.state.told()));
+        let kind = if it.state.is_regression() { "error" } else { "warning" };
+        let title = escaped(&format!("{} ({})", it.signature, it.state.describe()));
         let title = title.replace(':', "%3A").replace(',', "%2C");
         let told = escaped(&format!("{}\n{}", it.failure.explanation, it.failure.command));
         let _ = writeln!(text, "::{kind} title={title}::{told}");
@@ -307,7 +307,7 @@ fn failures_by_night(text: &mut String, nights: &[Night]) {
     }
     text.push_str("</tr></thead><tbody>\n");
     for it in standings {
-        let _ = write!(text, "<tr><td>{}<td>{}", escape(it.signature), it.state.told());
+        let _ = write!(text, "<tr><td>{}<td>{}", escape(it.signature), it.state.describe());
         for night in shown {
             let runs = night.failures.get(it.signature).map(|failure| failure.runs);
             // One that failed again alone had no seed of its own.
@@ -362,13 +362,13 @@ fn trend<'a>(label: &'a str, nights: &[Night], mut lines: Vec<Line>) -> Plot<'a>
     }
     let last = nights.len() - 1;
     let step = last.div_ceil(COLUMNS_MAX).max(1);
-    let across = (0..=last).step_by(step);
+    let x_labels = (0..=last).step_by(step);
     Plot {
         label,
-        across: across
+        x_labels: x_labels
             .map(|place| (place as f64 / last as f64, nights[place].number.to_string()))
             .collect(),
-        upwards: vec![(0.0, "0".to_owned()), (1.0, format!("{highest:.2}"))],
+        y_labels: vec![(0.0, "0".to_owned()), (1.0, format!("{highest:.2}"))],
         lines,
         marked: None,
     }
@@ -492,7 +492,7 @@ mod tests {
             [1, 2, 3, 4].map(state),
             [State::New, State::Resolved, State::Resolved, State::Back]
         );
-        assert!(!state(5).is_news());
+        assert!(!state(5).is_regression());
     }
 
     #[test]

@@ -39,12 +39,12 @@ pub struct Outline {
     pub page: Option<String>,
     /// What it became when it was made small, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub small: Option<Small>,
+    pub small: Option<ShrunkRun>,
 }
 
 /// A run that fails as a longer one does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Small {
+pub struct ShrunkRun {
     /// What it takes: `3 members, one fault of the network for 1.2 s, 4 operations`.
     pub needs: String,
     /// Where its scenario is, from where the outline is shown.

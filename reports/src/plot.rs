@@ -15,9 +15,9 @@ pub struct Plot<'a> {
     /// What it shows, for whoever cannot see it.
     pub label: &'a str,
     /// Labels along the horizontal axis.
-    pub across: Vec<(f64, String)>,
+    pub x_labels: Vec<(f64, String)>,
     /// Labels along the vertical axis, each with a line.
-    pub upwards: Vec<(f64, String)>,
+    pub y_labels: Vec<(f64, String)>,
     /// The lines.
     pub lines: Vec<Line>,
     /// A part of the horizontal axis that matters.
@@ -52,7 +52,7 @@ impl Plot<'_> {
             escape(self.label)
         );
         let (left, right) = (MARGIN.0, SIZE.0 - 8.0);
-        for (place, label) in &self.upwards {
+        for (place, label) in &self.y_labels {
             let y = y(*place);
             let _ = writeln!(
                 text,
@@ -89,7 +89,7 @@ impl Plot<'_> {
                 );
             }
         }
-        for (place, label) in &self.across {
+        for (place, label) in &self.x_labels {
             // A label at the end of the axis ends there too.
             let (at, class) = match *place > 0.96 {
                 true => (SIZE.0 - 2.0, " class=\"left\""),
@@ -170,8 +170,8 @@ mod tests {
         let point = |x, y, told: &str| Point { at: (x, y), told: told.to_owned() };
         let plot = Plot {
             label: "how often",
-            across: vec![(0.5, "1 s".to_owned())],
-            upwards: vec![(1.0, "100 %".to_owned())],
+            x_labels: vec![(0.5, "1 s".to_owned())],
+            y_labels: vec![(1.0, "100 %".to_owned())],
             lines: vec![Line {
                 name: "<b>".to_owned(),
                 points: vec![point(0.0, 0.0, ""), point(1.0, 7.0, "all")],

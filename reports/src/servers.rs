@@ -130,11 +130,11 @@ impl Load {
             let point = |(x, y)| Point { at: (x / BINS as f64, y / top), told: String::new() };
             Line { name: server.clone(), points: corners.map(point).collect() }
         };
-        let across = scale.marks().map(|it| (scale.place(it), format!("{} ms", it as f64 / 1e6)));
+        let x_labels = scale.marks().map(|it| (scale.place(it), format!("{} ms", it as f64 / 1e6)));
         Plot {
             label: "latency distribution",
-            across: across.collect(),
-            upwards: vec![(0.0, "0 %".to_owned()), (1.0, format!("{top} %"))],
+            x_labels: x_labels.collect(),
+            y_labels: vec![(0.0, "0 %".to_owned()), (1.0, format!("{top} %"))],
             lines: servers.iter().zip(&shares).map(line).collect(),
             marked: None,
         }

@@ -5,11 +5,11 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-use crate::record::{Call, Mark, Measured, Operation, Outcome, RaftRole, RunRecord, Time};
+use crate::record::{Call, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time};
 
 /// The figures of a run; times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct Measurements {
     /// From the run's fault to the first write that was asked later and succeeded; nothing if there
     /// was no fault, or no such write.
     pub recovers: Option<u64>,
@@ -30,12 +30,12 @@ pub struct Figures {
     pub elections: u64,
 }
 
-impl Figures {
+impl Measurements {
     /// Of a run in which one thing broke, or none.
-    pub fn of(run: &RunRecord) -> Figures {
+    pub fn of(run: &RunRecord) -> Measurements {
         let fault = broken_at(run);
         let until = fault.unwrap_or(Time::NEVER);
-        let mut figures = Figures { events: events(run, until), ..Figures::default() };
+        let mut figures = Measurements { events: events(run, until), ..Measurements::default() };
         let returned = returned(run, until);
         for operation in run.history.operations.iter().filter(|it| succeeded(it)) {
             let took = operation.completed.since(operation.invoked).as_nanos() as u64;
@@ -118,11 +118,11 @@ fn cost(
     run: &RunRecord,
     until: Time,
     requests: usize,
-    counted: fn(&Measured) -> u64,
+    counted: fn(&ResourceSample) -> u64,
 ) -> Option<u64> {
     let asked = run.history.operations.first()?.invoked;
     let lasts = until.min(run.history.ended).since(asked).as_nanos();
-    let mut ends: BTreeMap<usize, (&Measured, &Measured)> = BTreeMap::new();
+    let mut ends: BTreeMap<usize, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
     let within = run.internals.measured.iter().filter(|it| asked <= it.at && it.at < until);
     for measured in within {
         ends.entry(measured.member).or_insert((measured, measured)).1 = measured;
@@ -152,23 +152,23 @@ fn broken_at(run: &RunRecord) -> Option<Time> {
 
 /// Figures of many runs: the middle one, the one below which 95 of 100 are, and the highest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spread {
+pub struct Percentiles {
     /// Half of them are not above it.
-    pub half: u64,
+    pub median: u64,
     /// 95 of 100 are not.
-    pub most: u64,
+    pub p95: u64,
     /// None is.
     pub all: u64,
 }
 
-impl Spread {
+impl Percentiles {
     /// Of some figures, if there are any.
-    pub fn of(mut figures: Vec<u64>) -> Option<Spread> {
+    pub fn of(mut figures: Vec<u64>) -> Option<Percentiles> {
         figures.sort_unstable();
         let last = figures.len().checked_sub(1)?;
         let at =
             |share: usize| figures[(figures.len() * share).div_ceil(100).clamp(1, last + 1) - 1];
-        Some(Spread { half: at(50), most: at(95), all: figures[last] })
+        Some(Percentiles { median: at(50), p95: at(95), all: figures[last] })
     }
 }
 
@@ -186,10 +186,10 @@ mod tests {
         let after = history.put(0, 2_500, "k", "after");
         history.wrote(after, 3_000, 3);
         let mut run = history.run;
-        assert_eq!(Figures::of(&run).recovers, None, "nothing broke");
+        assert_eq!(Measurements::of(&run).recovers, None, "nothing broke");
         let (at, marks) = (ms(2_000), vec![Mark::Ended(0)]);
         run.history.incidents.push(Incident { at, members: vec![0], what: String::new(), marks });
-        let figures = Figures::of(&run);
+        let figures = Measurements::of(&run);
         assert_eq!((figures.recovers, figures.writes), (Some(1_000_000_000), vec![4_000_000]));
     }
 
@@ -212,11 +212,11 @@ mod tests {
         told(1_106, &[2, 3]);
         for (at, sent, syncs) in [(1_000, 10, 0), (2_000, 40, 8)] {
             let at = ms(at);
-            history.run.internals.measured.push(Measured {
+            history.run.internals.measured.push(ResourceSample {
                 at,
                 sent,
                 syncs,
-                ..Measured::default()
+                ..ResourceSample::default()
             });
         }
         history.stops(3_000, &[1], "kill n2");
@@ -228,7 +228,7 @@ mod tests {
         }
         let mut run = history.run;
         run.history.ended = ms(6_000);
-        let figures = Figures::of(&run);
+        let figures = Measurements::of(&run);
         // Who watches later than a write was asked for learns of the past.
         assert_eq!(figures.events, [6_000_000]);
         assert_eq!(figures.returns, Some(320_000_000));
@@ -239,10 +239,10 @@ mod tests {
     #[test]
     fn a_spread_names_figures_that_were_measured() {
         assert_eq!(
-            Spread::of((1..=100).rev().collect()),
-            Some(Spread { half: 50, most: 95, all: 100 })
+            Percentiles::of((1..=100).rev().collect()),
+            Some(Percentiles { median: 50, p95: 95, all: 100 })
         );
-        assert_eq!(Spread::of(vec![7]), Some(Spread { half: 7, most: 7, all: 7 }));
-        assert_eq!(Spread::of(Vec::new()), None);
+        assert_eq!(Percentiles::of(vec![7]), Some(Percentiles { median: 7, p95: 7, all: 7 }));
+        assert_eq!(Percentiles::of(Vec::new()), None);
     }
 }

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{Certainty, Odds, Time};
+use detsim_reports::record::{BranchOutcomes, Certainty, Time};
 
 use crate::language::ast::Branch;
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 
 /// Moments that are looked at first, evenly from the beginning of the run to its failure.
 const MOMENTS: u64 = 10;
@@ -35,7 +35,7 @@ pub type Judge<'a> = dyn FnMut(&[Branch]) -> Option<Vec<bool>> + 'a;
 
 /// Finds out when a failure became certain that showed at a moment, in the time that the judge
 /// has: what there was no time for is missing. `kinds` are those that the run draws.
-pub fn find(signature: &str, at: Time, kinds: &[Chance], judge: &mut Judge<'_>) -> Certainty {
+pub fn find(signature: &str, at: Time, kinds: &[RandomSource], judge: &mut Judge<'_>) -> Certainty {
     let mut search = Search { judge, next: 1 };
     let even: Vec<u64> = (0..=MOMENTS).map(|part| at.0 / MOMENTS * part).collect();
     let mut moments = Vec::new();
@@ -48,7 +48,7 @@ pub fn find(signature: &str, at: Time, kinds: &[Chance], judge: &mut Judge<'_>) 
             break;
         }
         let inside = moments.iter().filter(|odds| (from..=to).contains(&odds.at));
-        let inside: Vec<Odds> = inside.copied().collect();
+        let inside: Vec<BranchOutcomes> = inside.copied().collect();
         match steepest(&inside) {
             Some(nearer) => decided = Some(nearer),
             // It rises evenly in between.
@@ -56,7 +56,8 @@ pub fn find(signature: &str, at: Time, kinds: &[Chance], judge: &mut Judge<'_>) 
         }
     }
     let of_kinds = decided.map(|(from, _)| search.of_kinds(from, kinds)).unwrap_or_default();
-    let names = Chance::ALL.iter().filter(|(_, kind)| kinds.contains(kind)).map(|(name, _)| *name);
+    let names =
+        RandomSource::ALL.iter().filter(|(_, kind)| kinds.contains(kind)).map(|(name, _)| *name);
     let untried =
         names.filter(|name| decided.is_some() && of_kinds.iter().all(|(tried, _)| tried != name));
     let is_open = moments.iter().any(|odds| odds.failed < odds.runs);
@@ -72,7 +73,7 @@ pub fn find(signature: &str, at: Time, kinds: &[Chance], judge: &mut Judge<'_>) 
 }
 
 /// Between which two neighbours the likelihood rises most, if it does by much and not by chance.
-fn steepest(moments: &[Odds]) -> Option<(u64, u64)> {
+fn steepest(moments: &[BranchOutcomes]) -> Option<(u64, u64)> {
     let rises = moments.windows(2).enumerate().filter_map(|(at, pair)| {
         let (before, after) = moments.split_at(at + 1);
         let rise = pair[1].per_mille().saturating_sub(pair[0].per_mille());
@@ -85,8 +86,8 @@ fn steepest(moments: &[Odds]) -> Option<(u64, u64)> {
 
 /// Whether failures are more frequent after a moment than before it, by more than chance would
 /// have it once in a hundred times: two shares are compared, as in a chi-squared test.
-fn is_significant(before: &[Odds], after: &[Odds]) -> bool {
-    let count = |odds: &[Odds]| {
+fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
+    let count = |odds: &[BranchOutcomes]| {
         let failed: u32 = odds.iter().map(|odds| odds.failed).sum();
         let runs: u32 = odds.iter().map(|odds| odds.runs).sum();
         (i128::from(failed), i128::from(runs))
@@ -105,7 +106,7 @@ struct Search<'a, 'b> {
 }
 
 impl Search<'_, '_> {
-    fn branches(&mut self, at: u64, of: &[Chance], many: u32) -> Vec<Branch> {
+    fn branches(&mut self, at: u64, of: &[RandomSource], many: u32) -> Vec<Branch> {
         let first = self.next;
         self.next += u64::from(many);
         let branch = |number| Branch { at: Duration::from_nanos(at), number, of: of.to_vec() };
@@ -114,7 +115,7 @@ impl Search<'_, '_> {
 
     /// Looks at moments so often, while there is time; tells how often it did. What is known of
     /// them already is added to.
-    fn repeat(&mut self, moments: &[u64], rounds: usize, known: &mut Vec<Odds>) -> usize {
+    fn repeat(&mut self, moments: &[u64], rounds: usize, known: &mut Vec<BranchOutcomes>) -> usize {
         for round in 0..rounds {
             let Some(more) = self.odds(moments) else { return round };
             for more in more {
@@ -131,7 +132,7 @@ impl Search<'_, '_> {
     }
 
     /// How likely the failure still was at each of these moments.
-    fn odds(&mut self, moments: &[u64]) -> Option<Vec<Odds>> {
+    fn odds(&mut self, moments: &[u64]) -> Option<Vec<BranchOutcomes>> {
         let branches: Vec<Branch> =
             moments.iter().flat_map(|at| self.branches(*at, &[], BRANCHES)).collect();
         let failed = (self.judge)(&branches)?;
@@ -140,8 +141,8 @@ impl Search<'_, '_> {
     }
 
     /// How likely it was when only one kind of chance was left to itself.
-    fn of_kinds(&mut self, at: u64, kinds: &[Chance]) -> Vec<(String, Odds)> {
-        let known = Chance::ALL.iter().filter(|(_, kind)| kinds.contains(kind));
+    fn of_kinds(&mut self, at: u64, kinds: &[RandomSource]) -> Vec<(String, BranchOutcomes)> {
+        let known = RandomSource::ALL.iter().filter(|(_, kind)| kinds.contains(kind));
         let counted = known.map_while(|(name, kind)| {
             let branches = self.branches(at, &[*kind], BRANCHES_OF_KIND);
             Some(((*name).to_owned(), odds(at, &(self.judge)(&branches)?)))
@@ -150,9 +151,9 @@ impl Search<'_, '_> {
     }
 }
 
-fn odds(at: u64, failed: &[bool]) -> Odds {
+fn odds(at: u64, failed: &[bool]) -> BranchOutcomes {
     let count = failed.iter().filter(|failed| **failed).count();
-    Odds { at, failed: count as u32, runs: failed.len() as u32 }
+    BranchOutcomes { at, failed: count as u32, runs: failed.len() as u32 }
 }
 
 #[cfg(test)]
@@ -168,7 +169,7 @@ mod tests {
             judged += branches.len();
             (judged <= budget).then(|| branches.iter().map(&fails).collect())
         };
-        let kinds = Chance::ALL.map(|(_, kind)| kind);
+        let kinds = RandomSource::ALL.map(|(_, kind)| kind);
         (find("a/b", Time(20 * SECOND), &kinds, &mut judge), judged)
     }
 
@@ -176,8 +177,9 @@ mod tests {
     fn the_moment_and_the_kind_of_chance_are_found() {
         // One message decided it, 7.3 s into the run.
         let decided = Duration::from_millis(7_300);
-        let fails =
-            |branch: &Branch| branch.at >= decided || !branch.kinds().contains(&Chance::Network);
+        let fails = |branch: &Branch| {
+            branch.at >= decided || !branch.kinds().contains(&RandomSource::Network)
+        };
         let (found, _) = found(fails, usize::MAX);
         let (from, to) = found.decided.expect("it was decided at once");
         assert!(from < 7_300_000_000 && 7_300_000_000 <= to && to - from <= NEAR_NS);

@@ -185,7 +185,7 @@ pub enum ClockFault {
 
 /// What a process does that it can be killed at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occasion {
+pub enum CrashTrigger {
     /// A write to a file.
     Write,
     /// A sync of a file or a directory.
@@ -213,7 +213,7 @@ pub struct Trap {
     /// Before or after it.
     pub side: Side,
     /// What.
-    pub occasion: Occasion,
+    pub occasion: CrashTrigger,
     /// The nth time from now, from 1.
     pub count: u32,
     /// Its machine loses power then; otherwise only the process is killed.

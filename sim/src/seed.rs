@@ -15,7 +15,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 /// What chance decides in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Chance {
+pub enum RandomSource {
     /// How long messages take, and which are lost.
     Network,
     /// How long disks take, and what a power loss leaves.
@@ -28,25 +28,25 @@ pub enum Chance {
     Faults,
 }
 
-impl Chance {
+impl RandomSource {
     /// All kinds, as scripts name them.
-    pub const ALL: [(&'static str, Chance); 5] = [
-        ("network", Chance::Network),
-        ("disk", Chance::Disk),
-        ("clocks", Chance::Clocks),
-        ("workload", Chance::Workload),
-        ("faults", Chance::Faults),
+    pub const ALL: [(&'static str, RandomSource); 5] = [
+        ("network", RandomSource::Network),
+        ("disk", RandomSource::Disk),
+        ("clocks", RandomSource::Clocks),
+        ("workload", RandomSource::Workload),
+        ("faults", RandomSource::Faults),
     ];
 
     /// What a stream of this name decides; nothing if it decides what a run consists of, which is
     /// settled before anything happens.
-    fn of(name: &str) -> Option<Chance> {
+    fn of(name: &str) -> Option<RandomSource> {
         Some(match name.split('/').next()? {
-            "network" => Chance::Network,
-            "disk" => Chance::Disk,
-            "member" | "scheduler" => Chance::Clocks,
-            "workload" => Chance::Workload,
-            "nemesis" | "targets" => Chance::Faults,
+            "network" => RandomSource::Network,
+            "disk" => RandomSource::Disk,
+            "member" | "scheduler" => RandomSource::Clocks,
+            "workload" => RandomSource::Workload,
+            "nemesis" | "targets" => RandomSource::Faults,
             _ => return None,
         })
     }
@@ -55,10 +55,10 @@ impl Chance {
 /// For each kind of chance, which branch a run is on; 0 until there is one. A run is on one thread;
 /// only its disks are of a type that could be on another.
 #[derive(Debug, Default)]
-struct Branches([AtomicU64; Chance::ALL.len()]);
+struct Branches([AtomicU64; RandomSource::ALL.len()]);
 
 impl Branches {
-    fn of(&self, kind: Chance) -> u64 {
+    fn of(&self, kind: RandomSource) -> u64 {
         self.0[kind as usize].load(Ordering::Relaxed)
     }
 }
@@ -89,12 +89,12 @@ impl Streams {
         root[8..16].copy_from_slice(&self.seed.to_le_bytes());
         root[16..].copy_from_slice(&fnv_128(name.as_bytes()).to_le_bytes());
         let branches = Arc::clone(&self.branches);
-        Stream::new(root, Chance::of(name).map(|chance| (branches, chance)))
+        Stream::new(root, RandomSource::of(name).map(|chance| (branches, chance)))
     }
 
     /// From now on, all streams of these kinds draw otherwise, those that were begun too. Another
     /// number, or another number before it, leads elsewhere.
-    pub fn branch(&self, number: u64, kinds: &[Chance]) {
+    pub fn branch(&self, number: u64, kinds: &[RandomSource]) {
         for kind in kinds {
             let path = [self.branches.of(*kind).to_le_bytes(), number.to_le_bytes()].concat();
             let next = (fnv_128(&path) as u64).max(1);
@@ -112,11 +112,11 @@ pub struct Stream {
     /// The branch that it draws from.
     branch: u64,
     /// What it decides, and which branch that is on.
-    chance: Option<(Arc<Branches>, Chance)>,
+    chance: Option<(Arc<Branches>, RandomSource)>,
 }
 
 impl Stream {
-    fn new(root: [u8; 32], chance: Option<(Arc<Branches>, Chance)>) -> Stream {
+    fn new(root: [u8; 32], chance: Option<(Arc<Branches>, RandomSource)>) -> Stream {
         let mut stream = Stream { rng: ChaCha8Rng::from_seed(root), root, branch: 0, chance };
         stream.follow();
         stream
@@ -301,9 +301,9 @@ mod tests {
                 .collect::<Vec<bool>>()
         };
         assert_eq!(same(), [true, true, true]);
-        streams.branch(1, &[Chance::Network]);
+        streams.branch(1, &[RandomSource::Network]);
         assert_eq!(same(), [false, true, true]);
-        streams.branch(1, &Chance::ALL.map(|(_, kind)| kind));
+        streams.branch(1, &RandomSource::ALL.map(|(_, kind)| kind));
         assert_eq!(same(), [false, false, true]);
     }
 
@@ -313,7 +313,7 @@ mod tests {
             let streams = Streams::new(7);
             let mut begun = streams.stream("network");
             let mut split = begun.split();
-            numbers.iter().for_each(|number| streams.branch(*number, &[Chance::Network]));
+            numbers.iter().for_each(|number| streams.branch(*number, &[RandomSource::Network]));
             let later = streams.stream("network").next_u64();
             assert_eq!(begun.next_u64(), later, "streams begin anew");
             (later, split.next_u64())

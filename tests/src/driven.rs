@@ -173,7 +173,7 @@ impl Driven {
     /// Ends it in good order: all that it wrote is on the disk.
     pub(crate) fn stop(mut self) {
         self.rest();
-        self.queue.wind_up();
+        self.queue.begin_shutdown();
         self.work().unwrap();
         self.log.close().unwrap();
     }

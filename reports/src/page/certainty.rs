@@ -34,8 +34,8 @@ fn plot(found: &Certainty) -> String {
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
     Plot {
         label: "share of failing branches, by branch time",
-        across: quarters.map(|at| (place(at), format!("{} s", seconds(at, 1)))).collect(),
-        upwards: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
+        x_labels: quarters.map(|at| (place(at), format!("{} s", seconds(at, 1)))).collect(),
+        y_labels: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
             .map(|(place, label)| (place, label.to_owned()))
             .to_vec(),
         lines: vec![Line { name: String::new(), points: points.collect() }],

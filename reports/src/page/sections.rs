@@ -103,7 +103,7 @@ pub fn event(text: &mut String, event: &Event) {
         event.topic.name(),
         event.from,
         seconds(event.from, 3),
-        escape(&event.told())
+        escape(&event.describe())
     );
 }
 

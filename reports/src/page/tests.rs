@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::record::{Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, Severity};
-use crate::story::{Lives, State};
+use crate::story::{MemberTimelines, State};
 use crate::tests::{History, healthy, ms, stale_read};
 
 /// What the page's script is given.
@@ -14,7 +14,7 @@ fn view(page: &str) -> serde_json::Value {
 }
 
 fn band_texts(run: &RunRecord) -> Vec<(String, Option<u64>, String)> {
-    let lives = Lives::of(run);
+    let lives = MemberTimelines::of(run);
     let bands = crate::story::bands(run, &lives);
     bands.into_iter().map(|it| (it.what, it.to.map(|to| to / 1_000_000), it.ended_by)).collect()
 }
@@ -124,7 +124,7 @@ fn a_run_without_findings_says_so() {
 
 #[test]
 fn members_live_through_elections_and_restarts() {
-    let lives = Lives::of(&stale_read());
+    let lives = MemberTimelines::of(&stale_read());
     let shown = |member: usize| -> Vec<(u64, State, u64)> {
         lives.0[member].iter().map(|it| (it.from / 1_000_000, it.state, it.term)).collect()
     };
@@ -224,7 +224,7 @@ fn a_member_that_is_asked_to_restart_comes_back() {
     history.stops(20, &[0], "n1 exits code=0");
     history.starts(20, &[0], "start n1");
     history.incident(30, &[], "heal");
-    let lives = Lives::of(&history.run);
+    let lives = MemberTimelines::of(&history.run);
     assert!(lives.0[0].iter().all(|it| it.state == State::Up));
     assert_eq!(band_texts(&history.run).len(), 1);
 }

@@ -12,12 +12,12 @@ pub struct Certainty {
     #[serde(default)]
     pub at: u64,
     /// From each of these moments on, in their order.
-    pub moments: Vec<Odds>,
+    pub moments: Vec<BranchOutcomes>,
     /// Between which two of them its likelihood rose most; nothing if it never rose by much.
     pub decided: Option<(u64, u64)>,
     /// From the first of the two on, with one kind of chance left to itself and all others as they
     /// were.
-    pub kinds: Vec<(String, Odds)>,
+    pub kinds: Vec<(String, BranchOutcomes)>,
     /// Kinds that there was no time for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub untried: Vec<String>,
@@ -25,7 +25,7 @@ pub struct Certainty {
 
 /// How many branches from a moment fail alike.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Odds {
+pub struct BranchOutcomes {
     /// The moment, in nanoseconds since the run's beginning.
     pub at: u64,
     /// So many of them.
@@ -34,7 +34,7 @@ pub struct Odds {
     pub runs: u32,
 }
 
-impl Odds {
+impl BranchOutcomes {
     /// In thousandths; none of none are none.
     pub const fn per_mille(self) -> u32 {
         self.failed * 1_000 / if self.runs == 0 { 1 } else { self.runs }

@@ -144,7 +144,7 @@ pub struct Restored {
 
 /// A spell without faults in the middle of a run, at the end of which the cluster had converged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Calm {
+pub struct QuietPeriod {
     /// When the last fault before it ended.
     pub healed: Time,
     /// When it ended.
@@ -185,7 +185,7 @@ pub struct History {
     pub unended: Vec<(u32, Effect)>,
     /// Spells without faults before the last one, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub calm: Vec<Calm>,
+    pub calm: Vec<QuietPeriod>,
     /// When the last fault ended, if there was one.
     pub healed: Option<Time>,
     /// Members that must serve again after `healed`: those that run, are voters, and have intact

@@ -244,7 +244,7 @@ pub struct Ready {
 
 /// A member's log in memory, and what bounds it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogFigures {
+pub struct LogStats {
     /// The index that it follows.
     pub base: u64,
     /// Its last index.
@@ -268,7 +268,7 @@ pub struct LogFigures {
 
 /// What a member keeps on its disk beside its database, as its last purge has left it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FileFigures {
+pub struct FileStats {
     /// Purges that were asked for since the process began.
     pub asked: u64,
     /// Those that are done.
@@ -285,7 +285,7 @@ pub struct FileFigures {
 
 /// What a member keeps in memory, recorded about once a second, with what the world counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Measured {
+pub struct ResourceSample {
     /// When.
     pub at: Time,
     /// The cluster's identity.
@@ -295,7 +295,7 @@ pub struct Measured {
     /// How many times its process was started before.
     pub incarnation: u32,
     /// Its log in memory.
-    pub log: LogFigures,
+    pub log: LogStats,
     /// Watch streams that it has, and those that clients have.
     pub streams: (u64, u64),
     /// Watchers that it has, and those that clients were told are there.
@@ -320,7 +320,7 @@ pub struct Measured {
     pub clock_ms: u64,
     /// What is on its disk, if it keeps a database there.
     #[serde(default)]
-    pub files: Option<FileFigures>,
+    pub files: Option<FileStats>,
     /// `--max-snapshots` and `--max-wals`.
     #[serde(default)]
     pub files_max: (u64, u64),
@@ -362,7 +362,7 @@ pub struct Internals {
     pub samples: Vec<Sample>,
     /// What members keep in memory, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub measured: Vec<Measured>,
+    pub measured: Vec<ResourceSample>,
     /// Repairs of torn logs, in order.
     #[serde(default)]
     pub repairs: Vec<Repair>,

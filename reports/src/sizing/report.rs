@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::{Figures, Spread};
+use super::{Measurements, Percentiles};
 use crate::html::{document, escape, seconds};
 use crate::plot::{Line, Plot, Point, Scale};
 
@@ -41,7 +41,7 @@ pub struct Run {
     /// Its seed.
     pub seed: u64,
     /// What was measured.
-    pub figures: Figures,
+    pub figures: Measurements,
 }
 
 impl Run {
@@ -103,14 +103,14 @@ fn show_time(time: Duration) -> String {
 
 impl Setting {
     /// In words.
-    pub fn told(self) -> String {
+    pub fn describe(self) -> String {
         let (election, heartbeat) = (show_time(self.election), show_time(self.heartbeat));
         format!("election timeout {election}, heartbeats every {heartbeat}")
     }
 }
 
 /// Something that all runs of a setting measured.
-type Measure = (&'static str, Unit, fn(&Figures) -> &[u64]);
+type Measure = (&'static str, Unit, fn(&Measurements) -> &[u64]);
 
 const REQUESTS: [Measure; 3] = [
     ("a write", Unit::Nanoseconds, |it| &it.writes),
@@ -157,7 +157,7 @@ impl Report {
         self.of(setting).map(|run| run.figures.elections).sum()
     }
 
-    fn told_elections(&self, setting: usize) -> String {
+    fn describe_elections(&self, setting: usize) -> String {
         let many = self.of(setting).count();
         let calm = show_time(self.calm);
         format!(
@@ -173,18 +173,18 @@ impl Report {
             let _ = writeln!(
                 text,
                 "\n{:<56}{:>11}{:>13}{:>11}",
-                setting.told(),
+                setting.describe(),
                 "median",
                 "p95",
                 "max"
             );
             for row in self.rows(place) {
                 let cells = row.cells();
-                if let Some([half, most, all]) = cells {
-                    let _ = writeln!(text, "  {:<54}{half:>11}{most:>13}{all:>11}", row.what);
+                if let Some([median, p95, all]) = cells {
+                    let _ = writeln!(text, "  {:<54}{median:>11}{p95:>13}{all:>11}", row.what);
                 }
             }
-            let _ = writeln!(text, "  {}", self.told_elections(place));
+            let _ = writeln!(text, "  {}", self.describe_elections(place));
         }
         if let Some(advice) = self.advice() {
             let _ = writeln!(text, "\n{advice}");
@@ -222,11 +222,11 @@ impl Report {
         let fault = &self.faults.first()?.told;
         let outage = |place: usize| {
             let after = self.after(place, 0).into_iter().flatten().collect();
-            Spread::of(after).map(|spread| spread.half)
+            Percentiles::of(after).map(|spread| spread.median)
         };
         let messages = |place: usize| {
             let many = self.of(place).filter_map(|run| run.figures.messages).collect();
-            Spread::of(many).map(|spread| spread.half)
+            Percentiles::of(many).map(|spread| spread.median)
         };
         let quiet = (0..self.settings.len()).filter(|place| self.elections(*place) == 0);
         let best = quiet.filter_map(|place| Some((outage(place)?, place))).min();
@@ -237,7 +237,7 @@ impl Report {
                     .to_owned(),
             );
         };
-        let setting = self.settings[best].told();
+        let setting = self.settings[best].describe();
         let calm = self.calm * self.of(best).count() as u32;
         // The rule of three.
         let rare = show_time(Duration::from_secs(calm.as_secs() / 3));
@@ -256,7 +256,7 @@ impl Report {
                 text,
                 " It costs {} peer messages per request; {} would cost {}.",
                 Unit::Milli.show(costs),
-                self.settings[other].told(),
+                self.settings[other].describe(),
                 Unit::Milli.show(least)
             );
         }
@@ -282,7 +282,7 @@ impl Report {
         }
         body.push_str("<section>\n<h2>Without a fault</h2>\n<ul>\n");
         for (place, setting) in self.settings.iter().enumerate() {
-            let (setting, elections) = (setting.told(), self.told_elections(place));
+            let (setting, elections) = (setting.describe(), self.describe_elections(place));
             let _ = writeln!(body, "<li>{setting}: {elections}");
         }
         body.push_str("</ul>\n</section>\n</main>\n");
@@ -302,11 +302,11 @@ impl Report {
             escape(&first.what)
         );
         for (setting, row) in self.settings.iter().zip(rows) {
-            let [half, most, all] = row.cells().unwrap_or_default();
+            let [median, p95, all] = row.cells().unwrap_or_default();
             let _ = writeln!(
                 text,
-                "<tr><td>{}<td class=\"n\">{half}<td class=\"n\">{most}<td class=\"n\">{all}</tr>",
-                setting.told()
+                "<tr><td>{}<td class=\"n\">{median}<td class=\"n\">{p95}<td class=\"n\">{all}</tr>",
+                setting.describe()
             );
         }
         let _ = writeln!(text, "</tbody></table>\n{}</section>", self.curves(rows));
@@ -331,14 +331,14 @@ impl Report {
                 at: (scale.place(value), share),
                 told: String::new(),
             });
-            Line { name: setting.told(), points: points.collect() }
+            Line { name: setting.describe(), points: points.collect() }
         };
         let unit = rows[0].unit;
-        let across = scale.marks().map(|value| (scale.place(value), unit.show(value)));
+        let x_labels = scale.marks().map(|value| (scale.place(value), unit.show(value)));
         Plot {
             label: &rows[0].what,
-            across: across.collect(),
-            upwards: [(0.0, "0 %"), (0.5, "50 %"), (0.95, "95 %")]
+            x_labels: x_labels.collect(),
+            y_labels: [(0.0, "0 %"), (0.5, "50 %"), (0.95, "95 %")]
                 .map(|(place, label)| (place, label.to_owned()))
                 .to_vec(),
             lines: self.settings.iter().zip(rows).map(line).collect(),
@@ -353,13 +353,13 @@ impl Row {
     fn cells(&self) -> Option<[String; 3]> {
         // What never came about is above all figures.
         let never = std::iter::repeat_n(u64::MAX, self.never);
-        let Spread { half, most, all } =
-            Spread::of(self.values.iter().copied().chain(never).collect())?;
+        let Percentiles { median, p95, all } =
+            Percentiles::of(self.values.iter().copied().chain(never).collect())?;
         let show = |value| match value {
             u64::MAX => "never".to_owned(),
             value => self.unit.show(value),
         };
-        Some([half, most, all].map(show))
+        Some([median, p95, all].map(show))
     }
 }
 
@@ -380,13 +380,13 @@ mod tests {
         for (setting, fault) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
             for seed in 1..=10 {
                 let is_first = setting == 0 && seed == 1;
-                let figures = Figures {
+                let figures = Measurements {
                     recovers: Some((setting as u64 + 1) * 500 * MS + seed * MS),
                     returns: (fault == 1 && seed < 10).then_some(40 * MS),
                     writes: vec![3 * MS, 4 * MS],
                     messages: Some(3_000 - 1_000 * setting as u64),
                     elections: if is_first { needless } else { 0 },
-                    ..Figures::default()
+                    ..Measurements::default()
                 };
                 runs.push(Run { setting, fault, seed, figures });
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::lives::Lives;
+use super::timelines::MemberTimelines;
 use crate::record::{Effect, Fault, FaultKind, Incident, Mark, RunRecord};
 
 /// A fault from its beginning to its end.
@@ -27,7 +27,7 @@ pub struct Band {
 }
 
 /// Faults of a run in the order of their beginnings.
-pub fn bands(run: &RunRecord, lives: &Lives) -> Vec<Band> {
+pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
     let mut bands = Vec::new();
     // Places of the bands of faults that last.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
@@ -80,7 +80,7 @@ fn band(position: usize, incident: &Incident, fault: &Fault) -> Band {
 }
 
 /// Processes that ended, until all of them run again.
-fn down(position: usize, incident: &Incident, lives: &Lives) -> Option<Band> {
+fn down(position: usize, incident: &Incident, lives: &MemberTimelines) -> Option<Band> {
     let ended = |mark: &Mark| match mark {
         Mark::Ended(place) => Some(*place),
         _ => None,

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::{Event, Story};
 use crate::html::seconds;
-use crate::record::{Certainty, Odds, RunRecord};
+use crate::record::{BranchOutcomes, Certainty, RunRecord};
 
 /// What each kind of chance decides.
 const KINDS: [(&str, &str); 5] = [
@@ -28,13 +28,13 @@ pub fn meaning(kind: &str) -> &'static str {
 }
 
 /// `3 of 8`.
-pub fn share(odds: Odds) -> String {
+pub fn share(odds: BranchOutcomes) -> String {
     format!("{} of {}", odds.failed, odds.runs)
 }
 
 /// From when on the failure was certain, and what decided that.
 pub fn verdict(certainty: &Certainty) -> Vec<String> {
-    let at = |odds: Odds| format!("{} s", seconds(odds.at, 3));
+    let at = |odds: BranchOutcomes| format!("{} s", seconds(odds.at, 3));
     let find = |at: u64| certainty.moments.iter().find(|odds| odds.at == at).copied();
     let Some(from) = certainty.certain_from().and_then(find) else {
         return vec!["It never became certain: the last requests and faults decided it.".into()];
@@ -84,7 +84,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
 }
 
 /// Which kind of chance mattered: left to itself alone, the failure stays away.
-fn decisive(certainty: &Certainty, before: Odds) -> Option<String> {
+fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
     let least = certainty.kinds.iter().min_by_key(|(_, odds)| odds.per_mille())?;
     let most = certainty.kinds.iter().map(|(_, odds)| odds.per_mille()).max()?;
     let (kind, odds) = least;
@@ -154,7 +154,7 @@ pub fn tell(run: &RunRecord) -> String {
     if !around.is_empty() {
         text.push_str("\n  what happened around that moment\n");
         for event in around {
-            let _ = writeln!(text, "  {:>11} s  {}", seconds(event.from, 3), event.told());
+            let _ = writeln!(text, "  {:>11} s  {}", seconds(event.from, 3), event.describe());
         }
     }
     text
@@ -165,11 +165,11 @@ mod tests {
     use super::*;
     use crate::tests::stale_read;
 
-    fn odds(at_ms: u64, failed: u32, runs: u32) -> Odds {
-        Odds { at: at_ms * 1_000_000, failed, runs }
+    fn odds(at_ms: u64, failed: u32, runs: u32) -> BranchOutcomes {
+        BranchOutcomes { at: at_ms * 1_000_000, failed, runs }
     }
 
-    fn of(moments: &[Odds], kinds: &[(&str, Odds)]) -> Certainty {
+    fn of(moments: &[BranchOutcomes], kinds: &[(&str, BranchOutcomes)]) -> Certainty {
         let decided =
             moments.windows(2).max_by_key(|it| it[1].per_mille().saturating_sub(it[0].per_mille()));
         Certainty {

@@ -59,10 +59,11 @@ fn later(text: &mut String, [one, other]: [&[Event]; 2], from: u64) {
             }
         };
         let is_same = left_at.abs_diff(right_at) < SAME_NS
-            && left.peek().map(|event| event.told()) == right.peek().map(|event| event.told());
+            && left.peek().map(|event| event.describe())
+                == right.peek().map(|event| event.describe());
         let one = if is_same || left_at <= right_at { left.next() } else { None };
         let other = if is_same || one.is_none() { right.next() } else { None };
-        let told = |event: Option<&Event>| event.map_or_else(String::new, Event::told);
+        let told = |event: Option<&Event>| event.map_or_else(String::new, Event::describe);
         row(text, &format!("{} s", seconds(left_at.min(right_at), 3)), &told(one), &told(other));
     }
     let more = left.count() + right.count();

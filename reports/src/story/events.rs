@@ -2,8 +2,8 @@
 //! begin and cease to serve. Each in one line that can be read without the others.
 
 use super::bands::Band;
-use super::lives::{Lives, Segment, State};
 use super::service::Service;
+use super::timelines::{MemberTimelines, Segment, State};
 use crate::names::Names;
 use crate::record::{Body, Call, Mark, Operation, Outcome, RunRecord};
 
@@ -148,7 +148,7 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
 }
 
 /// Who was elected, and who went on believing to lead.
-pub fn elections(run: &RunRecord, lives: &Lives) -> Vec<Event> {
+pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
     let leads = |it: &&Segment| it.state == State::Leader;
     let mut events = Vec::new();
     for (place, life) in lives.0.iter().enumerate() {

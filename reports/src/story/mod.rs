@@ -9,7 +9,6 @@ mod bands;
 pub mod certainty;
 pub mod compare;
 mod events;
-mod lives;
 pub mod moments;
 mod needs;
 mod rules;
@@ -17,6 +16,7 @@ mod service;
 mod terminal;
 #[cfg(test)]
 mod tests;
+mod timelines;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -28,11 +28,11 @@ use crate::words;
 
 pub use bands::{Band, bands};
 pub use events::{Event, Topic};
-pub use lives::{Lives, Segment, State};
 pub use needs::needs;
 pub use rules::{Rule, rules};
 pub use service::{Service, services};
 pub use terminal::tell;
+pub use timelines::{MemberTimelines, Segment, State};
 
 /// Lines of a story.
 pub const LINES_MAX: usize = 10;
@@ -49,7 +49,7 @@ pub struct Story {
     /// How much more did, after and before.
     pub left_out: usize,
     /// What each member was when.
-    pub lives: Lives,
+    pub lives: MemberTimelines,
     /// Faults.
     pub bands: Vec<Band>,
     /// Who served clients when.
@@ -62,7 +62,7 @@ impl Story {
     /// Of a run.
     pub fn of(run: &RunRecord) -> Story {
         let names = Names::of(run);
-        let lives = Lives::of(run);
+        let lives = MemberTimelines::of(run);
         let bands = bands(run, &lives);
         let services = services(run, &lives);
         let mut events = events::faults(&bands);
@@ -90,7 +90,7 @@ impl Story {
         let mut text = String::new();
         for event in &self.lines {
             let mark = if event.topic == Topic::Finding { '!' } else { ' ' };
-            let _ = writeln!(text, "{mark}{:>9} s  {}", seconds(event.from, 3), event.told());
+            let _ = writeln!(text, "{mark}{:>9} s  {}", seconds(event.from, 3), event.describe());
         }
         text
     }
@@ -104,7 +104,7 @@ impl Event {
     }
 
     /// What happened and how long it lasted.
-    pub fn told(&self) -> String {
+    pub fn describe(&self) -> String {
         match self.to {
             None if self.topic == Topic::Finding => self.text.clone(),
             None if self.topic == Topic::Process => format!("{}, permanently", self.text),

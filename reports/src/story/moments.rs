@@ -1,7 +1,7 @@
 //! Everything that clients, faults and members did, as lines with their times: for whoever compares
 //! runs or looks for something in them.
 
-use super::{Lives, State};
+use super::{MemberTimelines, State};
 use crate::names::Names;
 use crate::record::{Finding, Outcome, RunRecord};
 use crate::words;
@@ -28,7 +28,7 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     }
     let incidents = run.history.incidents.iter();
     moments.extend(incidents.map(|it| (it.at.0, names.tell(&words::incident(it)).into_owned())));
-    for (place, life) in Lives::of(run).0.iter().enumerate() {
+    for (place, life) in MemberTimelines::of(run).0.iter().enumerate() {
         let told =
             |state: State, term: u64| format!("{} {} in term {term}", member(place), state.verb());
         moments.extend(life.iter().map(|it| (it.from, told(it.state, it.term))));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Band, Lives, State, bands};
+use super::{Band, MemberTimelines, State, bands};
 use crate::html::seconds;
 use crate::record::RunRecord;
 
@@ -18,7 +18,7 @@ const WORDS: [(&str, &str, &str); 6] = [
 
 /// `3 members, one fault of the network for 1.2 s, 4 operations`.
 pub fn needs(run: &RunRecord) -> String {
-    let lives = Lives::of(run);
+    let lives = MemberTimelines::of(run);
     let ran = lives.0.iter().filter(|life| life.iter().any(|it| it.state != State::Down)).count();
     let mut parts = vec![count(ran as u64, "member", "members")];
     let bands = bands(run, &lives);

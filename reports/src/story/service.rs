@@ -2,7 +2,7 @@
 //! and does not while requests wait. Only requests that need the cluster count, for a member
 //! without one still reads what it has.
 
-use super::lives::{Lives, State};
+use super::timelines::{MemberTimelines, State};
 use crate::record::{Call, Operation, Outcome, RunRecord};
 
 /// A request that waits this long is not served meanwhile, in nanoseconds.
@@ -20,7 +20,7 @@ pub struct Service {
 }
 
 /// By member's place. Between two stretches its process does not run, or nobody asked it.
-pub fn services(run: &RunRecord, lives: &Lives) -> Vec<Vec<Service>> {
+pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
     let mut asked: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
     for operation in run.history.operations.iter().filter(|it| needs_the_cluster(&it.call)) {
         if let Some(of_member) = asked.get_mut(operation.member) {
@@ -49,7 +49,7 @@ fn answers(asked: &[&Operation]) -> Vec<u64> {
 }
 
 /// When a member's process runs.
-fn running(lives: &Lives, place: usize) -> Vec<(u64, u64)> {
+fn running(lives: &MemberTimelines, place: usize) -> Vec<(u64, u64)> {
     let mut running: Vec<(u64, u64)> = Vec::new();
     for segment in lives.0.get(place).into_iter().flatten() {
         match running.last_mut() {
@@ -121,7 +121,7 @@ mod tests {
     use crate::tests::{History, ms};
 
     fn shown(history: &History) -> Vec<(u64, u64, bool)> {
-        let services = services(&history.run, &Lives::of(&history.run));
+        let services = services(&history.run, &MemberTimelines::of(&history.run));
         let shown = |it: &Service| (it.from / 1_000_000, it.to / 1_000_000, it.is_served);
         services[0].iter().map(shown).collect()
     }

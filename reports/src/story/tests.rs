@@ -5,7 +5,7 @@ use crate::record::{FaultKind, Mark, RaftRole, Severity};
 use crate::tests::{History, healthy, ms, stale_read};
 
 fn told(run: &RunRecord) -> Vec<String> {
-    let line = |event: &Event| format!("{} {}", event.from / 1_000_000, event.told());
+    let line = |event: &Event| format!("{} {}", event.from / 1_000_000, event.describe());
     Story::of(run).lines.iter().map(line).collect()
 }
 

@@ -1,8 +1,8 @@
 //! The page of many runs: what came of them, failures grouped by signature with links to their
 //! pages, a line for each scenario with a cell for each seed, and the runs that cost most.
 
-pub mod asked;
-pub mod resemblance;
+pub mod correlation;
+pub mod requests;
 pub mod swarm;
 
 use std::collections::{BTreeMap, BTreeSet};

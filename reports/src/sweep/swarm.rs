@@ -6,15 +6,15 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use super::asked::{Asked, Table};
-use super::{body, counts, resemblance};
+use super::requests::{RequestCoverage, Table};
+use super::{body, correlation, counts};
 use crate::html::{document, escape, grouped};
 use crate::outline::Outline;
 use crate::record::Verdict;
 
 /// A seed that is done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Swept {
+pub struct SeedResult {
     /// Its run.
     pub outline: Outline,
     /// What was drawn, by name: `nemesis kill`.
@@ -32,7 +32,7 @@ pub struct Swept {
 
 /// Something that a sweep should reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Aim<'a> {
+pub struct CoverageGoal<'a> {
     /// Its name.
     pub name: &'a str,
     /// What happens then.
@@ -41,32 +41,35 @@ pub struct Aim<'a> {
 
 /// What a sweep could reach.
 #[derive(Clone, Debug, Default)]
-pub struct Aims<'a> {
+pub struct CoverageGoals<'a> {
     /// Goals, in their order.
-    pub goals: Vec<Aim<'a>>,
+    pub goals: Vec<CoverageGoal<'a>>,
     /// Requests, and how each can end.
     pub asked: Table<'a>,
 }
 
 /// What their clients asked.
-fn asked(runs: &[Swept]) -> Asked {
-    let mut asked = Asked::default();
+fn asked(runs: &[SeedResult]) -> RequestCoverage {
+    let mut asked = RequestCoverage::default();
     runs.iter().for_each(|run| asked.add(&run.outline, &run.requests));
     asked
 }
 
 /// How many runs reached each goal, in the goals' order.
-pub fn reached<'a>(runs: &[Swept], aims: &[Aim<'a>]) -> Vec<(Aim<'a>, u64)> {
+pub fn reached<'a>(
+    runs: &[SeedResult],
+    coverage: &[CoverageGoal<'a>],
+) -> Vec<(CoverageGoal<'a>, u64)> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for name in runs.iter().flat_map(|run| &run.goals) {
         *counts.entry(name).or_default() += 1;
     }
-    let count = |aim: &Aim<'_>| counts.get(aim.name).copied().unwrap_or(0);
-    aims.iter().map(|aim| (*aim, count(aim))).collect()
+    let count = |aim: &CoverageGoal<'_>| counts.get(aim.name).copied().unwrap_or(0);
+    coverage.iter().map(|aim| (*aim, count(aim))).collect()
 }
 
 /// Runs in an hour of one core, by the processor time that runs cost so far; `None` if none did.
-pub fn per_core_hour(runs: &[Swept]) -> Option<u64> {
+pub fn per_core_hour(runs: &[SeedResult]) -> Option<u64> {
     let cost: u64 = runs.iter().map(|run| run.outline.cpu_ns).sum();
     let hour = 3_600_000_000_000_u128 * runs.len() as u128;
     (cost > 0).then(|| (hour / u128::from(cost)) as u64)
@@ -74,7 +77,7 @@ pub fn per_core_hour(runs: &[Swept]) -> Option<u64> {
 
 /// How many runs there were, in the order of their seeds, when one reached a goal for the last time
 /// that none before it had reached, or had a request end in a way that was not seen before.
-pub fn learned_until(runs: &[Swept]) -> usize {
+pub fn last_new_coverage(runs: &[SeedResult]) -> usize {
     let mut seen: BTreeSet<&str> = BTreeSet::new();
     let mut last = 0;
     for (number, run) in (1..).zip(runs) {
@@ -88,7 +91,7 @@ pub fn learned_until(runs: &[Swept]) -> usize {
 }
 
 /// A line for the terminal on rate and repetitions, and one or more on goals.
-pub fn summary(runs: &[Swept], aims: &Aims<'_>) -> String {
+pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let mut text = String::new();
     if let Some(rate) = per_core_hour(runs) {
         let _ = writeln!(text, "{rate} seeds per core-hour");
@@ -97,14 +100,14 @@ pub fn summary(runs: &[Swept], aims: &Aims<'_>) -> String {
     if repeated > 0 {
         let _ = writeln!(text, "{repeated} of {} runs repeated and compared", runs.len());
     }
-    let reached = reached(runs, &aims.goals);
+    let reached = reached(runs, &coverage.goals);
     let met = reached.iter().filter(|(_, many)| *many > 0).count();
-    let _ = writeln!(text, "{met} of {} goals reached", aims.goals.len());
+    let _ = writeln!(text, "{met} of {} goals reached", coverage.goals.len());
     for (aim, _) in reached.iter().filter(|(_, many)| *many == 0) {
         let _ = writeln!(text, "  never: {} ({})", aim.name, aim.meaning);
     }
-    text.push_str(&asked(runs).summary(&aims.asked));
-    let learned = learned_until(runs);
+    text.push_str(&asked(runs).summary(&coverage.asked));
+    let learned = last_new_coverage(runs);
     if learned < runs.len() {
         let _ = writeln!(
             text,
@@ -113,11 +116,11 @@ pub fn summary(runs: &[Swept], aims: &Aims<'_>) -> String {
             runs.len()
         );
     }
-    text + &resemblance::summary(runs)
+    text + &correlation::summary(runs)
 }
 
 /// The sweep as one line of JSON: figures, goals with counts, and those that were never reached.
-pub fn json(runs: &[Swept], aims: &Aims<'_>) -> String {
+pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let outlines: Vec<&Outline> = runs.iter().map(|run| &run.outline).collect();
     let verdicts: BTreeMap<&str, u64> =
         counts(outlines.iter().copied()).into_iter().map(|(it, many)| (it.name(), many)).collect();
@@ -125,14 +128,14 @@ pub fn json(runs: &[Swept], aims: &Aims<'_>) -> String {
     for run in outlines.iter().filter(|run| run.has_failed()) {
         *signatures.entry(run.failure()).or_default() += 1;
     }
-    let reached = reached(runs, &aims.goals);
+    let reached = reached(runs, &coverage.goals);
     let asked = asked(runs);
     let goals: BTreeMap<&str, u64> = reached.iter().map(|(aim, many)| (aim.name, *many)).collect();
     let never = reached.iter().filter(|(_, many)| *many == 0).map(|(aim, _)| aim.name);
     let line = serde_json::json!({
         "seeds": runs.len(),
         "seeds_per_core_hour": per_core_hour(runs),
-        "learned_until_seed_number": learned_until(runs),
+        "learned_until_seed_number": last_new_coverage(runs),
         "repeated": runs.iter().filter(|run| run.repeated).count(),
         "verdicts": verdicts,
         "signatures": signatures,
@@ -144,23 +147,23 @@ pub fn json(runs: &[Swept], aims: &Aims<'_>) -> String {
 }
 
 /// The page of a sweep, with more sections at its end.
-pub fn page(title: &str, runs: &[Swept], aims: &Aims<'_>, last: &str) -> String {
+pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last: &str) -> String {
     let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
     let mut more = Vec::new();
     more.extend(per_core_hour(runs).map(|rate| ("seeds per core-hour", grouped(rate))));
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;
     more.extend((repeated > 0).then(|| ("repeated", grouped(repeated))));
-    more.push(("nothing new since seed no.", grouped(learned_until(runs) as u64)));
-    let mut own = resemblance::section(runs);
+    more.push(("nothing new since seed no.", grouped(last_new_coverage(runs) as u64)));
+    let mut own = correlation::section(runs);
     own.push_str("<div class=\"pair\">\n");
-    goals(&mut own, &reached(runs, &aims.goals), runs.len());
+    goals(&mut own, &reached(runs, &coverage.goals), runs.len());
     features(&mut own, runs);
     own.push_str("</div>\n");
-    own.push_str(&asked(runs).section(&aims.asked));
+    own.push_str(&asked(runs).section(&coverage.asked));
     document(title, super::STYLE, &body(title, &outlines, &more, (&own, last)))
 }
 
-fn goals(text: &mut String, reached: &[(Aim<'_>, u64)], runs: usize) {
+fn goals(text: &mut String, reached: &[(CoverageGoal<'_>, u64)], runs: usize) {
     if reached.is_empty() {
         return;
     }
@@ -195,7 +198,7 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
 }
 
 /// How many runs had a feature, how many of these failed, and what they cost.
-fn features(text: &mut String, runs: &[Swept]) {
+fn features(text: &mut String, runs: &[SeedResult]) {
     let mut rows: BTreeMap<(&str, u64, &str), (u64, u64, u64)> = BTreeMap::new();
     for run in runs {
         for feature in &run.features {
@@ -229,7 +232,7 @@ fn features(text: &mut String, runs: &[Swept]) {
 }
 
 /// The worst verdict of a sweep.
-pub fn worst(runs: &[Swept]) -> Verdict {
+pub fn worst(runs: &[SeedResult]) -> Verdict {
     runs.iter().map(|run| run.outline.verdict).max().unwrap_or(Verdict::Skipped)
 }
 
@@ -238,18 +241,18 @@ mod tests {
     use super::*;
     use crate::tests::{healthy, stale_read};
 
-    fn aims() -> Aims<'static> {
-        Aims {
+    fn coverage() -> CoverageGoals<'static> {
+        CoverageGoals {
             goals: vec![
-                Aim { name: "split-vote", meaning: "a vote was split" },
-                Aim { name: "torn-tail", meaning: "a tail was torn <off>" },
+                CoverageGoal { name: "split-vote", meaning: "a vote was split" },
+                CoverageGoal { name: "torn-tail", meaning: "a tail was torn <off>" },
             ],
             asked: Table { requests: vec!["get", "put"], endings: vec!["succeeds", "is lost"] },
         }
     }
 
-    fn runs() -> Vec<Swept> {
-        let swept = |seed, run: &crate::record::RunRecord, goals: &[&str]| Swept {
+    fn runs() -> Vec<SeedResult> {
+        let swept = |seed, run: &crate::record::RunRecord, goals: &[&str]| SeedResult {
             outline: Outline { seed, cpu_ns: 500_000_000, ..Outline::of(run) },
             features: vec!["nemesis kill".to_owned()],
             goals: goals.iter().map(|goal| (*goal).to_owned()).collect(),
@@ -266,13 +269,13 @@ mod tests {
 
     #[test]
     fn goals_are_counted_and_those_never_reached_are_named() {
-        let text = summary(&runs(), &aims());
+        let text = summary(&runs(), &coverage());
         let expected = "7200 seeds per core-hour\n1 of 3 runs repeated and compared\n\
                         1 of 2 goals reached\n  never: torn-tail (a tail was torn <off>)\n\
                         1 of 4 request outcomes covered\n\
                         nothing new in the last 2 of 3 seeds\n";
         assert_eq!(text, expected);
-        let line: serde_json::Value = serde_json::from_str(&json(&runs(), &aims())).unwrap();
+        let line: serde_json::Value = serde_json::from_str(&json(&runs(), &coverage())).unwrap();
         assert_eq!(line["goals"]["split-vote"], 2);
         assert_eq!(line["goals_never_reached"], serde_json::json!(["torn-tail"]));
         assert_eq!(line["signatures"]["linearizability/stale-read"], 1);
@@ -280,7 +283,7 @@ mod tests {
 
     #[test]
     fn the_page_has_goals_features_and_failures() {
-        let text = page("detsim sweep", &runs(), &aims(), "");
+        let text = page("detsim sweep", &runs(), &coverage(), "");
         assert!(text.contains("<tr class=\"never\"><td>torn-tail<td>a tail was torn &lt;off&gt;"));
         assert!(
             text.contains("<td>nemesis kill<td class=\"n\">3<td class=\"n\">1<td class=\"n\">333")

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use detcd_wire::grpc::{Channel, Ending, Told};
+use detcd_wire::grpc::{Channel, ChannelEvent, Ending};
 
 const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
@@ -28,7 +28,7 @@ impl Collector {
     }
 
     /// Hands over a message, with what stands before it.
-    pub fn tell(&mut self, spans: &[u8]) -> Result<(), String> {
+    pub fn send(&mut self, spans: &[u8]) -> Result<(), String> {
         let told = self.try_tell(spans);
         if told.is_err() {
             self.connection = None;
@@ -49,7 +49,7 @@ impl Collector {
         loop {
             for told in exchange(stream, channel)? {
                 match told {
-                    Told::Ended { stream, ending } if stream == call => {
+                    ChannelEvent::Ended { stream, ending } if stream == call => {
                         return match ending {
                             Ending::Done => Ok(()),
                             Ending::Unheard => Err("it takes no calls".to_owned()),
@@ -72,7 +72,7 @@ fn connect(address: &str) -> std::io::Result<(TcpStream, Channel)> {
 }
 
 /// Writes what is to be said, and hears what is said next.
-fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> Result<Vec<Told>, String> {
+fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> Result<Vec<ChannelEvent>, String> {
     let mut buffer = [0; 4096];
     stream.write_all(&channel.take_output()).map_err(|error| error.to_string())?;
     let size = stream.read(&mut buffer).map_err(|error| error.to_string())?;

@@ -9,10 +9,10 @@ mod arguments;
 mod clock;
 mod collector;
 mod discovery;
-mod doors;
-mod figures;
+mod event_sources;
 mod files;
 mod log;
+mod metrics;
 mod notify;
 mod process;
 mod profile;
@@ -32,7 +32,7 @@ use std::process::ExitCode;
 use detcd::config::flags::{Command, parse_arguments, warnings};
 use detcd::report::{Level, LogLine};
 
-use self::log::{Form, Log};
+use self::log::{Log, LogFormat};
 use self::process::Process;
 
 /// A thread that panics takes the process with it, as in etcd: a member whose disk nobody writes
@@ -48,7 +48,7 @@ fn end_with_any_thread() {
 /// Ends before there is a log of its own.
 fn refuse(mut told: Vec<LogLine>, error: String) -> ExitCode {
     told.push(LogLine::new(Level::Warn, "failed to verify flags").with("error", error));
-    let mut log = Log::new(Form::Json);
+    let mut log = Log::new(LogFormat::Json);
     told.iter().for_each(|line| log.write(line));
     ExitCode::from(1)
 }
@@ -75,7 +75,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
             if lines.is_empty() {
                 eprintln!("{error}\n{}{}", arguments::USAGE, arguments::hint(&error.text));
             }
-            let mut log = Log::new(Form::Json);
+            let mut log = Log::new(LogFormat::Json);
             told.iter().chain(&lines).for_each(|line| log.write(line));
             return ExitCode::from(error.exit_code);
         }

@@ -35,7 +35,7 @@ impl Output {
 
 /// What a line looks like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum LogFormat {
     /// An object, for servers.
     Json,
     /// For people.
@@ -45,14 +45,14 @@ pub enum Form {
 /// The log.
 #[derive(Debug)]
 pub struct Log {
-    form: Form,
+    form: LogFormat,
     outputs: Vec<Output>,
     least: Level,
 }
 
 impl Log {
     /// A log on standard error.
-    pub fn new(form: Form) -> Log {
+    pub fn new(form: LogFormat) -> Log {
         Log { form, outputs: vec![Output::Stderr], least: Level::Info }
     }
 
@@ -77,7 +77,7 @@ impl Log {
             _ => Level::Info,
         };
         let is_console = flags.text("log-format") == "console";
-        let form = if is_console { Form::Console } else { Form::Json };
+        let form = if is_console { LogFormat::Console } else { LogFormat::Json };
         let outputs = flags.list("log-outputs").iter().map(open).collect::<Result<_, _>>()?;
         Ok(Log { form, outputs, least })
     }
@@ -88,8 +88,8 @@ impl Log {
             return;
         }
         let text = match self.form {
-            Form::Json => json(line, &clock::timestamp()),
-            Form::Console => console(line, &clock::timestamp()),
+            LogFormat::Json => json(line, &clock::timestamp()),
+            LogFormat::Console => console(line, &clock::timestamp()),
         };
         for output in &mut self.outputs {
             // Who cannot write a log has nobody to tell.

@@ -9,8 +9,8 @@ use detcd::config::url::behind_scheme;
 use detcd::driver::open::OpenError;
 use detcd::member::DiskImage;
 use detcd::report::{Level, LogLine};
-use detcd_wire::client::Offer;
-use detcd_wire::node::{Node, Order, Port};
+use detcd_wire::client::PortRole;
+use detcd_wire::node::{Node, NodeAction, Port};
 use mio::net::UnixStream;
 use mio::{Events, Poll, Token};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -19,7 +19,7 @@ use signal_hook::low_level::emulate_default_handler;
 
 use crate::admission::Caller;
 use crate::clock::Clock;
-use crate::doors::{CONNECTIONS, Doors, LISTENERS, WAKER};
+use crate::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER};
 use crate::files;
 use crate::log::Log;
 use crate::notify;
@@ -47,7 +47,7 @@ pub struct Process {
     log: Log,
     clock: Clock,
     poll: Poll,
-    doors: Doors,
+    event_sources: EventSources,
     sockets: Sockets,
     resolver: Resolver,
     client_tls: Tls,
@@ -67,7 +67,7 @@ pub struct Process {
 fn kept_from(port: Port) -> usize {
     match port {
         Port::Peers => 50,
-        Port::Clients(Offer::Metrics) => 90,
+        Port::Clients(PortRole::Metrics) => 90,
         Port::Clients(_) => 100,
     }
 }
@@ -75,11 +75,11 @@ fn kept_from(port: Port) -> usize {
 impl Process {
     /// Listens, and begins to open the data directory.
     pub fn start(config: Config, mut log: Log) -> Result<Process, u8> {
-        let opened = Doors::open(&config, &mut log).and_then(|(poll, doors)| {
+        let opened = EventSources::open(&config, &mut log).and_then(|(poll, event_sources)| {
             let sockets = Sockets::new(poll.registry().try_clone()?);
-            Ok((poll, doors, sockets, entropy()?))
+            Ok((poll, event_sources, sockets, entropy()?))
         });
-        let (poll, doors, sockets, seed) = match opened {
+        let (poll, event_sources, sockets, seed) = match opened {
             Ok(open) => open,
             Err(error) => {
                 let line = LogLine::new(Level::Fatal, "discovery failed");
@@ -91,7 +91,7 @@ impl Process {
             log,
             clock: Clock::start(),
             poll,
-            doors,
+            event_sources,
             sockets,
             resolver: Resolver::new(resolve),
             client_tls: Tls::of(&config, Side::Client),
@@ -146,7 +146,7 @@ impl Process {
 
     /// How long there is nothing to do unless somebody comes.
     fn patience(&self) -> Duration {
-        if self.sockets.has_more() || self.node.has_news() {
+        if self.sockets.has_more() || self.node.has_work() {
             return Duration::ZERO;
         }
         let due = self.node.next_deadline_ns().min(self.sockets.next_deadline_ns());
@@ -166,7 +166,7 @@ impl Process {
     }
 
     fn accept_from(&mut self, place: usize) {
-        let port = self.doors.listeners[place].0;
+        let port = self.event_sources.listeners[place].0;
         if !self.node.takes(port) {
             return;
         }
@@ -175,7 +175,7 @@ impl Process {
                 self.accept_in.get_or_insert(FULL_FOR);
                 return;
             }
-            let listener = &mut self.doors.listeners[place].1;
+            let listener = &mut self.event_sources.listeners[place].1;
             let (stream, address) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -200,7 +200,7 @@ impl Process {
     }
 
     fn accept_all(&mut self) {
-        (0..self.doors.listeners.len()).for_each(|place| self.accept_from(place));
+        (0..self.event_sources.listeners.len()).for_each(|place| self.accept_from(place));
     }
 
     fn say(&mut self, level: Level, text: &str, error: &str) {
@@ -210,32 +210,32 @@ impl Process {
     /// Does what can be done now.
     fn settle(&mut self) {
         for _ in 0..TURN_STEPS {
-            while let Ok(message) = self.doors.messages.try_recv() {
+            while let Ok(message) = self.event_sources.messages.try_recv() {
                 self.hear(message);
             }
             self.sockets.read(&mut self.node, self.clock.now());
             self.node.step(self.clock.now());
-            for order in self.node.take_orders() {
-                self.obey(order);
+            for order in self.node.take_actions() {
+                self.perform_action(order);
             }
             self.sockets.write(&mut self.node, self.clock.now());
             for (connection, time) in std::mem::take(&mut self.sockets.profiles) {
-                workers::profile(connection, time, &self.doors.mailbox);
+                workers::profile(connection, time, &self.event_sources.mailbox);
             }
             for (connection, lookup) in self.sockets.lookups.drain(..) {
-                workers::look_up(connection, lookup, &self.doors.mailbox);
+                workers::look_up(connection, lookup, &self.event_sources.mailbox);
             }
             self.sockets.rejections.drain(..).for_each(|line| self.log.write(&line));
-            if !self.node.has_news() {
+            if !self.node.has_work() {
                 return;
             }
         }
     }
 
-    fn obey(&mut self, order: Order) {
-        let workers = &self.doors.workers;
+    fn perform_action(&mut self, order: NodeAction) {
+        let workers = &self.event_sources.workers;
         match order {
-            Order::Connect { connection, host, port, is_secure, is_unix } => {
+            NodeAction::Connect { connection, host, port, is_secure, is_unix } => {
                 let address = format!("{host}:{port}");
                 let call = Call { connection, host, port, is_secure };
                 match address.parse() {
@@ -243,17 +243,17 @@ impl Process {
                         self.call(&call, UnixStream::connect(address).map(Stream::Unix))
                     }
                     Ok(address) => self.call(&call, Stream::connect(address)),
-                    Err(_) => self.resolver.resolve(call, &self.doors.mailbox),
+                    Err(_) => self.resolver.resolve(call, &self.event_sources.mailbox),
                 }
             }
-            Order::Close(number) => self.sockets.close(number),
-            Order::Log(job) => workers.log(job),
-            Order::Database(job) => workers.database(job),
-            Order::CloseLog => workers.close_log(),
-            Order::Work(work) => workers.work(work),
-            Order::LogLine(line) => self.log.write(&line),
-            Order::Ready => self.became_ready(),
-            Order::Trace(spans) => workers.trace(spans),
+            NodeAction::Close(number) => self.sockets.close(number),
+            NodeAction::Log(job) => workers.log(job),
+            NodeAction::Database(job) => workers.database(job),
+            NodeAction::CloseLog => workers.close_log(),
+            NodeAction::Work(work) => workers.work(work),
+            NodeAction::LogLine(line) => self.log.write(&line),
+            NodeAction::Ready => self.became_ready(),
+            NodeAction::Trace(spans) => workers.trace(spans),
         }
     }
 
@@ -289,10 +289,11 @@ impl Process {
     }
 
     fn listen_for_signals(&self) -> io::Result<()> {
-        let (mut signals, mailbox) = (Signals::new([SIGINT, SIGTERM])?, self.doors.mailbox.clone());
+        let (mut signals, mailbox) =
+            (Signals::new([SIGINT, SIGTERM])?, self.event_sources.mailbox.clone());
         workers::spawn("signals", move || {
             for signal in signals.forever() {
-                mailbox.tell(Message::Signal(signal));
+                mailbox.send(Message::Signal(signal));
             }
         })
     }
@@ -336,7 +337,7 @@ impl Process {
                 self.signal = Some(signal);
                 // Clients that are refused try another member at once. The listeners of peers
                 // come first, and keep their places.
-                self.doors.listeners.retain(|(port, _)| *port == Port::Peers);
+                self.event_sources.listeners.retain(|(port, _)| *port == Port::Peers);
                 self.node.shut_down(now);
             }
         }

@@ -46,10 +46,10 @@ impl Resolver {
         let (look_up, own, (host, port)) = (self.look_up, mailbox.clone(), name.clone());
         let ask = move || {
             let address = look_up(&host, &port).map_err(|error| error.to_string());
-            own.tell(Message::Resolved((host, port), address));
+            own.send(Message::Resolved((host, port), address));
         };
         if let Err(error) = workers::spawn("resolver", ask) {
-            mailbox.tell(Message::Resolved(name, Err(error.to_string())));
+            mailbox.send(Message::Resolved(name, Err(error.to_string())));
         }
     }
 

@@ -51,7 +51,7 @@ enum Public {
 }
 
 impl Public {
-    fn is_right(&self, message: &[u8], signature: &[u8]) -> bool {
+    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Public::Usual(key) => key.verify(message, signature).is_ok(),
             Public::P521(key) => P521Signature::from_slice(signature)
@@ -104,10 +104,10 @@ impl Signatures for Keys {
         }
     }
 
-    fn is_right(&self, message: &[u8], signature: &[u8]) -> bool {
+    fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match &self.kind {
             Kind::Shared(key) => hmac::verify(key, message, signature).is_ok(),
-            Kind::Pair { public, .. } => public.is_right(message, signature),
+            Kind::Pair { public, .. } => public.verify(message, signature),
         }
     }
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use detcd::report::LogLine;
 use detcd::time::Now;
-use detcd_wire::client::Figures;
+use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::Node;
 use detcd_wire::tls::{Lookup, Session};
 use mio::event::Event;
 use mio::{Registry, Token};
 
 use crate::admission::Caller;
-use crate::doors::CONNECTIONS;
-use crate::figures::figures;
+use crate::event_sources::CONNECTIONS;
+use crate::metrics::figures;
 use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
 
 /// How long a TLS handshake may take, as in etcd.
@@ -148,7 +148,7 @@ impl Sockets {
     pub fn read(&mut self, node: &mut Node, now: Now) {
         for number in std::mem::take(&mut self.readable) {
             let Some(socket) = self.sockets.get_mut(&number) else { continue };
-            if !node.hears(number) && !socket.is_lingering {
+            if !node.wants_read(number) && !socket.is_lingering {
                 // It is read again once something was written, which may be never.
                 if socket.is_broken {
                     self.lost(node, number, "connection reset by peer", now);
@@ -204,8 +204,8 @@ impl Sockets {
                 // What came while an answer was awaited has its turn now.
                 hear(node, number, socket, now);
                 match node.take_wanted(number) {
-                    Some(Figures::Profile(time)) => self.profiles.push((number, time)),
-                    Some(wanted) => node.tell_figures(number, wanted, &figures(wanted), now),
+                    Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
+                    Some(wanted) => node.provide_metrics(number, wanted, &figures(wanted), now),
                     None => {}
                 }
                 let Some(output) = node.output(number, now) else { break Some("closed".into()) };
@@ -232,7 +232,7 @@ impl Sockets {
                     self.deadlines.insert((until_ns, number, Awaited::Close));
                     self.readable.insert(number);
                 }
-                None if socket.may_read() && node.hears(number) => {
+                None if socket.may_read() && node.wants_read(number) => {
                     self.readable.insert(number);
                 }
                 None => {}

@@ -11,7 +11,7 @@ use detcd::planted::Planted;
 use detcd::report::LogLine;
 
 use crate::files::{disk, place};
-use crate::log::{Form, Log};
+use crate::log::{Log, LogFormat};
 
 /// The command line.
 #[derive(Debug, Parser)]
@@ -190,7 +190,7 @@ fn telling(
 ) -> Result<(), BackupError> {
     let mut lines = Vec::new();
     let done = work(&mut lines);
-    let mut log = Log::new(Form::Console);
+    let mut log = Log::new(LogFormat::Console);
     lines.iter().for_each(|line| log.write(line));
     done
 }
@@ -216,7 +216,7 @@ impl Restore {
             compat,
             planted: Planted::NONE,
         };
-        let mut log = Log::new(Form::Console);
+        let mut log = Log::new(LogFormat::Console);
         backup::warnings(&disk(), &settings).iter().for_each(|line| log.write(line));
         telling(|lines| backup::restore(&disk(), &settings, lines)).map(|()| String::new())
     }

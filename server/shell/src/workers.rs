@@ -81,7 +81,7 @@ impl Mailbox {
     }
 
     /// Tells it.
-    pub fn tell(&self, message: Message) {
+    pub fn send(&self, message: Message) {
         // A loop that has ended wants to hear nothing.
         if self.sender.send(message).is_ok() {
             let _ = self.waker.wake();
@@ -155,12 +155,12 @@ fn keep_collector(config: &Config, mailbox: &Mailbox) -> io::Result<SyncSender<B
     let (traces, waiting) = sync_channel::<Bytes>(TRACES_MAX);
     if let Some(tracing) = Tracing::of(&config.flags) {
         let (mut collector, own) = (Collector::new(tracing.address.to_owned()), mailbox.clone());
-        own.tell(Message::LogLine(LogLine::new(Level::Info, "distributed tracing setup enabled")));
+        own.send(Message::LogLine(LogLine::new(Level::Info, "distributed tracing setup enabled")));
         Builder::new().name("traces".to_owned()).spawn(move || {
             for spans in waiting {
-                if let Err(error) = collector.tell(&spans) {
+                if let Err(error) = collector.send(&spans) {
                     let line = LogLine::new(Level::Warn, "traces were not exported");
-                    own.tell(Message::LogLine(line.with("error", error)));
+                    own.send(Message::LogLine(line.with("error", error)));
                 }
             }
         })?;
@@ -188,7 +188,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
             let text = "db file is flocked by another process, or taking too long";
             let line = LogLine::new(Level::Info, text).with("path", &*path);
             let took = LOCK_TRIED_EVERY * tries;
-            mailbox.tell(Message::LogLine(line.with("took", format!("{took:?}"))));
+            mailbox.send(Message::LogLine(line.with("took", format!("{took:?}"))));
         }
         thread::sleep(LOCK_TRIED_EVERY);
     }
@@ -219,19 +219,19 @@ fn keep_database(
     let mut lines = Vec::new();
     let opened = match open::open(&files::disk(), config, &settings, &mut lines) {
         Ok(opened) => opened,
-        Err(error) => return mailbox.tell(Message::Opened(Box::new(Err(error)), lines)),
+        Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };
-    let tell = |line| mailbox.tell(Message::LogLine(line));
+    let tell = |line| mailbox.send(Message::LogLine(line));
     if srv::is_wanted(config, opened.image.log.is_some()) {
-        mailbox.tell(Message::Founders(srv::members(config, &tell)));
+        mailbox.send(Message::Founders(srv::members(config, &tell)));
     }
     if discovery::is_wanted(config, opened.image.log.is_some()) {
         lines.drain(..).for_each(tell);
         match discovery::founders(config, &tell) {
-            Ok(founders) => mailbox.tell(Message::Founders(Ok(founders))),
+            Ok(founders) => mailbox.send(Message::Founders(Ok(founders))),
             Err(reason) => {
                 let refused = OpenError::Refused(Stop { exit_code: 1, reason });
-                return mailbox.tell(Message::Opened(Box::new(Err(refused)), lines));
+                return mailbox.send(Message::Opened(Box::new(Err(refused)), lines));
             }
         }
     }
@@ -240,12 +240,12 @@ fn keep_database(
     let keeps = Builder::new().name("log".to_owned());
     let started = keeps.spawn(move || keep_log(log, &own, &log_tasks));
     started.expect("there is room for a thread more");
-    mailbox.tell(Message::Opened(Box::new(Ok(opened.image)), lines));
+    mailbox.send(Message::Opened(Box::new(Ok(opened.image)), lines));
     let mut database = opened.database.expect("it was opened with an engine");
     for job in jobs {
         let began = Clock::start();
         let done = database.perform(job);
-        mailbox.tell(Message::Database(done, database.take_lines(), began.elapsed()));
+        mailbox.send(Message::Database(done, database.take_lines(), began.elapsed()));
     }
 }
 
@@ -255,9 +255,9 @@ fn keep_log(mut log: LogStore, mailbox: &Mailbox, tasks: &Receiver<LogTask>) {
             LogTask::Job(job) => {
                 let began = Clock::start();
                 let done = log.perform(job);
-                mailbox.tell(Message::Log(done, log.take_lines(), began.elapsed()));
+                mailbox.send(Message::Log(done, log.take_lines(), began.elapsed()));
             }
-            LogTask::Close => return mailbox.tell(Message::Closed(log.close().map(drop))),
+            LogTask::Close => return mailbox.send(Message::Closed(log.close().map(drop))),
         }
     }
 }
@@ -266,16 +266,16 @@ fn help(waiting: &Mutex<Receiver<Box<Work>>>, mailbox: &Mailbox) {
     loop {
         let task = waiting.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok(work) = task else { return };
-        mailbox.tell(Message::Work(work.run()));
+        mailbox.send(Message::Work(work.run()));
     }
 }
 
 /// Watches the process for so long, for a client: `Message::Profile` follows.
 pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
     let own = mailbox.clone();
-    let watch = move || own.tell(Message::Profile(connection, profile::take(time)));
+    let watch = move || own.send(Message::Profile(connection, profile::take(time)));
     if let Err(error) = Builder::new().name("profile".to_owned()).spawn(watch) {
-        mailbox.tell(Message::Profile(connection, Err(format!("{error}\n"))));
+        mailbox.send(Message::Profile(connection, Err(format!("{error}\n"))));
     }
 }
 
@@ -283,9 +283,9 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
 /// an answer keep no other member out; only those with a trusted certificate get so far.
 pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
     let own = mailbox.clone();
-    let ask = move || own.tell(Message::LookedUp(connection, admission::look_up(&lookup)));
+    let ask = move || own.send(Message::LookedUp(connection, admission::look_up(&lookup)));
     if let Err(error) = Builder::new().name("caller".to_owned()).spawn(ask) {
-        mailbox.tell(Message::LookedUp(connection, Err(error.to_string())));
+        mailbox.send(Message::LookedUp(connection, Err(error.to_string())));
     }
 }
 

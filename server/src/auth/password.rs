@@ -22,7 +22,7 @@ pub fn hash(password: &str, cost: u64, salt: [u8; 16]) -> Result<String, ApiErro
 }
 
 /// Whether it is the password of a hash.
-pub fn is_right(password: &str, hash: &[u8]) -> bool {
+pub fn verify(password: &str, hash: &[u8]) -> bool {
     let hash = std::str::from_utf8(hash).unwrap_or_default();
     bcrypt::verify(password, hash).unwrap_or(false)
 }
@@ -36,11 +36,11 @@ mod tests {
     fn passwords_are_hashed_and_known_again() {
         let hash = hash("secret", 4, *b"0123456789abcdef").unwrap();
         assert!(hash.starts_with("$2a$04$"), "{hash}");
-        assert!(is_right("secret", hash.as_bytes()));
-        assert!(!is_right("Secret", hash.as_bytes()));
-        assert!(!is_right("", b""));
+        assert!(verify("secret", hash.as_bytes()));
+        assert!(!verify("Secret", hash.as_bytes()));
+        assert!(!verify("", b""));
         let gos = b"$2a$04$JYBnql4ivbsQvHGXgtb6.OlyugkMq9p77N/3Bag8dK/eUAo8YfIwG";
-        assert!(is_right("correct horse", gos));
+        assert!(verify("correct horse", gos));
     }
 
     #[test]

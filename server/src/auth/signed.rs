@@ -112,7 +112,7 @@ impl SignedTokens {
         }
         let message = &token[..token.len() - signature.len() - 1];
         let signature = BASE64.decode(signature).unwrap_or_default();
-        if !self.signer.signatures.is_right(message.as_bytes(), &signature) {
+        if !self.signer.signatures.verify(message.as_bytes(), &signature) {
             return Err("token signature is invalid");
         }
         let user = claims["username"].as_str();
@@ -156,7 +156,7 @@ pub(crate) mod tests {
             self.1.then(|| signature.to_vec())
         }
 
-        fn is_right(&self, message: &[u8], signature: &[u8]) -> bool {
+        fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
             Secret(self.0, true).sign(message).as_deref() == Some(signature)
         }
     }

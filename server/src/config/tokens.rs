@@ -25,7 +25,7 @@ pub trait Signatures: Send + Sync {
     /// `None` where there is only a key to check with.
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     /// Whether a signature is one of this message.
-    fn is_right(&self, message: &[u8], signature: &[u8]) -> bool;
+    fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
 }
 
 /// What a member signs its tokens with, and how long they are good.

@@ -381,7 +381,7 @@ impl DiskQueue {
 
     /// The process ends in good order: what its log and its database were to hold is written, and
     /// nothing else is done.
-    pub fn wind_up(&mut self) {
+    pub fn begin_shutdown(&mut self) {
         self.is_ending = true;
         self.log.retain(|job| matches!(job, LogJob::Write { .. }));
         self.database.retain(|job| matches!(job, DatabaseJob::Commit(_) | DatabaseJob::Install(_)));

@@ -66,7 +66,7 @@ fn a_commit_index_goes_with_what_follows_or_at_the_end() {
     assert_eq!(staged.len(), 2);
     queue.log(save(3, false));
     assert!(!queue.is_due(Lane::Log));
-    queue.wind_up();
+    queue.begin_shutdown();
     assert!(queue.is_due(Lane::Log));
 }
 

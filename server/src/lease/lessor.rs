@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    CHECKPOINT_INTERVAL, Keeping, LeaseId, LessorConfig, RenewError, SCAN_INTERVAL,
+    CHECKPOINT_INTERVAL, CheckpointStorage, LeaseId, LessorConfig, RenewError, SCAN_INTERVAL,
     SPREAD_LEASES_MIN, SPREAD_PER_SECOND, TimeToLive,
 };
 use crate::api::ApiError;
@@ -283,7 +283,7 @@ impl Lessor {
     }
 
     /// How many leases there are, and how many times at which one is looked at.
-    pub fn figures(&self) -> (usize, usize) {
+    pub fn stats(&self) -> (usize, usize) {
         (self.leases.len(), self.looks.len())
     }
 
@@ -354,13 +354,13 @@ impl Lessor {
         &mut self,
         id: LeaseId,
         remaining_seconds: i64,
-        keeping: Keeping,
+        keeping: CheckpointStorage,
         now: Monotonic,
     ) {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         let before = lease.digest(id);
         lease.remaining_seconds = remaining_seconds;
-        if keeping == Keeping::InDatabase {
+        if keeping == CheckpointStorage::InDatabase {
             lease.kept_seconds = remaining_seconds;
         }
         let after = lease.digest(id);

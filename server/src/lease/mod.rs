@@ -54,7 +54,7 @@ impl LessorConfig {
 
 /// Where a checkpoint is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keeping {
+pub enum CheckpointStorage {
     /// In the memory of those who applied it: a member that restarts has forgotten it.
     InMemory,
     /// In the database as well.

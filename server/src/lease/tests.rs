@@ -167,15 +167,15 @@ fn checkpoints_survive_a_change_of_primary() {
     assert!(lessor.due_checkpoints(at(299), 10).is_empty());
     assert_eq!(lessor.due_checkpoints(at(300), CHECKPOINT_BATCH), [(2, 700)]);
     assert_eq!(lessor.next_checkpoint(), None);
-    lessor.set_checkpoint(2, 700, Keeping::InDatabase, at(300));
-    lessor.set_checkpoint(9, 700, Keeping::InDatabase, at(300));
+    lessor.set_checkpoint(2, 700, CheckpointStorage::InDatabase, at(300));
+    lessor.set_checkpoint(9, 700, CheckpointStorage::InDatabase, at(300));
     assert_eq!(lessor.stored(2), Some((1000, 700)));
     assert_eq!(lessor.next_checkpoint(), Some(at(600)));
     lessor.promote(at(400), Duration::ZERO);
     assert_eq!(left(&lessor, 2, at(400)), Some(700));
     assert!(lessor.is_checkpointed(2, at(500)) && !lessor.is_checkpointed(2, at(1_100)));
     assert_eq!(lessor.renew(2, at(500)), Ok(1000));
-    lessor.set_checkpoint(2, 0, Keeping::InDatabase, at(500));
+    lessor.set_checkpoint(2, 0, CheckpointStorage::InDatabase, at(500));
     assert_eq!(left(&lessor, 2, at(500)), Some(1000));
     assert!(!lessor.is_checkpointed(2, at(500)));
     assert_eq!(lessor.renew(2, at(500)), Ok(1000));
@@ -186,7 +186,7 @@ fn checkpoints_survive_a_change_of_primary() {
 fn a_checkpoint_in_memory_alone_is_not_stored() {
     let mut lessor = primary(&[1000]);
     let before = lessor.digest();
-    lessor.set_checkpoint(1, 700, Keeping::InMemory, at(300));
+    lessor.set_checkpoint(1, 700, CheckpointStorage::InMemory, at(300));
     assert_eq!(lessor.stored(1), Some((1000, 0)));
     assert_eq!(lessor.digest(), before, "members that have restarted lack it");
     lessor.promote(at(300), Duration::ZERO);
@@ -208,9 +208,9 @@ fn digests_depend_on_what_is_replicated_alone() {
     other.restore_lease(2, 400, 0);
     other.restore_lease(1, 10, 0);
     assert_eq!(one.digest(), other.digest());
-    one.set_checkpoint(2, 100, Keeping::InDatabase, at(1));
+    one.set_checkpoint(2, 100, CheckpointStorage::InDatabase, at(1));
     assert_ne!(one.digest(), other.digest());
-    other.set_checkpoint(2, 100, Keeping::InDatabase, at(9));
+    other.set_checkpoint(2, 100, CheckpointStorage::InDatabase, at(9));
     assert_eq!(one.digest(), other.digest());
     one.revoke(1).unwrap();
     one.renew(2, at(2)).unwrap();

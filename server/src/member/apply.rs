@@ -96,8 +96,8 @@ impl Server {
             digest: self.state.digest(),
         }));
         self.hub.notify(&self.state.store, now.monotonic, out);
-        self.contests_go_on(now, out);
-        self.observers_go_on(now, out);
+        self.contenders_advance(now, out);
+        self.observers_advance(now, out);
     }
 
     /// The database has the effects of this entry already. Only a member that finds its own removal
@@ -131,7 +131,7 @@ impl Server {
         if self.consensus.is_leader() && !self.ending.is_removed() {
             let extend = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, extend);
-            self.upkeep.versions.check_now();
+            self.maintenance.versions.check_now();
         }
     }
 
@@ -200,7 +200,7 @@ impl Server {
         match consequence {
             Consequence::Stop(stop) => self.ending.stop_as(stop),
             Consequence::Compacting { is_physical } => {
-                self.persistence.hurry();
+                self.persistence.flush_soon();
                 if is_physical {
                     self.waiting.removal.is_awaited_at(self.applied.next_index());
                 }
@@ -212,7 +212,7 @@ impl Server {
                 {
                     self.force_snapshot(&before, &version, out);
                 }
-                self.upkeep.storage.look_now();
+                self.maintenance.storage.schedule_check();
             }
             Consequence::Downgrading(target) if self.config.compat == CompatVersion::V3_5 => {
                 self.ready_to_downgrade(&target, out);
@@ -246,7 +246,7 @@ impl Server {
             ProposalWaiter::Compactor => self.auto_compacted(answer.map(|_| ()), now, out),
             ProposalWaiter::Downgrade(asked) => self.downgrade_set(&asked, out),
             ProposalWaiter::Login(login) => self.logged_in(login, answer, now, out),
-            ProposalWaiter::Errand(errand) => self.errand_done(errand, answer, now, out),
+            ProposalWaiter::ContenderStep(purpose) => self.step_done(purpose, answer, now, out),
             ProposalWaiter::Nobody => {}
         }
     }

@@ -4,10 +4,10 @@
 //! served, and the rest here, when a request arrives.
 
 use super::Server;
-use super::contests::keys_of;
+use super::concurrency::keys_of;
 use super::io::Credentials;
 use super::reconfigure::parse_urls;
-use super::server::Reader;
+use super::server::ReadWaiter;
 use crate::api::{ApiError, Request};
 use crate::auth::{Caller, ROOT};
 use crate::planted::Defect;
@@ -99,19 +99,19 @@ impl Server {
     }
 
     /// Whether a reader may have what it asked for.
-    pub(super) fn may_read(&self, reader: &Reader) -> Result<(), ApiError> {
+    pub(super) fn may_read(&self, reader: &ReadWaiter) -> Result<(), ApiError> {
         let auth = &self.state.auth;
         if !auth.is_enabled() {
             return Ok(());
         }
         match reader {
-            Reader::Range(_, credentials, range) => {
+            ReadWaiter::Range(_, credentials, range) => {
                 self.may_read_keys(credentials, &range.key, &range.range_end)
             }
-            Reader::Txn(_, credentials, txn) => {
+            ReadWaiter::Txn(_, credentials, txn) => {
                 self.state.allows_txn(txn, &self.caller_of(credentials)?)
             }
-            Reader::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
+            ReadWaiter::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
             _ => Ok(()),
         }
     }

@@ -150,13 +150,17 @@ impl Server {
     /// Compacts when it is time.
     pub(super) fn compactor_timer(&mut self, now: Now, out: &mut Outputs) {
         let (is_leader, revision) = (self.consensus.is_leader(), self.state.store.revision());
-        let Some(revision) = self.upkeep.compactor.advance(is_leader, revision, now.monotonic)
+        let Some(revision) = self.maintenance.compactor.advance(is_leader, revision, now.monotonic)
         else {
             return;
         };
         // The first compaction waits for the whole period, later ones for an hour at most.
-        self.upkeep.compactor.patience = self.upkeep.compactor.patience.min(HOUR);
-        out.push(Output::LogLine(self.upkeep.compactor.line(Level::Info, "starting", revision)));
+        self.maintenance.compactor.patience = self.maintenance.compactor.patience.min(HOUR);
+        out.push(Output::LogLine(self.maintenance.compactor.line(
+            Level::Info,
+            "starting",
+            revision,
+        )));
         if self.has_apply_gap() {
             return self.auto_compacted(Err(ApiError::TooManyRequests), now, out);
         }
@@ -173,19 +177,20 @@ impl Server {
     ) {
         let is_done = matches!(result, Ok(_) | Err(ApiError::Compacted));
         let newest = self.state.store.revision();
-        let Some((revision, since)) = self.upkeep.compactor.ended(is_done, newest, now.monotonic)
+        let Some((revision, since)) =
+            self.maintenance.compactor.ended(is_done, newest, now.monotonic)
         else {
             return;
         };
         let line = match result {
             Err(error) if !is_done => self
-                .upkeep
+                .maintenance
                 .compactor
                 .line(Level::Warn, "failed", revision)
-                .with("retry-interval", span(self.upkeep.compactor.interval()))
+                .with("retry-interval", span(self.maintenance.compactor.interval()))
                 .with("error", error.text()),
             _ => self
-                .upkeep
+                .maintenance
                 .compactor
                 .line(Level::Info, "completed", revision)
                 .with("took", span(now.monotonic.since(since))),

@@ -12,7 +12,7 @@
 
 mod convert;
 mod planted;
-mod questions;
+mod read_index;
 mod snapshots;
 mod status;
 
@@ -332,7 +332,7 @@ impl Consensus {
                 return Ok(());
             }
             self.questions += 1;
-            questions::number(&mut message, self.questions);
+            read_index::number(&mut message, self.questions);
             if self.may_answer_directly(message.from) {
                 self.answer_directly(*message);
                 return Ok(());
@@ -692,7 +692,7 @@ impl Consensus {
     }
 
     /// Whether raft has something that `pump` would take.
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_ready(&self) -> bool {
         self.node.has_ready() || !self.unguarded.is_empty()
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::Server;
 use super::io::{Output, Outputs};
-use super::places::Place;
+use super::pending_requests::WaitReason;
 use crate::api::{CallError, Response};
 use crate::id::RequestId;
 use crate::proto::etcdserverpb as pb;
@@ -50,7 +50,7 @@ impl Server {
         }
         self.waiting.tasks.last += 1;
         let id = DatabaseTaskId(self.waiting.tasks.last);
-        self.waiting.places.enter(Some(request), Place::Task(id));
+        self.waiting.pending_requests.enter(Some(request), WaitReason::Task(id));
         self.waiting.tasks.waiting.insert(id, (task, Some(request)));
         out.push(Output::DatabaseTask { id, task });
     }

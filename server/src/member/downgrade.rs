@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use super::Server;
 use super::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use super::server::{ProposalWaiter, Reader};
+use super::server::{ProposalWaiter, ReadWaiter};
 use crate::api::{ApiError, Response};
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId, RequestId};
@@ -74,7 +74,7 @@ impl Server {
             Ok(DowngradeAction::Cancel) => Asked::Cancel(Some(id)),
             Err(_) => return Err(ApiError::UnknownMethod),
         };
-        self.register_read(Reader::Downgrade(asked), now, out);
+        self.register_read(ReadWaiter::Downgrade(asked), now, out);
         Ok(())
     }
 
@@ -166,22 +166,22 @@ impl Server {
         let period = self.config.downgrade_check_time;
         let is_watched = self.state.membership.downgrade().enabled && !period.is_zero();
         if !is_watched || !self.consensus.is_leader() {
-            if self.upkeep.downgrades.next_at.is_some() {
-                self.upkeep.downgrades = DowngradeMonitor::default();
+            if self.maintenance.downgrades.next_at.is_some() {
+                self.maintenance.downgrades = DowngradeMonitor::default();
             }
             return;
         }
-        let at = *self.upkeep.downgrades.next_at.get_or_insert(now.monotonic.after(period));
+        let at = *self.maintenance.downgrades.next_at.get_or_insert(now.monotonic.after(period));
         if now.monotonic < at {
             return;
         }
-        self.upkeep.downgrades.next_at = Some(now.monotonic.after(period));
+        self.maintenance.downgrades.next_at = Some(now.monotonic.after(period));
         let cluster = self.state.membership.cluster_version().map(Version::to_string);
         let own = (self.config.compat.server_version().to_owned(), cluster.unwrap_or_default());
         let (asked, unreachable) = self.ask_versions(out);
         let mut told = BTreeMap::from([(self.id(), Some(own))]);
         told.extend(unreachable.into_iter().map(|peer| (peer, None)));
-        (self.upkeep.downgrades.asked, self.upkeep.downgrades.told) = (asked, told);
+        (self.maintenance.downgrades.asked, self.maintenance.downgrades.told) = (asked, told);
         self.end_downgrade(now, out);
     }
 
@@ -193,12 +193,12 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> bool {
-        let Some(peer) = self.upkeep.downgrades.asked.remove(&call) else { return false };
+        let Some(peer) = self.maintenance.downgrades.asked.remove(&call) else { return false };
         let told = match result {
             Ok(PeerAnswer::Version { server, cluster }) => Some((server.clone(), cluster.clone())),
             _ => None,
         };
-        self.upkeep.downgrades.told.insert(peer, told);
+        self.maintenance.downgrades.told.insert(peer, told);
         self.end_downgrade(now, out);
         true
     }
@@ -206,10 +206,12 @@ impl Server {
     /// When all have answered, or cannot, cancels a downgrade that is done.
     fn end_downgrade(&mut self, now: Now, out: &mut Outputs) {
         let target = self.state.membership.downgrade().target.clone();
-        if !self.upkeep.downgrades.asked.is_empty() || self.upkeep.downgrades.told.is_empty() {
+        if !self.maintenance.downgrades.asked.is_empty()
+            || self.maintenance.downgrades.told.is_empty()
+        {
             return;
         }
-        let told = std::mem::take(&mut self.upkeep.downgrades.told);
+        let told = std::mem::take(&mut self.maintenance.downgrades.told);
         let Ok(wanted) = Version::parse(&target) else { return };
         // 3.5 is content when all know that the cluster is older.
         let is_of_cluster = self.config.compat == CompatVersion::V3_5;
@@ -241,7 +243,7 @@ impl Server {
         let line = LogLine::new(Level::Info, "the cluster has been downgraded")
             .with("cluster-version", target);
         out.push(Output::LogLine(line));
-        self.register_read(Reader::Downgrade(Asked::Cancel(None)), now, out);
+        self.register_read(ReadWaiter::Downgrade(Asked::Cancel(None)), now, out);
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Server;
 use super::io::Outputs;
-use super::server::Reader;
+use super::server::ReadWaiter;
 use crate::lease::{LeaseId, SCAN_INTERVAL, SCAN_LIMIT};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -34,13 +34,13 @@ impl Server {
     pub(super) fn expiry_timers(&mut self, now: Now, out: &mut Outputs) {
         let is_due = self.state.lessor.next_expiry().is_some_and(|expiry| expiry <= now.monotonic);
         if is_due
-            && now.monotonic >= self.upkeep.lease_scan.next
-            && !self.upkeep.lease_scan.is_confirming
+            && now.monotonic >= self.maintenance.lease_scan.next
+            && !self.maintenance.lease_scan.is_confirming
         {
             let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
             if self.leadership.is_doubtful() && !is_reckless {
-                self.upkeep.lease_scan.is_confirming = true;
-                self.register_read(Reader::LeaseScan, now, out);
+                self.maintenance.lease_scan.is_confirming = true;
+                self.register_read(ReadWaiter::LeaseScan, now, out);
             } else {
                 self.lease_scan(now, out);
             }
@@ -54,8 +54,8 @@ impl Server {
     /// Proposes the end of expired leases. Only what this leader appends itself counts: nothing is
     /// forwarded, so a deposed leader's opinion dies with its term.
     pub(super) fn lease_scan(&mut self, now: Now, out: &mut Outputs) {
-        self.upkeep.lease_scan.is_confirming = false;
-        self.upkeep.lease_scan.next = now.monotonic.after(SCAN_INTERVAL);
+        self.maintenance.lease_scan.is_confirming = false;
+        self.maintenance.lease_scan.next = now.monotonic.after(SCAN_INTERVAL);
         if !self.consensus.is_leader() {
             return;
         }
@@ -63,7 +63,7 @@ impl Server {
         out.spend(expired.len() as u64);
         let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
         if is_reckless && self.leadership.is_doubtful() {
-            self.upkeep.lease_scan.stale.extend(&expired);
+            self.maintenance.lease_scan.stale.extend(&expired);
         }
         for id in expired {
             self.propose_revoke(id);
@@ -77,7 +77,7 @@ impl Server {
 
     /// What a planted defect does when there is another leader: its revocations go there.
     pub(super) fn revoke_stale(&mut self) {
-        for id in std::mem::take(&mut self.upkeep.lease_scan.stale) {
+        for id in std::mem::take(&mut self.maintenance.lease_scan.stale) {
             self.propose_revoke(id);
         }
     }
@@ -100,8 +100,8 @@ impl Server {
             .state
             .lessor
             .next_expiry()
-            .filter(|_| !self.upkeep.lease_scan.is_confirming)
-            .map(|expiry| expiry.max(self.upkeep.lease_scan.next));
+            .filter(|_| !self.maintenance.lease_scan.is_confirming)
+            .map(|expiry| expiry.max(self.maintenance.lease_scan.next));
         scan.into_iter().chain(self.state.lessor.next_checkpoint()).min()
     }
 }

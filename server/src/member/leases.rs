@@ -13,8 +13,8 @@ use prost::Message as _;
 use super::Server;
 use super::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
 use super::peers::refuse;
-use super::places::Place;
-use super::server::Reader;
+use super::pending_requests::WaitReason;
+use super::server::ReadWaiter;
 use crate::api::{ApiError, Response};
 use crate::auth::Caller;
 use crate::config::CompatVersion;
@@ -221,7 +221,7 @@ impl Server {
         let id = self.waiting.leases.next;
         self.waiting.leases.next += 1;
         if let Asker::Client(client, _) = &asker {
-            self.waiting.places.enter(Some(*client), Place::Lease(id));
+            self.waiting.pending_requests.enter(Some(*client), WaitReason::Lease(id));
         }
         let header = self.header(self.state.store.revision());
         let task = Task { asker, question, lease, until, stage: Stage::Start, header, led: false };
@@ -277,7 +277,7 @@ impl Server {
             task.led |= matches!(stage, Stage::Confirming | Stage::Applying(..));
         }
         match stage {
-            Stage::Confirming => self.register_read(Reader::LeaseTask(id), now, out),
+            Stage::Confirming => self.register_read(ReadWaiter::LeaseTask(id), now, out),
             Stage::Start | Stage::Applying(..) => self.lease_advance(id, now, out),
             _ => {}
         }

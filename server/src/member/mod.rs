@@ -11,31 +11,29 @@
 //! ```
 
 mod apply;
-mod arrivals;
 pub mod bootstrap;
 mod callers;
 mod calls;
 mod compactor;
+mod concurrency;
 mod consensus;
-mod contests;
 mod corruption;
 mod database_tasks;
 pub mod dial;
 mod downgrade;
-mod ending;
 mod exports;
-mod figures;
 pub mod identity;
 pub mod io;
 mod leadership;
 mod lease_expiry;
 mod leases;
 mod logins;
-mod neighbours;
+mod maintenance;
 mod observers;
+mod peer_table;
 mod peers;
+mod pending_requests;
 mod persistence;
-mod places;
 mod promotions;
 mod proposals;
 mod publish;
@@ -47,11 +45,13 @@ mod reconfigure;
 mod removal;
 mod request;
 mod server;
+mod shutdown;
 mod snapshots;
+mod stats;
 mod storage_version;
 mod streams;
+mod token_waiters;
 mod transfer;
-mod upkeep;
 mod versions;
 pub mod watch;
 pub mod work;
@@ -60,7 +60,7 @@ pub mod work;
 mod tests;
 
 pub use consensus::{RaftProgress, RaftStatus, RaftView};
-pub use figures::Figures;
+pub use stats::MemberStats;
 
 use crate::api::ApiError;
 use crate::config::Config;
@@ -128,7 +128,7 @@ struct Server {
     // The cluster.
     consensus: consensus::Consensus,
     leadership: leadership::Leadership,
-    neighbours: neighbours::Neighbours,
+    peer_table: peer_table::PeerTable,
     calls: calls::Calls,
 
     // The replicated state, and its way to the disk.
@@ -138,17 +138,17 @@ struct Server {
     snapshots: snapshots::Snapshots,
 
     // Clients.
-    waiting: places::Waiting,
+    waiting: pending_requests::Waiting,
     streams: streams::Streams,
     hub: watch::WatchHub,
     logins: logins::Logins,
-    contests: contests::Contests,
+    concurrency: concurrency::Contenders,
 
     // The life of the process.
     publish: publish::Publish,
-    upkeep: upkeep::Upkeep,
+    maintenance: maintenance::Maintenance,
     pace: server::Pace,
-    ending: ending::Ending,
+    ending: shutdown::Shutdown,
 }
 
 impl Member {

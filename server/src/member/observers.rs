@@ -7,9 +7,9 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::Server;
-use super::contests::is_key_of;
+use super::concurrency::is_key_of;
 use super::io::{Output, Outputs, StreamItem};
-use super::server::Reader;
+use super::server::ReadWaiter;
 use crate::api::{ApiError, CallError};
 use crate::id::StreamId;
 use crate::proto::v3electionpb::LeaderResponse;
@@ -35,45 +35,45 @@ impl Server {
     pub(super) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
         let observer = Observer { name: Bytes::new(), is_served: false, told: None, room };
-        self.contests.observers.0.insert(id, observer);
+        self.concurrency.observers.0.insert(id, observer);
     }
 
     /// A client says which election it means.
     pub(super) fn observe(&mut self, id: StreamId, name: Bytes, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.contests.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             observer.name = name;
-            self.register_read(Reader::Observer(id), now, out);
+            self.register_read(ReadWaiter::Observer(id), now, out);
         }
     }
 
     pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.contests.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             observer.is_served = true;
             self.observe_tell(id, now, out);
         }
     }
 
     pub(super) fn observe_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
-        if self.contests.observers.0.contains_key(&id) {
+        if self.concurrency.observers.0.contains_key(&id) {
             self.stream_close(id, out);
             out.push(Output::StreamEnd { id, result: Err(CallError::Relayed(error)) });
         }
     }
 
     pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.contests.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             observer.room = observer.room.saturating_add_unsigned(bytes);
             self.observe_tell(id, now, out);
         }
     }
 
     pub(super) fn observe_close(&mut self, id: StreamId) {
-        self.contests.observers.0.remove(&id);
+        self.concurrency.observers.0.remove(&id);
     }
 
     /// Tells a client who leads, if it does not know that.
     fn observe_tell(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
-        let Some(observer) = self.contests.observers.0.get(&id) else { return };
+        let Some(observer) = self.concurrency.observers.0.get(&id) else { return };
         if !observer.is_served || observer.room <= 0 {
             return;
         }
@@ -94,7 +94,7 @@ impl Server {
         let header = Some(self.header(self.state.store.revision()));
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
-        if let Some(observer) = self.contests.observers.0.get_mut(&id) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
             observer.told = known;
             observer.room = observer.room.saturating_sub_unsigned(bytes);
         }
@@ -103,15 +103,16 @@ impl Server {
     }
 
     /// Entries were applied: elections may have been decided.
-    pub(super) fn observers_go_on(&mut self, now: Now, out: &mut Outputs) {
-        if self.contests.observers.0.is_empty() {
+    pub(super) fn observers_advance(&mut self, now: Now, out: &mut Outputs) {
+        if self.concurrency.observers.0.is_empty() {
             return;
         }
         let changes = self.state.store.last_changes();
         let concerns = |observer: &Observer| {
             changes.iter().any(|change| is_key_of(&observer.name, change.key()))
         };
-        let concerned = self.contests.observers.0.iter().filter(|(_, observer)| concerns(observer));
+        let concerned =
+            self.concurrency.observers.0.iter().filter(|(_, observer)| concerns(observer));
         let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();
         for id in ids {
             self.observe_tell(id, now, out);
@@ -119,8 +120,8 @@ impl Server {
     }
 
     /// The store is another: everybody is told anew.
-    pub(super) fn observers_look(&mut self, now: Now, out: &mut Outputs) {
-        let ids: Vec<StreamId> = self.contests.observers.0.keys().copied().collect();
+    pub(super) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
+        let ids: Vec<StreamId> = self.concurrency.observers.0.keys().copied().collect();
         for id in ids {
             self.observe_tell(id, now, out);
         }

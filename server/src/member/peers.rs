@@ -27,7 +27,7 @@ impl Server {
             identity: self.identity,
             compat: self.config.compat,
             is_removed: &|member| self.state.membership.is_removed(member),
-            is_peer: &|member| self.neighbours.has(member),
+            is_peer: &|member| self.peer_table.has(member),
         };
         let result = check_dial(local, header);
         if let Err(refusal) = result
@@ -47,7 +47,7 @@ impl Server {
         result: Result<(), DialRefusal>,
         out: &mut Outputs,
     ) {
-        let is_unknown = !self.neighbours.has(header.from) && header.from != self.id();
+        let is_unknown = !self.peer_table.has(header.from) && header.from != self.id();
         let is_heard = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
         let is_removed = self.state.membership.is_removed(header.from);
         if is_unknown && is_heard && !is_removed && !header.peer_urls.is_empty() {
@@ -57,7 +57,7 @@ impl Server {
     }
 
     pub(super) fn dial_refused(&mut self, peer: MemberId, refusal: DialRefusal, out: &mut Outputs) {
-        self.neighbours.lost(peer);
+        self.peer_table.lost(peer);
         if let Some(line) = refused_line(self.identity, peer, refusal) {
             out.push(Output::LogLine(line));
         }
@@ -69,8 +69,8 @@ impl Server {
     /// Keeps the account of whom the transport talks to.
     pub(super) fn change_peers(&mut self, change: PeerChange, out: &mut Outputs) {
         match &change {
-            PeerChange::Add { id, .. } => self.neighbours.add(*id),
-            PeerChange::Remove(id) => self.neighbours.remove(*id),
+            PeerChange::Add { id, .. } => self.peer_table.add(*id),
+            PeerChange::Remove(id) => self.peer_table.remove(*id),
             PeerChange::Remote { .. } | PeerChange::Update { .. } => {}
         }
         out.push(Output::Peers(change));
@@ -99,20 +99,20 @@ impl Server {
     }
 
     pub(super) fn peer_active(&mut self, peer: MemberId, now: Now, out: &mut Outputs) {
-        if self.neighbours.found(peer, now.monotonic) {
+        if self.peer_table.found(peer, now.monotonic) {
             out.push(Output::LogLine(
                 LogLine::new(Level::Info, "peer became active").with("peer-id", peer.to_string()),
             ));
         }
         if self.config.initial_election_tick_advance
             && self.leadership.may_fast_forward(now.monotonic)
-            && self.neighbours.active_since().len() > 1
+            && self.peer_table.active_since().len() > 1
             && self.consensus.leader().is_none()
         {
             self.leadership.end_fast_forward();
             let text = "initialized peer connections; fast-forwarding election ticks";
             let line = self.fast_forward_line(text, self.election_ticks() - 2);
-            let active = self.neighbours.active_since().len().to_string();
+            let active = self.peer_table.active_since().len().to_string();
             out.push(Output::LogLine(line.with("active-remote-members", active)));
             self.consensus.fast_forward(self.election_ticks() - 2);
         }
@@ -146,7 +146,7 @@ impl Server {
                     .map_or_else(|| "not_decided".to_owned(), ToString::to_string),
             },
             PeerCall::DowngradeEnabled => {
-                let reader = super::server::Reader::DowngradeEnabled(id);
+                let reader = super::server::ReadWaiter::DowngradeEnabled(id);
                 return self.register_read(reader, now, out);
             }
             PeerCall::Promote(member, token) => {
@@ -211,7 +211,7 @@ impl Server {
     ) {
         match result {
             Ok(WorkResult::HashKv(mut response)) => {
-                response.hash_revision = self.told_hash_revision(&response);
+                response.hash_revision = self.reported_hash_revision(&response);
                 let result = Ok(PeerAnswer::HashKv(response));
                 out.push(Output::PeerAnswer { id, result });
             }

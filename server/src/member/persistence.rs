@@ -149,7 +149,7 @@ impl DatabaseQueue {
     }
 
     /// What was collected leaves at once: the beginning of a compaction does.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn flush_soon(&mut self) {
         self.is_urgent = self.keeps;
     }
 

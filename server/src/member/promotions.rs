@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::Server;
 use super::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
 use super::peers::NOT_LEARNER;
-use super::places::Place;
+use super::pending_requests::WaitReason;
 use super::reconfigure::to_proto;
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
@@ -65,7 +65,7 @@ impl Server {
     ) {
         let until = now.monotonic.after(self.request_timeout());
         let promotion = Promotion { learner, token, call: None, retry_at: None, until };
-        self.waiting.places.enter(Some(id), Place::Promotion);
+        self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
         self.attempt_promotion(id, promotion, now, out);
     }
 

@@ -70,7 +70,7 @@ impl Server {
 
     /// Says, once, that it serves clients from now on. Before its cluster has a version it would
     /// refuse whatever they ask.
-    pub(super) fn say_when_ready(&mut self, out: &mut Outputs) {
+    pub(super) fn announce_ready(&mut self, out: &mut Outputs) {
         let has_version = self.state.membership.cluster_version().is_some();
         if !self.publish.is_ready && self.publish.is_done && has_version {
             self.publish.is_ready = true;

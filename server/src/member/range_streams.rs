@@ -7,7 +7,7 @@ use prost::Message as _;
 
 use super::Server;
 use super::io::{Output, Outputs, StreamItem};
-use super::server::Reader;
+use super::server::ReadWaiter;
 use crate::api::{ApiError, check};
 use crate::id::StreamId;
 use crate::planted::Defect;
@@ -61,7 +61,7 @@ impl Server {
         if is_serializable {
             self.range_begin(id, out);
         } else {
-            self.register_read(Reader::RangeStream(id), now, out);
+            self.register_read(ReadWaiter::RangeStream(id), now, out);
         }
     }
 

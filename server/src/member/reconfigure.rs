@@ -147,12 +147,12 @@ impl Server {
     fn reaches_all_voters(&self) -> bool {
         let mut voters = self.state.membership.voters();
         voters.all(|voter| {
-            voter.id == self.id() || self.neighbours.active_since().contains_key(&voter.id)
+            voter.id == self.id() || self.peer_table.active_since().contains_key(&voter.id)
         })
     }
 
     fn connectivity(&self, now: Now) -> Connectivity<'_> {
-        Connectivity { now: now.monotonic, active_since: self.neighbours.active_since() }
+        Connectivity { now: now.monotonic, active_since: self.peer_table.active_since() }
     }
 
     pub(super) fn member_list(&mut self, id: RequestId, out: &mut Outputs) {
@@ -220,7 +220,7 @@ impl Server {
             | ProposalWaiter::Compactor
             | ProposalWaiter::Downgrade(_)
             | ProposalWaiter::Login(_)
-            | ProposalWaiter::Errand(_)
+            | ProposalWaiter::ContenderStep(_)
             | ProposalWaiter::Nobody => {}
         }
     }

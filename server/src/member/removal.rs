@@ -3,7 +3,7 @@
 
 use super::Server;
 use super::io::{Outputs, STEP_BUDGET};
-use super::places::Place;
+use super::pending_requests::WaitReason;
 use crate::api::{ApiError, Response};
 use crate::id::RequestId;
 use crate::time::{Monotonic, Now};
@@ -50,7 +50,7 @@ impl Server {
         let (spent, done) = self.state.store.compact_slice(batch.min(STEP_BUDGET / 4));
         out.spend(spent);
         self.record_rows();
-        self.persistence.hurry();
+        self.persistence.flush_soon();
         self.waiting.removal.next = now.monotonic.after(self.config.compaction_sleep_interval);
         if done {
             self.compacted(out);
@@ -67,7 +67,7 @@ impl Server {
     ) {
         let is_awaited = self.waiting.removal.awaited_index == self.applied.next_index();
         if is_awaited && self.state.store.compacting().is_some() {
-            self.waiting.places.enter(Some(id), Place::Compaction);
+            self.waiting.pending_requests.enter(Some(id), WaitReason::Compaction);
             self.waiting.removal.waiting.push((id, response));
         } else {
             self.reply(id, Ok(response), out);

@@ -1,11 +1,11 @@
 //! Requests of the client API: which path each takes, and how reads are served.
 
 use super::Server;
-use super::contests::Prize;
+use super::concurrency::Primitive;
 use super::io::{Credentials, Output, Outputs};
 use super::logins::Login;
-use super::places::Place;
-use super::server::{ProposalWaiter, Reader, WorkWaiter};
+use super::pending_requests::WaitReason;
+use super::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
 use super::work::{Job, Work, WorkDone, WorkResult};
 use crate::api::{ApiError, Request, Response, check};
 use crate::config::CompatVersion;
@@ -52,7 +52,7 @@ impl Server {
         match request {
             Request::Range(range) => {
                 check::range(&range)?;
-                let reader = Reader::Range(id, credentials.clone(), range);
+                let reader = ReadWaiter::Range(id, credentials.clone(), range);
                 self.read(reader, now, out);
             }
             Request::Put(put) => {
@@ -66,7 +66,7 @@ impl Server {
             Request::Txn(txn) => {
                 check::txn(&txn, self.config.max_txn_ops)?;
                 if check::is_read_only(&txn) {
-                    self.read(Reader::Txn(id, credentials.clone(), txn), now, out);
+                    self.read(ReadWaiter::Txn(id, credentials.clone(), txn), now, out);
                 } else {
                     self.write(id, Command::Txn(txn), credentials, now, out)?;
                 }
@@ -88,7 +88,7 @@ impl Server {
             Request::Downgrade(request) => self.downgrade(id, &request, now, out)?,
             Request::Auth(request) => self.auth(id, request, credentials, now, out)?,
             Request::Authenticate(request) => {
-                self.register_read(Reader::Login(Login::new(id, request)), now, out);
+                self.register_read(ReadWaiter::Login(Login::new(id, request)), now, out);
             }
             Request::LeaseTimeToLive(request) => {
                 let caller = self.caller_of(credentials)?;
@@ -110,20 +110,20 @@ impl Server {
     ) -> Result<(), ApiError> {
         match request {
             Request::Lock(LockRequest { name, lease }) => {
-                self.contend(id, (name, lease), Prize::Lock, credentials, now, out);
+                self.contend(id, (name, lease), Primitive::Lock, credentials, now, out);
             }
             Request::Campaign(CampaignRequest { name, lease, value }) => {
-                self.contend(id, (name, lease), Prize::Office(value), credentials, now, out);
+                self.contend(id, (name, lease), Primitive::Office(value), credentials, now, out);
             }
             Request::Unlock(request) => self.unlock(id, request.key, credentials, now, out),
             Request::Proclaim(ProclaimRequest { leader, value }) => {
-                self.speak_as_leader(id, leader, Some(value), credentials, now, out);
+                self.proclaim_or_resign(id, leader, Some(value), credentials, now, out);
             }
             Request::Resign(request) => {
-                self.speak_as_leader(id, request.leader, None, credentials, now, out);
+                self.proclaim_or_resign(id, request.leader, None, credentials, now, out);
             }
             Request::Leader(request) => {
-                let reader = Reader::ElectionLeader(id, credentials.clone(), request.name);
+                let reader = ReadWaiter::ElectionLeader(id, credentials.clone(), request.name);
                 self.register_read(reader, now, out);
             }
             other => self.route_cluster(id, other, credentials, now, out)?,
@@ -156,7 +156,7 @@ impl Server {
                 self.member_promote(id, &request, credentials, now, out)?
             }
             Request::MemberList(request) if request.linearizable => {
-                self.register_read(Reader::MemberList(id), now, out);
+                self.register_read(ReadWaiter::MemberList(id), now, out);
             }
             Request::MemberList(_) => self.member_list(id, out),
             Request::Status(_) => {
@@ -243,10 +243,10 @@ impl Server {
     }
 
     /// Serves a serializable read at once, and registers any other.
-    fn read(&mut self, reader: Reader, now: Now, out: &mut Outputs) {
+    fn read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
         let is_serializable = match &reader {
-            Reader::Range(_, _, range) => range.serializable,
-            Reader::Txn(_, _, txn) => check::is_serializable(txn),
+            ReadWaiter::Range(_, _, range) => range.serializable,
+            ReadWaiter::Txn(_, _, txn) => check::is_serializable(txn),
             _ => false,
         };
         let is_leased = self.config.defect().is(Defect::ReadLeaseWallclock)
@@ -268,20 +268,20 @@ impl Server {
         self.waiting.reads.leased_until = Wall::from_unix_nanos(since + timeout);
     }
 
-    pub(super) fn register_read(&mut self, reader: Reader, now: Now, out: &mut Outputs) {
+    pub(super) fn register_read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
         let client = reader.client();
         let number = self.waiting.reads.register(reader);
-        self.waiting.places.enter(client, Place::Read(number));
+        self.waiting.pending_requests.enter(client, WaitReason::Read(number));
         self.start_reads(now, out);
     }
 
     /// Answers a read from the present state.
-    pub(super) fn serve_read(&mut self, reader: Reader, now: Now, out: &mut Outputs) {
+    pub(super) fn serve_read(&mut self, reader: ReadWaiter, now: Now, out: &mut Outputs) {
         if let Err(error) = self.may_read(&reader) {
             return self.fail_read(reader, error, now, out);
         }
         match reader {
-            Reader::Range(id, _, range) if range.range_end.is_empty() => {
+            ReadWaiter::Range(id, _, range) if range.range_end.is_empty() => {
                 let result = self.state.store.range(&range).map(|mut response| {
                     response.header = Some(self.header(self.state.store.revision()));
                     Response::Range(response)
@@ -289,10 +289,10 @@ impl Server {
                 out.spend(1);
                 self.reply(id, result, out);
             }
-            Reader::Range(id, _, range) => {
+            ReadWaiter::Range(id, _, range) => {
                 self.start_work(WorkWaiter::Client(id), Job::Range(range), out);
             }
-            Reader::Txn(id, _, txn) => {
+            ReadWaiter::Txn(id, _, txn) => {
                 let result = self.state.store.read_txn(&txn).map(|mut response| {
                     response.header = Some(self.header(self.state.store.revision()));
                     Response::Txn(response)
@@ -302,49 +302,49 @@ impl Server {
                 }
                 self.reply(id, result, out);
             }
-            Reader::MemberList(id) => self.member_list(id, out),
-            Reader::Login(login) => self.log_in(login, out),
-            Reader::Contest(id) => self.contest_confirmed(id, now, out),
-            Reader::ElectionLeader(id, _, name) => self.tell_leader(id, &name, out),
-            Reader::Observer(id) => self.observe_begin(id, now, out),
-            Reader::RangeStream(id) => self.range_begin(id, out),
-            Reader::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
-            Reader::Downgrade(asked) => self.downgrade_confirmed(asked, now, out),
-            Reader::LeaseTask(task) => self.lease_confirmed(task, now, out),
-            Reader::LeaseScan => self.lease_scan(now, out),
-            Reader::CorruptionCheck => self.check_confirmed(out),
+            ReadWaiter::MemberList(id) => self.member_list(id, out),
+            ReadWaiter::Login(login) => self.log_in(login, out),
+            ReadWaiter::Contender(id) => self.contender_confirmed(id, now, out),
+            ReadWaiter::ElectionLeader(id, _, name) => self.reply_with_leader(id, &name, out),
+            ReadWaiter::Observer(id) => self.observe_begin(id, now, out),
+            ReadWaiter::RangeStream(id) => self.range_begin(id, out),
+            ReadWaiter::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
+            ReadWaiter::Downgrade(asked) => self.downgrade_confirmed(asked, now, out),
+            ReadWaiter::LeaseTask(task) => self.lease_confirmed(task, now, out),
+            ReadWaiter::LeaseScan => self.lease_scan(now, out),
+            ReadWaiter::CorruptionCheck => self.check_confirmed(out),
         }
     }
 
     pub(super) fn fail_read(
         &mut self,
-        reader: Reader,
+        reader: ReadWaiter,
         error: ApiError,
         now: Now,
         out: &mut Outputs,
     ) {
         match reader {
-            Reader::Range(id, ..) | Reader::Txn(id, ..) | Reader::MemberList(id) => {
+            ReadWaiter::Range(id, ..) | ReadWaiter::Txn(id, ..) | ReadWaiter::MemberList(id) => {
                 self.reply(id, Err(error), out);
             }
-            Reader::Login(login) => self.reply(login.client, Err(error), out),
-            Reader::Contest(id) => self.contest_unconfirmed(id, error, now, out),
-            Reader::ElectionLeader(id, ..) => self.lose(id, error, out),
-            Reader::Observer(id) => self.observe_fail(id, error, out),
-            Reader::RangeStream(id) => self.range_fail(id, error, out),
-            Reader::DowngradeEnabled(call) => self.refuse_downgrade_enabled(call, error, out),
-            Reader::Downgrade(asked) => self.downgrade_refused(asked, error, out),
-            Reader::LeaseTask(task) => self.lease_unconfirmed(task),
+            ReadWaiter::Login(login) => self.reply(login.client, Err(error), out),
+            ReadWaiter::Contender(id) => self.contender_unconfirmed(id, error, now, out),
+            ReadWaiter::ElectionLeader(id, ..) => self.lose(id, error, out),
+            ReadWaiter::Observer(id) => self.observe_fail(id, error, out),
+            ReadWaiter::RangeStream(id) => self.range_fail(id, error, out),
+            ReadWaiter::DowngradeEnabled(call) => self.refuse_downgrade_enabled(call, error, out),
+            ReadWaiter::Downgrade(asked) => self.downgrade_refused(asked, error, out),
+            ReadWaiter::LeaseTask(task) => self.lease_unconfirmed(task),
             // The next scan asks again.
-            Reader::LeaseScan => self.upkeep.lease_scan.unconfirmed(),
-            Reader::CorruptionCheck => self.check_failed(error, out),
+            ReadWaiter::LeaseScan => self.maintenance.lease_scan.unconfirmed(),
+            ReadWaiter::CorruptionCheck => self.check_failed(error, out),
         }
     }
 
     pub(super) fn start_work(&mut self, worker: WorkWaiter, job: Job, out: &mut Outputs) {
         let client = worker.client();
         let id = self.waiting.work.register(worker);
-        self.waiting.places.enter(client, Place::Work(id));
+        self.waiting.pending_requests.enter(client, WaitReason::Work(id));
         out.push(Output::Work(Box::new(Work { id, view: self.state.store.view(), job })));
     }
 
@@ -380,7 +380,7 @@ impl Server {
                 let hashed = response.header.as_ref().map(|header| header.revision);
                 let is_newest = hashed == Some(response.hash_revision);
                 self.complete_header(&mut response.header);
-                response.hash_revision = self.told_hash_revision(&response);
+                response.hash_revision = self.reported_hash_revision(&response);
                 if self.config.defect().is(Defect::HashLateRevision) && is_newest {
                     response.hash_revision = self.state.store.revision();
                 }
@@ -398,7 +398,7 @@ impl Server {
     }
 
     /// Before 3.6 an answer does not say which revision was hashed.
-    pub(super) fn told_hash_revision(&self, response: &pb::HashKvResponse) -> i64 {
+    pub(super) fn reported_hash_revision(&self, response: &pb::HashKvResponse) -> i64 {
         if self.config.compat == CompatVersion::V3_5 { 0 } else { response.hash_revision }
     }
 

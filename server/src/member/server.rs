@@ -14,22 +14,22 @@ use rand_chacha::rand_core::SeedableRng;
 use super::Server;
 use super::apply::AppliedPosition;
 use super::calls::Calls;
+use super::concurrency::{ContenderStep, Contenders};
 use super::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
-use super::contests::{Contests, Errand};
-use super::ending::Ending;
 use super::identity::RequestIds;
 use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange};
 use super::leadership::Leadership;
 use super::logins::{Login, Logins};
-use super::neighbours::Neighbours;
+use super::maintenance::Maintenance;
+use super::peer_table::PeerTable;
+use super::pending_requests::{WaitReason, Waiting};
 use super::persistence::DatabaseQueue;
-use super::places::{Place, Waiting};
 use super::proposals::Unsent;
 use super::publish::Publish;
 use super::reads::ReadAction;
+use super::shutdown::Shutdown;
 use super::snapshots::Snapshots;
 use super::streams::Streams;
-use super::upkeep::Upkeep;
 use crate::api::{ApiError, AuthRequest, Request};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
@@ -62,19 +62,19 @@ pub(super) enum ProposalWaiter {
     Downgrade(super::downgrade::Asked),
     Login(Box<Login>),
     /// A step of a lock or an election.
-    Errand(Errand),
+    ContenderStep(ContenderStep),
     Nobody,
 }
 
 /// Who waits for a linearizable read.
 #[derive(Debug)]
-pub(super) enum Reader {
+pub(super) enum ReadWaiter {
     Range(RequestId, Credentials, pb::RangeRequest),
     Txn(RequestId, Credentials, pb::TxnRequest),
     MemberList(RequestId),
     Login(Box<Login>),
     /// Somebody who has waited for a lock or an office.
-    Contest(RequestId),
+    Contender(RequestId),
     /// `Election.Leader`, with the election's name.
     ElectionLeader(RequestId, Credentials, Bytes),
     Observer(StreamId),
@@ -201,7 +201,8 @@ impl Server {
         let consistent =
             recovered.as_ref().map_or((0, 0), |found| (found.mark.index, found.mark.term));
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
-        let upkeep = Upkeep::new(&config, start.identity, recovered.as_ref(), now.monotonic, out);
+        let maintenance =
+            Maintenance::new(&config, start.identity, recovered.as_ref(), now.monotonic, out);
         let mut running = Server {
             identity: start.identity,
             ids: RequestIds::new(start.identity.member, now.wall),
@@ -214,16 +215,16 @@ impl Server {
             calls: Calls::new(start.next_call),
             streams: Streams::default(),
             logins: Logins::new(&config, logins),
-            contests: Contests::default(),
+            concurrency: Contenders::default(),
             publish: Publish::default(),
-            upkeep,
-            neighbours: Neighbours::default(),
+            maintenance,
+            peer_table: PeerTable::default(),
             applied: AppliedPosition::new(
                 &start.snapshot,
                 start.hard_state.commit.max(consistent.0),
             ),
             leadership: Leadership::new(now.monotonic),
-            ending: Ending::default(),
+            ending: Shutdown::default(),
             pace: Pace::default(),
             config,
         };
@@ -326,7 +327,7 @@ impl Server {
             self.start_reads(now, out);
             self.settle(now, out);
         }
-        if self.ending.has_come().is_none() {
+        if self.ending.stop_reason().is_none() {
             self.take(now, input, out);
         }
     }
@@ -348,7 +349,9 @@ impl Server {
         if let Some(input) = self.arrive(input, now, out) {
             self.accept(now, input, out);
         }
-        if self.pace.is_gathering && self.ending.has_come().is_none() && !self.consensus.has_news()
+        if self.pace.is_gathering
+            && self.ending.stop_reason().is_none()
+            && !self.consensus.has_ready()
         {
             // The step that ends the gathering is due at once, and settles for all.
             return;
@@ -391,7 +394,7 @@ impl Server {
             Input::DialRefused { peer, refusal } => self.dial_refused(peer, refusal, out),
             Input::PeerActive(peer) => self.peer_active(peer, now, out),
             Input::PeerUnreachable(peer) => {
-                self.neighbours.lost(peer);
+                self.peer_table.lost(peer);
                 self.consensus.report_unreachable(peer);
             }
             Input::MessageLost(peer) => self.consensus.report_unreachable(peer),
@@ -433,7 +436,7 @@ impl Server {
             let actions = self.waiting.reads.deadline(now.monotonic, out);
             self.read_actions(actions, now, out);
         }
-        self.let_in(now, out);
+        self.admit_waiters(now, out);
         self.publish_timer(now, out);
         self.version_timer(now, out);
         self.lease_timers(now, out);
@@ -441,7 +444,7 @@ impl Server {
         self.transfer_timers(now, out);
         self.stream_timers(now, out);
         self.snapshot_timers(now, out);
-        self.upkeep_timers(now, out);
+        self.maintenance_timers(now, out);
         self.removal_timer(now, out);
         if self.ending.has_lingered(now.monotonic) {
             self.stop_removed(out);
@@ -465,12 +468,12 @@ impl Server {
         consider(self.persistence.next_deadline());
         consider(self.waiting.proposals.next_deadline());
         consider(self.waiting.reads.next_deadline());
-        consider(self.waiting.arrivals.next_deadline());
+        consider(self.waiting.token_waiters.next_deadline());
         consider(self.hub.next_deadline());
         consider(self.lease_deadline());
         consider(self.waiting.promotions.next_deadline());
-        consider(self.upkeep.storage.next_deadline());
-        consider(self.upkeep.versions.next_deadline(self.consensus.is_leader()));
+        consider(self.maintenance.storage.next_deadline());
+        consider(self.maintenance.versions.next_deadline(self.consensus.is_leader()));
         next
     }
 
@@ -478,9 +481,9 @@ impl Server {
     pub(super) fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut slice = APPLY_SLICE;
         let spent_max = out.spent() + super::io::STEP_BUDGET / 2;
-        while self.ending.has_come().is_none() {
+        while self.ending.stop_reason().is_none() {
             self.pump(now, out);
-            if self.consensus.has_news() {
+            if self.consensus.has_ready() {
                 // Who was served made room for others, whose question is not to wait for a tick.
                 continue;
             }
@@ -496,11 +499,11 @@ impl Server {
             let applied = self.apply_slice(slice, spent_max, now, out);
             slice -= applied;
         }
-        if self.ending.has_come().is_none() {
+        if self.ending.stop_reason().is_none() {
             self.take_snapshots(now, out);
             self.write_due(now, out);
-            self.say_when_ready(out);
-            debug_assert!(!self.consensus.has_news(), "a step leaves nothing of raft's behind");
+            self.announce_ready(out);
+            debug_assert!(!self.consensus.has_ready(), "a step leaves nothing of raft's behind");
         }
         self.after_settling(now, out);
     }
@@ -534,7 +537,7 @@ impl Server {
         for id in self.hub.take_ended() {
             self.streams.remove(id);
         }
-        if let Some(stop) = self.ending.has_come() {
+        if let Some(stop) = self.ending.stop_reason() {
             if stop.exit_code == 0 {
                 self.write_changes(out);
             }
@@ -547,14 +550,14 @@ impl Server {
     fn apply_slice(&mut self, limit: usize, spent_max: u64, now: Now, out: &mut Outputs) -> usize {
         let mut count = 0;
         let is_affordable = |count: usize, out: &Outputs| count == 0 || out.spent() < spent_max;
-        while count < limit && is_affordable(count, out) && self.ending.has_come().is_none() {
+        while count < limit && is_affordable(count, out) && self.ending.stop_reason().is_none() {
             let Some(entry) = self.consensus.next_to_apply() else { break };
             self.apply(&entry, now, out);
             count += 1;
         }
         out.spend(count as u64);
         self.consensus.applied_to(self.applied.index());
-        self.let_in(now, out);
+        self.admit_waiters(now, out);
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
         self.read_actions(actions, now, out);
         self.lease_progress(now, out);
@@ -585,7 +588,7 @@ impl Server {
 
     pub(super) fn read_actions(
         &mut self,
-        actions: impl IntoIterator<Item = ReadAction<Reader>>,
+        actions: impl IntoIterator<Item = ReadAction<ReadWaiter>>,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -660,7 +663,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        self.waiting.places.enter(waiter.client(), Place::Proposal(id));
+        self.waiting.pending_requests.enter(waiter.client(), WaitReason::Proposal(id));
         self.waiting.proposals.register(id, waiter, now.monotonic);
         let unsent = Unsent { id, kind, data };
         match self.may_propose() {
@@ -699,7 +702,7 @@ impl Server {
             ProposalWaiter::Compactor => self.auto_compacted(Err(error), now, out),
             ProposalWaiter::Downgrade(asked) => self.downgrade_refused(asked, error, out),
             ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
-            ProposalWaiter::Errand(errand) => self.lose(errand.client(), error, out),
+            ProposalWaiter::ContenderStep(purpose) => self.lose(purpose.client(), error, out),
             ProposalWaiter::Nobody => {}
         }
     }
@@ -710,7 +713,7 @@ impl Server {
         if self.leadership.was_elected_within(since, election) {
             return ApiError::TimeoutLeaderFailure;
         }
-        let connected_since = |peer: MemberId| self.neighbours.is_active_since(peer, since);
+        let connected_since = |peer: MemberId| self.peer_table.is_active_since(peer, since);
         match self.consensus.leader() {
             None => ApiError::Timeout,
             Some(leader) if leader == self.id() => {
@@ -758,9 +761,9 @@ impl Server {
         for waiter in self.waiting.work.drain() {
             self.fail_work(waiter, error, out);
         }
-        self.arrivals_fail(error, out);
+        self.token_waiters_fail(error, out);
         self.lease_fail_all(error, out);
-        self.contests_fail(error, out);
+        self.contenders_fail(error, out);
     }
 
     /// A request of the client API: the checks that come before everything else.

@@ -79,7 +79,7 @@ impl Snapshots {
     }
 
     /// Index of the newest one, how many states were ever held, and whether the log is kept.
-    pub(super) fn figures(&self, now: Monotonic) -> (u64, u64, bool) {
+    pub(super) fn stats(&self, now: Monotonic) -> (u64, u64, bool) {
         (self.saved, self.last_pin, self.holds_log(now))
     }
 
@@ -426,8 +426,8 @@ impl Server {
             out.push(Output::Note(note));
         }
         self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
-        self.contests_look(now, out);
-        self.observers_look(now, out);
+        self.contenders_recheck(now, out);
+        self.observers_resync(now, out);
         if let Some(revision) = self.state.store.compacting() {
             let line = LogLine::new(Level::Info, "resume scheduled compaction")
                 .with("scheduled-compact-revision", revision.to_string());
@@ -440,13 +440,13 @@ impl Server {
     /// The transport talks to the members there are now.
     fn adopt_peers(&mut self, before: &crate::membership::Membership, out: &mut Outputs) {
         let mut changes = Vec::new();
-        for id in self.neighbours.all().filter(|id| self.state.membership.get(*id).is_none()) {
+        for id in self.peer_table.all().filter(|id| self.state.membership.get(*id).is_none()) {
             changes.push(PeerChange::Remove(id));
         }
         for member in self.state.membership.members().filter(|member| member.id != self.id()) {
             let (id, urls) = (member.id, member.peer_urls.clone());
             let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
-            match self.neighbours.has(id) {
+            match self.peer_table.has(id) {
                 false => changes.push(PeerChange::Add { id, urls }),
                 true if is_moved => changes.push(PeerChange::Update { id, urls }),
                 true => {}

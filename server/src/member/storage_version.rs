@@ -27,7 +27,7 @@ pub(super) struct StorageVersion {
 
 impl StorageVersion {
     /// The cluster's version has changed.
-    pub(super) fn look_now(&mut self) {
+    pub(super) fn schedule_check(&mut self) {
         self.next_at = Some(Monotonic::ZERO);
     }
 
@@ -41,13 +41,14 @@ impl Server {
     pub(super) fn storage_version(&self) -> Option<Version> {
         let unwritten =
             || (self.persistence.consistent().1 > 0).then_some(schema::UNWRITTEN_VERSION);
-        self.upkeep.storage.stored.clone().or_else(unwritten)
+        self.maintenance.storage.stored.clone().or_else(unwritten)
     }
 
     /// A database was taken over: it is looked at in time, if there is anything to see.
     pub(super) fn adopt_storage_version(&mut self, stored: Option<Version>, now: Now) {
-        self.upkeep.storage.stored = stored;
-        self.upkeep.storage.next_at = self.wanted_version().map(|_| now.monotonic.after(INTERVAL));
+        self.maintenance.storage.stored = stored;
+        self.maintenance.storage.next_at =
+            self.wanted_version().map(|_| now.monotonic.after(INTERVAL));
     }
 
     /// The cluster's version, if the database's is another.
@@ -60,7 +61,7 @@ impl Server {
     }
 
     pub(super) fn storage_version_timer(&mut self, now: Now, out: &mut Outputs) {
-        if self.upkeep.storage.next_at.take_if(|at| *at <= now.monotonic).is_none() {
+        if self.maintenance.storage.next_at.take_if(|at| *at <= now.monotonic).is_none() {
             return;
         }
         let (Some(wanted), Some(stored)) = (self.wanted_version(), self.storage_version()) else {
@@ -80,7 +81,7 @@ impl Server {
                     .with("cluster-version", wanted.to_string())
                     .with("error", error),
             ));
-            self.upkeep.storage.next_at = Some(now.monotonic.after(INTERVAL));
+            self.maintenance.storage.next_at = Some(now.monotonic.after(INTERVAL));
             return;
         }
         for (step, change) in schema::migration(&stored, &wanted) {
@@ -88,7 +89,7 @@ impl Server {
             let line = LogLine::new(Level::Info, "updated storage version");
             out.push(Output::LogLine(line.with("new-storage-version", step.to_string())));
         }
-        self.upkeep.storage.stored = (wanted > schema::UNWRITTEN_VERSION).then_some(wanted);
+        self.maintenance.storage.stored = (wanted > schema::UNWRITTEN_VERSION).then_some(wanted);
         let downgrade = self.state.membership.downgrade();
         if downgrade.enabled {
             self.ready_to_downgrade(&downgrade.target.clone(), out);

@@ -1,7 +1,7 @@
 //! Members as clients and operators see them, without a world around them.
 
 mod cluster;
-mod contests;
+mod concurrency;
 mod database;
 mod downgrades;
 mod gathered;
@@ -10,9 +10,9 @@ mod maintenance;
 mod nested;
 mod persistence;
 mod promotions;
-mod questions;
 mod quota;
 mod ranges;
+mod read_index;
 mod renewals;
 mod rows;
 mod snapshots;

@@ -3,7 +3,7 @@
 
 use super::Server;
 use super::io::{Output, Outputs};
-use super::places::Place;
+use super::pending_requests::WaitReason;
 use crate::api::{ApiError, Response};
 use crate::id::{MemberId, RequestId};
 use crate::planted::Defect;
@@ -65,7 +65,7 @@ impl Server {
             self.consensus.transfer_leader(to);
         }
         let until = now.monotonic.after(self.request_timeout());
-        self.waiting.places.enter(request, Place::Transfer);
+        self.waiting.pending_requests.enter(request, WaitReason::Transfer);
         self.waiting.transfers.0.push(Transfer { request, to, until });
     }
 
@@ -108,7 +108,7 @@ impl Server {
         } else {
             let may_be_learner = self.config.defect().is(Defect::RaftTransferLearner);
             let longest = self
-                .neighbours
+                .peer_table
                 .active_since()
                 .iter()
                 .filter(|(peer, _)| may_be_learner || self.consensus.is_voter(**peer))

@@ -49,23 +49,24 @@ impl VersionMonitor {
 impl Server {
     pub(super) fn version_timer(&mut self, now: Now, out: &mut Outputs) {
         if !self.consensus.is_leader() {
-            if !self.upkeep.versions.is_at_rest() {
-                self.upkeep.versions = VersionMonitor::default();
+            if !self.maintenance.versions.is_at_rest() {
+                self.maintenance.versions = VersionMonitor::default();
             }
             return;
         }
-        let next_at = *self.upkeep.versions.next_at.get_or_insert(now.monotonic.after(INTERVAL));
-        if !self.upkeep.versions.is_due && now.monotonic < next_at {
+        let next_at =
+            *self.maintenance.versions.next_at.get_or_insert(now.monotonic.after(INTERVAL));
+        if !self.maintenance.versions.is_due && now.monotonic < next_at {
             return;
         }
-        self.upkeep.versions.is_due = false;
-        self.upkeep.versions.next_at = Some(now.monotonic.after(INTERVAL));
+        self.maintenance.versions.is_due = false;
+        self.maintenance.versions.next_at = Some(now.monotonic.after(INTERVAL));
         let own = Version::parse(self.config.compat.server_version());
-        self.upkeep.versions.answers = Some(own.into_iter().collect());
+        self.maintenance.versions.answers = Some(own.into_iter().collect());
         let (asked, unreachable) = self.ask_versions(out);
-        self.upkeep.versions.asked = asked;
+        self.maintenance.versions.asked = asked;
         if !unreachable.is_empty() {
-            self.upkeep.versions.answers = None;
+            self.maintenance.versions.answers = None;
         }
         self.decide_version();
     }
@@ -93,16 +94,16 @@ impl Server {
         call: CallId,
         result: &Result<PeerAnswer, PeerCallError>,
     ) -> bool {
-        if self.upkeep.versions.asked.remove(&call).is_none() {
+        if self.maintenance.versions.asked.remove(&call).is_none() {
             return false;
         }
         let version = match result {
             Ok(PeerAnswer::Version { server, .. }) => Version::parse(server).ok(),
             _ => None,
         };
-        match (version, &mut self.upkeep.versions.answers) {
+        match (version, &mut self.maintenance.versions.answers) {
             (Some(version), Some(answers)) => answers.push(version),
-            _ => self.upkeep.versions.answers = None,
+            _ => self.maintenance.versions.answers = None,
         }
         self.decide_version();
         true
@@ -110,11 +111,11 @@ impl Server {
 
     /// When all have answered, or cannot, decides.
     fn decide_version(&mut self) {
-        if !self.upkeep.versions.asked.is_empty() || !self.consensus.is_leader() {
+        if !self.maintenance.versions.asked.is_empty() || !self.consensus.is_leader() {
             return;
         }
         let lowest =
-            self.upkeep.versions.answers.take().and_then(|answers| answers.into_iter().min());
+            self.maintenance.versions.answers.take().and_then(|answers| answers.into_iter().min());
         let downgrade = self.state.membership.downgrade();
         let target = match (self.state.membership.cluster_version(), lowest) {
             // 3.5 follows the lowest, one version down as well as up.

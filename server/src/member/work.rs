@@ -88,7 +88,7 @@ impl Work {
                 password::hash(text, *cost, *salt).map(WorkResult::Password)
             }
             Job::CheckPassword { password: text, hash } => {
-                Ok(WorkResult::IsRight(password::is_right(text, hash)))
+                Ok(WorkResult::IsRight(password::verify(text, hash)))
             }
         };
         WorkDone { id: self.id, result }

@@ -17,7 +17,7 @@ pub use load::Recovered;
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
 use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};
 use crate::config::{CompatVersion, Config};
-use crate::lease::{Keeping, Lessor, LessorConfig};
+use crate::lease::{CheckpointStorage, Lessor, LessorConfig};
 use crate::membership::{Downgrade, Identity, MemberChange, Membership};
 use crate::mvcc::Store;
 use crate::planted::Defect;
@@ -317,7 +317,8 @@ impl State {
 
     fn set_checkpoints(&mut self, request: &pb::LeaseCheckpointRequest, by: &Applier<'_>) {
         let is_kept = self.keeps_checkpoints(by.config);
-        let keeping = if is_kept { Keeping::InDatabase } else { Keeping::InMemory };
+        let keeping =
+            if is_kept { CheckpointStorage::InDatabase } else { CheckpointStorage::InMemory };
         for checkpoint in &request.checkpoints {
             let (id, remaining) = (checkpoint.id, checkpoint.remaining_ttl);
             // A checkpoint of a lease that is gone has nothing to say.

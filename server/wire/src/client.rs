@@ -10,7 +10,7 @@ use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient
 
 use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponses, Traced};
 use crate::h2::PREFACE;
-pub use crate::http::Figures;
+pub use crate::http::MetricsRequest;
 use crate::http::{Access, HttpConnection};
 
 /// What waits for a client that does not read, before nothing more is heard of it.
@@ -30,7 +30,7 @@ pub struct ClientSettings {
 
 /// What a port is for (contract-api.md, section 8.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offer {
+pub enum PortRole {
     /// gRPC and HTTP.
     All,
     /// gRPC alone, where HTTP has a port of its own.
@@ -62,7 +62,7 @@ enum Speaks {
 pub struct ClientConnection {
     number: u32,
     settings: ClientSettings,
-    offer: Offer,
+    offer: PortRole,
     is_secure: bool,
     /// Who is at the other end, as far as its certificate tells.
     caller: Credentials,
@@ -76,7 +76,7 @@ impl ClientConnection {
     pub fn new(
         number: u32,
         settings: ClientSettings,
-        offer: Offer,
+        offer: PortRole,
         is_secure: bool,
     ) -> ClientConnection {
         let (caller, speaks) = (Credentials::None, Speaks::Unknown(Vec::new()));
@@ -104,7 +104,7 @@ impl ClientConnection {
     }
 
     /// Whether more is to be read: not while answers or requests pile up.
-    pub fn hears(&mut self) -> bool {
+    pub fn wants_read(&mut self) -> bool {
         let is_held_up = self.backlog > BACKLOG_MAX
             && matches!(&self.speaks, Speaks::Http(http) if !http.takes_input());
         !is_held_up && self.output().len() <= OUTPUT_MAX
@@ -144,14 +144,14 @@ impl ClientConnection {
     }
 
     /// The figures that the client waits for, once.
-    pub fn take_wanted(&mut self) -> Option<Figures> {
+    pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
         if let Speaks::Http(http) = &mut self.speaks { http.take_wanted() } else { None }
     }
 
     /// Tells them.
-    pub fn tell_figures(&mut self, text: &str) {
+    pub fn provide_metrics(&mut self, text: &str) {
         if let Speaks::Http(http) = &mut self.speaks {
-            http.tell_figures(text);
+            http.provide_metrics(text);
         }
     }
 
@@ -169,12 +169,12 @@ impl ClientConnection {
             // The first line of a request of HTTP/1.1 cannot begin like this.
             self.speaks = match bytes[..known] == PREFACE[..known] {
                 true if known < 4 => return,
-                true if matches!(self.offer, Offer::All | Offer::Grpc) => {
+                true if matches!(self.offer, PortRole::All | PortRole::Grpc) => {
                     let caller = std::mem::take(&mut self.caller);
                     let grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
                     Speaks::Grpc(Box::new(grpc))
                 }
-                false if self.offer != Offer::Grpc => {
+                false if self.offer != PortRole::Grpc => {
                     let (settings, offer) = (self.settings.clone(), self.offer);
                     let http = HttpConnection::new(self.number, settings, offer, self.is_secure);
                     Speaks::Http(Box::new(http))

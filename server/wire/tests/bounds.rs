@@ -11,7 +11,7 @@ use detcd::config::CompatVersion;
 use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::{etcdserverpb as pb, mvccpb};
-use detcd_wire::client::{ClientConnection, ClientSettings, Offer};
+use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
 use detcd_wire::grpc::{GrpcSettings, STREAMS_MAX};
 use detcd_wire::h2::PREFACE;
 
@@ -55,7 +55,7 @@ impl Client {
             has_traces: false,
         };
         let settings = ClientSettings { grpc, access: Arc::default() };
-        let server = ClientConnection::new(1, settings, Offer::All, false);
+        let server = ClientConnection::new(1, settings, PortRole::All, false);
         let (input, inputs) = (BytesMut::new(), Vec::new());
         Client { server, input, inputs, stream: 1, before, most: before }
     }

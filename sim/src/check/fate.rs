@@ -9,7 +9,7 @@ use crate::model::{Refusal, is_read_only, is_serializable};
 pub(super) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// Whether the quota is why nothing came of it.
-pub(crate) fn is_for_want_of_space(outcome: &Outcome) -> bool {
+pub(crate) fn is_no_space_error(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text) if text == NO_SPACE)
 }
 

@@ -10,7 +10,6 @@ mod agreement;
 mod anomalies;
 mod answers;
 mod ascending;
-mod calm;
 mod contests;
 mod contrast;
 mod describe;
@@ -23,6 +22,7 @@ mod linearizability;
 mod membership;
 #[cfg(test)]
 mod mutants;
+mod quiet_periods;
 mod raft;
 mod reads;
 mod recovery;
@@ -45,7 +45,7 @@ use detsim_reports::record::{CheckReport, History, Internals};
 
 use self::report::Report;
 
-pub(crate) use fate::is_for_want_of_space;
+pub(crate) use fate::is_no_space_error;
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 
@@ -125,23 +125,24 @@ impl<'a> Cluster<'a> {
         let linear = linearizability::check(whole.0, whole.1, selection.steps());
         let is_whole = std::ptr::eq(own.0, whole.0);
         let spells = own.0.calm.iter().zip(&whole.0.calm).map(|(calm, of_whole)| {
-            let own_internals = own.1.map(|internals| calm::seen_by(internals, calm.until));
-            let whole = (!is_whole).then(|| calm::by_its_end(whole.0, of_whole));
-            Spell { own: calm::by_its_end(own.0, calm), own_internals, whole }
+            let own_internals =
+                own.1.map(|internals| quiet_periods::seen_by(internals, calm.until));
+            let whole = (!is_whole).then(|| quiet_periods::history_until_end(whole.0, of_whole));
+            Spell { own: quiet_periods::history_until_end(own.0, calm), own_internals, whole }
         });
         Cluster { own, whole, linear, calm: spells.collect() }
     }
 
     fn check(&self, checker: Checker) -> CheckReport {
         let report = self.judge(checker, self.own, self.whole);
-        if !checker.looks_at_calm() {
+        if !checker.checks_quiet_periods() {
             return report;
         }
         let judged = self.calm.iter().map(|spell| {
             let own = (&spell.own, spell.own_internals.as_ref());
             self.judge(checker, own, (spell.whole.as_ref().unwrap_or(&spell.own), self.whole.1))
         });
-        calm::joined(report, judged.collect())
+        quiet_periods::joined(report, judged.collect())
     }
 
     fn judge(&self, checker: Checker, own: Seen<'_>, whole: Seen<'_>) -> CheckReport {

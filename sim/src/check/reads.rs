@@ -45,14 +45,14 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
 
 /// The reply is the state at its revision, and that revision was committed.
 fn local_read(operation: &Operation, timeline: &Timeline, report: &mut Report) {
-    let objection = match &operation.outcome {
+    let mismatch = match &operation.outcome {
         Some(Outcome::Ok(reply)) => answered(operation, reply, timeline),
         Some(Outcome::Fail(text)) => Refusal::from_text(text)
             .and_then(|refusal| refused(operation, refusal, timeline))
             .map(|text| ("wrong-refusal", text)),
         _ => None,
     };
-    if let Some((rule, text)) = objection {
+    if let Some((rule, text)) = mismatch {
         let text = format!("{}: {text}", describe::operation(operation));
         report.safety(rule, Evidence::of(&[operation]), text);
     }

@@ -6,7 +6,7 @@
 //! none. A database that may be full of what was put, and was not given back, owes no room for
 //! more.
 
-mod room;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -18,10 +18,10 @@ use detsim_reports::record::{
     Call, CheckReport, History, Internals, Operation, Outcome, RaftRole, RaftState, Severity, Time,
 };
 
-use self::room::Room;
+use self::space::SpaceEstimate;
 use super::Checker;
 use super::describe;
-use super::fate::{Fate, fate, is_for_want_of_space};
+use super::fate::{Fate, fate, is_no_space_error};
 use super::report::{Evidence, Report};
 use crate::model::Model;
 
@@ -87,7 +87,7 @@ impl Recovery<'_> {
         let mut count = 0;
         let mut full = 0;
         // Looked for where somebody was refused: it is a walk over everything.
-        let room = LazyCell::new(|| Room::of(self.history, internals));
+        let room = LazyCell::new(|| SpaceEstimate::of(self.history, internals));
         let may_be_full = |at: Time| room.bytes_at(at) >= self.history.settings.quota_bytes;
         for operation in &self.history.operations {
             if !self.is_survivor(operation.member) || !Model::covers(&operation.call) {
@@ -101,7 +101,7 @@ impl Recovery<'_> {
                 (None, _) | (_, Fate::Answered(_) | Fate::Refused(_)) => None,
                 (Some(Outcome::Fail(text)), _) if text == TOO_LARGE => None,
                 (Some(outcome), _)
-                    if is_for_want_of_space(outcome) && may_be_full(operation.invoked) =>
+                    if is_no_space_error(outcome) && may_be_full(operation.invoked) =>
                 {
                     full += 1;
                     None

@@ -247,15 +247,15 @@ pub(super) fn is_void(operation: &Operation) -> bool {
 
 /// Keys that may vanish: somebody asked for their deletion, or put them with a lease.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Mortal<'a> {
+pub(super) struct DeletableKeys<'a> {
     deleted: Vec<(&'a Blob, &'a Blob)>,
     leased: Vec<&'a Blob>,
 }
 
-impl<'a> Mortal<'a> {
+impl<'a> DeletableKeys<'a> {
     /// Of a whole history.
-    pub fn of(history: &'a History) -> Mortal<'a> {
-        let mut mortal = Mortal::default();
+    pub fn of(history: &'a History) -> DeletableKeys<'a> {
+        let mut mortal = DeletableKeys::default();
         for operation in history.operations.iter().filter(|operation| !is_void(operation)) {
             let spans = deletions(&operation.call);
             mortal.deleted.extend(spans.iter().map(|delete| (&delete.key, &delete.range_end)));
@@ -295,7 +295,10 @@ pub(super) fn list(value: &Blob) -> Option<Vec<&[u8]>> {
 
 /// Keys that hold lists which only grow: nobody may delete them, and every put of them is a list,
 /// on the condition that the key still is as it was read.
-pub(super) fn growing_lists<'a>(history: &'a History, mortal: &Mortal<'_>) -> BTreeSet<&'a Blob> {
+pub(super) fn growing_lists<'a>(
+    history: &'a History,
+    mortal: &DeletableKeys<'_>,
+) -> BTreeSet<&'a Blob> {
     let is_growth = |attempt: &Attempt<'_>| {
         let Attempt { put, guards, .. } = attempt;
         let is_guard = |guard: &Compare| guard.key == put.key && compared_version(guard).is_some();

@@ -45,7 +45,7 @@ pub(super) fn forget(expected: &Body, got: &Body) -> Body {
 }
 
 /// Whether the key is what was seen of it, as far as that was recorded.
-pub(super) fn bears_out(kv: &KeyValue, seen: &KeyValue) -> bool {
+pub(super) fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
     if !has_gaps(seen) {
         return kv == seen;
     }

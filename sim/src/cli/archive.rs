@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use detsim_reports::nights::Night;
-use detsim_reports::sweep::swarm::Swept;
+use detsim_reports::sweep::swarm::SeedResult;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sled::{Db, Tree};
@@ -52,7 +52,7 @@ impl Archive {
     }
 
     /// Keeps what a seed drew and came to.
-    pub fn keep_seed(&self, swept: &Swept) -> Result<(), Usage> {
+    pub fn keep_seed(&self, swept: &SeedResult) -> Result<(), Usage> {
         self.put(&self.seeds, &swept.outline.seed.to_be_bytes(), swept)
     }
 

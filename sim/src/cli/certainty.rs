@@ -15,7 +15,7 @@ use crate::certainty;
 use crate::language::Script;
 use crate::language::ast::{Branch, Statement};
 use crate::language::value::{Settings, Value};
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 
 /// How much longer than the run a branch has at least until it fails.
 const GRACE: Duration = Duration::from_millis(500);
@@ -79,14 +79,14 @@ fn with_line(script: &Script, statement: Statement) -> Script {
 }
 
 /// What a run of the script draws: in a plan, faults are written out.
-fn kinds(script: &Script) -> Vec<Chance> {
+fn kinds(script: &Script) -> Vec<RandomSource> {
     let has = |is_it: fn(&Statement) -> bool| script.statements().any(|(_, it)| is_it(it));
-    let is_drawn = |kind: &Chance| match kind {
-        Chance::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
-        Chance::Workload => has(|it| matches!(it, Statement::Workload(_))),
-        Chance::Network | Chance::Disk | Chance::Clocks => true,
+    let is_drawn = |kind: &RandomSource| match kind {
+        RandomSource::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
+        RandomSource::Workload => has(|it| matches!(it, Statement::Workload(_))),
+        RandomSource::Network | RandomSource::Disk | RandomSource::Clocks => true,
     };
-    Chance::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()
+    RandomSource::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()
 }
 
 #[cfg(test)]
@@ -98,13 +98,16 @@ mod tests {
     fn what_is_added_stands_above_the_cluster() {
         let text = "seed 7\noption recovery=1s\ncluster n1\nstart all\n";
         let script = read("test", text).expect("legal");
-        let branch = Branch { at: Duration::from_secs(3), number: 9, of: vec![Chance::Disk] };
+        let branch = Branch { at: Duration::from_secs(3), number: 9, of: vec![RandomSource::Disk] };
         let script = with_line(&script, Statement::Option(until_option(Time(4_000_000_000))));
         assert_eq!(
             with_line(&script, Statement::From(branch)).to_string(),
             "seed 7\noption recovery=1s\noption until=4s\nfrom 3s draw 9 of=disk\ncluster n1\n\
              start all\n"
         );
-        assert_eq!(kinds(&script), [Chance::Network, Chance::Disk, Chance::Clocks]);
+        assert_eq!(
+            kinds(&script),
+            [RandomSource::Network, RandomSource::Disk, RandomSource::Clocks]
+        );
     }
 }

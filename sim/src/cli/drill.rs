@@ -68,7 +68,7 @@ impl Way {
         }
     }
 
-    const fn told(self) -> &'static str {
+    const fn describe(self) -> &'static str {
         match self {
             Way::AsSaved => "restored as it was saved",
             Way::Raised => "restored with `--bump-revision 1000000000 --mark-compacted`",
@@ -155,7 +155,7 @@ pub fn drill(command: &Drill) -> Result<u8, Usage> {
     for way in Way::ALL {
         let tally = found.remove(way.name()).unwrap_or_else(Tally::new);
         worst = worst.max(tally.verdict);
-        print!("{}", tally.told(way));
+        print!("{}", tally.describe(way));
     }
     println!("\n{}", shown(folder.path()));
     if let Some(complaint) = complaint {
@@ -196,7 +196,7 @@ fn scenario(file: &str, members: u64, way: Way, held: &Imported) -> String {
          heal\n\
          converge\n\
          check all\n",
-        way.told().replace('`', "")
+        way.describe().replace('`', "")
     )
 }
 
@@ -249,8 +249,9 @@ impl Tally {
         Ok(())
     }
 
-    fn told(mut self, way: Way) -> String {
-        let mut text = format!("\n{}: {} runs, {}\n", way.told(), self.runs, self.verdict.name());
+    fn describe(mut self, way: Way) -> String {
+        let mut text =
+            format!("\n{}: {} runs, {}\n", way.describe(), self.runs, self.verdict.name());
         self.serves_after.sort_unstable();
         if let (Some(last), Some(middle)) =
             (self.serves_after.last(), self.serves_after.get(self.serves_after.len() / 2))

@@ -27,7 +27,7 @@ use super::seeds::Seeds;
 use super::worlds::Choice;
 use super::{Usage, pool};
 use crate::check::{self, Uninterrupted};
-use crate::fault::{Occasion, Side, Trap};
+use crate::fault::{CrashTrigger, Side, Trap};
 use crate::language::Script;
 use crate::language::ast::{Action, Line, Statement, Target};
 use crate::language::value::{duration, show_duration};
@@ -94,7 +94,7 @@ impl Ending {
     fn trap(self, count: u32, back: Duration) -> Trap {
         let side = if self == Ending::Torn { Side::Within } else { Side::After };
         let power = self != Ending::Kill;
-        Trap { side, occasion: Occasion::Disk, count, power, back: Some(back) }
+        Trap { side, occasion: CrashTrigger::Disk, count, power, back: Some(back) }
     }
 }
 
@@ -188,7 +188,7 @@ pub fn enumerate(command: &Enumerate) -> Result<u8, Usage> {
         done - failed,
         done as f64 / seconds
     );
-    if interrupt.has_come() {
+    if interrupt.is_requested() {
         println!("interrupted: there are {} points", points.len());
     }
     if healed > 0 {

@@ -38,13 +38,13 @@ impl Interrupt {
     }
 
     /// Whether it has come.
-    pub fn has_come(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 
     /// The exit code of what would have ended with another one if it had come to its end.
     pub fn code(&self, code: u8) -> u8 {
-        if self.has_come() && code == 0 { INTERRUPTED } else { code }
+        if self.is_requested() && code == 0 { INTERRUPTED } else { code }
     }
 }
 

@@ -29,9 +29,9 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
         copy(from, folder.path())
             .map_err(|(path, error)| Usage(format!("cannot copy {}: {error}", shown(&path))))?;
     }
-    let keeper = sweep::Keeper::merged(&command.folders, folder)?;
-    let worst = detsim_reports::sweep::swarm::worst(&keeper.runs);
-    Ok(keeper.conclude(&command.report, (sweep::TITLE, ""), worst.exit_code()))
+    let recorder = sweep::SweepRecorder::merged(&command.folders, folder)?;
+    let worst = detsim_reports::sweep::swarm::worst(&recorder.runs);
+    Ok(recorder.conclude(&command.report, (sweep::TITLE, ""), worst.exit_code()))
 }
 
 /// Copies what lies beside a sweep's own files: pages, plans and records of runs that failed.

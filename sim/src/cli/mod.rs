@@ -50,7 +50,7 @@ use detsim_reports::outline::json_line;
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::story;
 use library::{Library, Loaded};
-use worlds::{Choice, Where};
+use worlds::{Choice, WorldArgs};
 
 use crate::language::value::duration;
 
@@ -76,7 +76,7 @@ struct Cli {
     #[arg(long, short = 'V')]
     version: bool,
     #[command(flatten)]
-    how: run::How,
+    how: run::RunArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -168,7 +168,7 @@ struct Replay {
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
-    place: Where,
+    place: WorldArgs,
     /// Print one JSON object instead of the summary.
     #[arg(long)]
     json: bool,
@@ -231,7 +231,7 @@ struct Explain {
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
-    place: Where,
+    place: WorldArgs,
     /// Find when the failure became certain, and which source of randomness decided it. Runs
     /// branches (identical up to some moment, reseeded from there) for this long, or for a minute.
     #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
@@ -247,7 +247,7 @@ struct Explain {
 struct List {
     /// What to list.
     #[arg(value_enum, default_value = "scenarios")]
-    what: words::Words,
+    what: words::ListTopic,
     /// One JSON object per line.
     #[arg(long)]
     json: bool,

@@ -53,33 +53,33 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let is_blind = !finds_a_defect(&mut night)?;
     night.is_blind = is_blind;
     let sweep = Sweep::from(first_seed, command.budget, command.jobs, command.out.clone());
-    let (mut keeper, interrupt) = sweep::carry_out(&sweep)?;
-    known(&archive, &nights, &mut keeper.folder, &mut night)?;
-    for swept in &keeper.runs {
+    let (mut recorder, interrupt) = sweep::execute(&sweep)?;
+    known(&archive, &nights, &mut recorder.folder, &mut night)?;
+    for swept in &recorder.runs {
         archive.keep_seed(swept)?;
         night.cpu_ns += swept.outline.cpu_ns;
     }
-    night.seeds = keeper.runs.len() as u64;
-    if interrupt.has_come() {
+    night.seeds = recorder.runs.len() as u64;
+    if interrupt.is_requested() {
         night.remarks.push("the rest of the budget: the nightly run was interrupted".to_owned());
     }
-    found(&archive, &keeper, &mut night)?;
+    found(&archive, &recorder, &mut night)?;
     archive.keep_night(&night)?;
     nights.push(night);
 
     let told = nights::markdown(&nights);
-    let kept = keeper
+    let kept = recorder
         .folder
         .put("night.json", nights::json(&nights))
-        .and_then(|_| keeper.folder.put("night.xml", nights::junit(&nights)))
-        .and_then(|_| keeper.folder.put("night.md", &told));
+        .and_then(|_| recorder.folder.put("night.xml", nights::junit(&nights)))
+        .and_then(|_| recorder.folder.put("night.md", &told));
     let kept = kept.map_err(unwritten)?;
     let standings = nights::standings(&nights);
-    let new = standings.iter().filter(|it| it.state.is_news());
+    let new = standings.iter().filter(|it| it.state.is_regression());
     let code = new.map(|it| it.failure.verdict).max().map_or(0, Verdict::exit_code);
     let code = if is_blind && code == 0 { HARNESS } else { code };
     let page = (&*nights::heading(&nights), &*nights::section(&nights));
-    let code = keeper.conclude(&sweep.report, page, code);
+    let code = recorder.conclude(&sweep.report, page, code);
     if std::env::var_os("GITHUB_ACTIONS").is_some() {
         print!("{}", nights::annotations(&nights));
     }
@@ -150,8 +150,12 @@ fn unwritten(error: std::io::Error) -> Usage {
 }
 
 /// Adds what the sweep found, and keeps a script that shows each.
-fn found(archive: &Archive, keeper: &sweep::Keeper, night: &mut Night) -> Result<(), Usage> {
-    let outlines: Vec<Outline> = keeper.runs.iter().map(|run| run.outline.clone()).collect();
+fn found(
+    archive: &Archive,
+    recorder: &sweep::SweepRecorder,
+    night: &mut Night,
+) -> Result<(), Usage> {
+    let outlines: Vec<Outline> = recorder.runs.iter().map(|run| run.outline.clone()).collect();
     for group in summary::groups(&outlines) {
         let Some(shortest) = group.runs.first() else { continue };
         let failure = Failure {
@@ -166,7 +170,7 @@ fn found(archive: &Archive, keeper: &sweep::Keeper, night: &mut Night) -> Result
             (None, Some(page)) => Some(page.replace(".html", ".plan")),
             (None, None) => None,
         };
-        if let Some(plan) = file.and_then(|it| keeper.folder.read(&it)) {
+        if let Some(plan) = file.and_then(|it| recorder.folder.read(&it)) {
             archive.keep_plan(group.name, &plan)?;
         }
         night.failures.insert(group.name.to_owned(), failure);

@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::summary::Colours;
-use detsim_reports::sweep::asked::{Asked, Table};
+use detsim_reports::sweep::requests::{RequestCoverage, Table};
 use detsim_reports::{command, summary};
 
 use super::HARNESS;
@@ -18,7 +18,7 @@ use super::folder::{Folder, write_junit};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, shown};
 use super::progress::Progress;
-use super::shrink::Afterwards;
+use super::shrink::AutoShrinkArgs;
 use super::worlds::Choice;
 use crate::swarm::requests;
 
@@ -27,7 +27,7 @@ const ROWS_MAX: usize = 40;
 
 /// Colour options.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Look {
+pub struct ColourArgs {
     /// Colours: `auto` uses them in a terminal, unless `NO_COLOR` is set.
     #[arg(
         long,
@@ -48,7 +48,7 @@ enum When {
     Never,
 }
 
-impl Look {
+impl ColourArgs {
     /// What the standard output shows.
     pub fn colours(self) -> Colours {
         let is_plain = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
@@ -63,7 +63,7 @@ impl Look {
 
 /// How it is said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum OutputFormat {
     /// A table with a row for each scenario, or for each folder of them where they are many.
     Table(Colours),
     /// A table with a row for each scenario.
@@ -74,13 +74,13 @@ pub enum Form {
 
 /// What was said and is to be said.
 pub struct Output {
-    form: Form,
+    form: OutputFormat,
     folder: Folder,
     junit: Option<PathBuf>,
     choice: Choice,
     runs: Vec<Outline>,
     /// What their clients asked.
-    asked: Asked,
+    asked: RequestCoverage,
     /// What failed of what, as far as it was told.
     told: BTreeSet<(String, String)>,
     complaint: Option<String>,
@@ -91,14 +91,19 @@ pub struct Output {
 
 impl Output {
     /// For runs in a world.
-    pub fn new(form: Form, folder: Folder, junit: Option<PathBuf>, choice: Choice) -> Output {
+    pub fn new(
+        form: OutputFormat,
+        folder: Folder,
+        junit: Option<PathBuf>,
+        choice: Choice,
+    ) -> Output {
         Output {
             form,
             folder,
             junit,
             choice,
             runs: Vec::new(),
-            asked: Asked::default(),
+            asked: RequestCoverage::default(),
             told: BTreeSet::new(),
             complaint: None,
             remarks: Vec::new(),
@@ -107,7 +112,7 @@ impl Output {
     }
 
     /// Runs that were skipped, or passed with a remark, fail as undecided ones do.
-    pub fn be_strict(&mut self) {
+    pub fn set_strict(&mut self) {
         self.is_strict = true;
     }
 
@@ -140,7 +145,7 @@ impl Output {
                 progress.beside(|| eprintln!("{}", at_once(&outline)));
             }
         }
-        if self.form == Form::Json {
+        if self.form == OutputFormat::Json {
             progress.beside(|| println!("{}", json_line(record, &outline.command)));
         }
         self.asked.add(&outline, &requests::reached(record));
@@ -148,7 +153,7 @@ impl Output {
     }
 
     /// Makes small what failed.
-    pub fn shrink(&mut self, how: Afterwards, threads: usize, interrupt: &Interrupt) {
+    pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
         how.shrink(self.runs.iter_mut().collect(), &self.folder, threads, interrupt);
     }
 
@@ -178,9 +183,9 @@ impl Output {
             verdict = verdict.max(Verdict::Undecided);
         }
         let rows = match self.form {
-            Form::Table(colours) => Some(summary::table(&self.rows(), colours)),
-            Form::Rows(colours) => Some(summary::table(&self.runs, colours)),
-            Form::Json => None,
+            OutputFormat::Table(colours) => Some(summary::table(&self.rows(), colours)),
+            OutputFormat::Rows(colours) => Some(summary::table(&self.runs, colours)),
+            OutputFormat::Json => None,
         };
         if let Some(rows) = rows {
             let failures = summary::failures(&self.runs, &shown(self.folder.path()));

@@ -18,7 +18,7 @@ use super::campaign::simulate;
 use super::interrupt::Interrupt;
 use super::library::{Library, Loaded, read};
 use super::pool;
-use super::shrink::make_small;
+use super::shrink::shrink_run;
 use crate::run::{HOLDS_DEFECTS, Options};
 use crate::shrink::Shrunk;
 
@@ -105,8 +105,8 @@ pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8,
             continue;
         };
         let began = Instant::now();
-        let small = make_small(scenario, record, pool::threads(None), each, &interrupt)?;
-        if interrupt.has_come() {
+        let small = shrink_run(scenario, record, pool::threads(None), each, &interrupt)?;
+        if interrupt.is_requested() {
             break;
         }
         seconds.push(began.elapsed().as_secs());

@@ -9,11 +9,11 @@ use detsim_reports::outline::json_line;
 use super::campaign::{self, Campaign, Keep, Series};
 use super::folder::{self, Folder};
 use super::library::{Library, shown};
-use super::output::{Form, Look, Output, replay_command};
+use super::output::{ColourArgs, Output, OutputFormat, replay_command};
 use super::progress::rough;
 use super::seeds::Seeds;
-use super::shrink::Afterwards;
-use super::worlds::{Choice, Where};
+use super::shrink::AutoShrinkArgs;
+use super::worlds::{Choice, WorldArgs};
 use super::{Usage, determinism, planted, pool, time};
 
 /// Seeds of a run that is told neither seeds nor time, and the time for them: somebody waits.
@@ -25,12 +25,12 @@ pub struct Run {
     /// Scenarios by name, groups of them (`partition`), or files. Default: all.
     scenarios: Vec<String>,
     #[command(flatten)]
-    how: How,
+    how: RunArgs,
 }
 
 /// How to run scenarios.
 #[derive(Args, Debug)]
-pub struct How {
+pub struct RunArgs {
     /// One seed.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -45,7 +45,7 @@ pub struct How {
     #[arg(long, short)]
     jobs: Option<usize>,
     #[command(flatten)]
-    place: Where,
+    place: WorldArgs,
     /// Run every seed twice in fresh processes and compare the traces.
     #[arg(long)]
     check_determinism: bool,
@@ -56,9 +56,9 @@ pub struct How {
     #[arg(long, conflicts_with = "json")]
     rows: bool,
     #[command(flatten)]
-    afterwards: Afterwards,
+    afterwards: AutoShrinkArgs,
     #[command(flatten)]
-    look: Look,
+    look: ColourArgs,
     /// Where the report goes, with pages, records and plans of failed runs: an empty folder.
     /// Default: a new one under `reports/out/run` in the project, and `detsim-out/run` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -107,13 +107,13 @@ pub fn run(command: Run) -> Result<u8, Usage> {
         eprintln!("{}", announcement(&campaign, seeds, folder.path()));
     }
     let form = match (how.json, how.rows) {
-        (true, _) => Form::Json,
-        (false, true) => Form::Rows(how.look.colours()),
-        (false, false) => Form::Table(how.look.colours()),
+        (true, _) => OutputFormat::Json,
+        (false, true) => OutputFormat::Rows(how.look.colours()),
+        (false, false) => OutputFormat::Table(how.look.colours()),
     };
     let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
     if how.strict {
-        output.be_strict();
+        output.set_strict();
     }
     let interrupt = campaign
         .run(&mut |job, record, progress| output.finished(job.scenario, &record, progress))?;
@@ -126,7 +126,7 @@ pub fn run(command: Run) -> Result<u8, Usage> {
             planted::COMMAND
         ));
     }
-    if interrupt.has_come() {
+    if interrupt.is_requested() {
         output.remark("interrupted: some runs were not started".to_owned());
     } else if campaign.budget.is_some() && campaign.series.len() > 1 {
         let each = match output.runs_each() {
@@ -141,12 +141,12 @@ pub fn run(command: Run) -> Result<u8, Usage> {
 
 impl Run {
     /// Every scenario.
-    pub fn all(how: How) -> Run {
+    pub fn all(how: RunArgs) -> Run {
         Run { scenarios: Vec::new(), how }
     }
 }
 
-impl How {
+impl RunArgs {
     fn names_seeds(&self) -> bool {
         self.seed.is_some() || self.seeds.is_some()
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use detsim_reports::outline::{Outline, Small};
+use detsim_reports::outline::{Outline, ShrunkRun};
 use detsim_reports::record::{Call, Finding, ProcessExit, RunRecord, Verdict};
 use detsim_reports::{command, page, story, summary};
 
@@ -50,7 +50,7 @@ pub struct Shrink {
 
 /// Options for automatic shrinking.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Afterwards {
+pub struct AutoShrinkArgs {
     /// Time budget for shrinking the shortest run of each kind of failure, as `detsim shrink` does;
     /// `0s` disables it.
     #[arg(long, value_name = "TIME", value_parser = time_or_none, default_value = "20s")]
@@ -61,7 +61,7 @@ fn time_or_none(text: &str) -> Result<Duration, String> {
     duration(text).ok_or_else(|| format!("expected a time like `30s`, or `0s`, found `{text}`"))
 }
 
-impl Afterwards {
+impl AutoShrinkArgs {
     /// Makes the shortest run of each kind of failure small, from the plan that lies in the folder,
     /// and keeps what is left there. One that cannot be made small is none the worse for it.
     pub fn shrink(
@@ -78,7 +78,7 @@ impl Afterwards {
         let groups = summary::groups(&outlines);
         let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
         for run in shortest.filter(is_wanted).take(KINDS_MAX) {
-            if interrupt.has_come() {
+            if interrupt.is_requested() {
                 return;
             }
             let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
@@ -104,7 +104,7 @@ impl Afterwards {
         folder: &Folder,
         threads: usize,
         interrupt: &Interrupt,
-    ) -> Result<Small, Usage> {
+    ) -> Result<ShrunkRun, Usage> {
         let page = run.page.as_deref().unwrap_or_default();
         let name = page.strip_suffix(".html").unwrap_or(page);
         let plan = folder.path().join(format!("{name}.plan"));
@@ -114,8 +114,8 @@ impl Afterwards {
         if record.signature != run.signature {
             return Err(Usage("its plan does not fail the same way".to_owned()));
         }
-        let shrunk = make_small(&loaded, record, threads, self.shrink, interrupt)?;
-        let small = Small {
+        let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
+        let small = ShrunkRun {
             needs: story::needs(&shrunk.record),
             scenario: format!("{name}-small.scenario"),
             page: format!("{name}-small.html"),
@@ -135,7 +135,7 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     let (loaded, record) = failing(command)?;
     eprintln!("{} with seed {}: {}", loaded.name, record.seed, record.signature);
     let threads = pool::threads(command.jobs);
-    let shrunk = make_small(&loaded, record, threads, command.budget, &interrupt)?;
+    let shrunk = shrink_run(&loaded, record, threads, command.budget, &interrupt)?;
     let text = told(&loaded, &shrunk);
     let kept = match &command.out {
         Some(file) => write(file, &text).map(|()| file.clone()),
@@ -176,7 +176,7 @@ fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
 }
 
 /// Shrinks what a run did, for so long.
-pub fn make_small(
+pub fn shrink_run(
     loaded: &Loaded,
     record: RunRecord,
     threads: usize,
@@ -242,7 +242,7 @@ struct Failure {
     verdict: Verdict,
     signature: String,
     calls: Vec<Discriminant<Call>>,
-    last_words: Vec<String>,
+    exit_reason: Vec<String>,
     /// All that was found.
     rules: BTreeSet<String>,
     /// There is more that nobody could decide.
@@ -260,12 +260,12 @@ impl Failure {
             first.is_some_and(|it| it.at == exit.at && it.members.contains(&exit.member))
         };
         let exit = record.history.exits.iter().find(ended);
-        let last_words = exit.map(|exit| plain_words(&exit.reason)).unwrap_or_default();
+        let exit_reason = exit.map(|exit| plain_words(&exit.reason)).unwrap_or_default();
         Failure {
             verdict: record.verdict,
             signature: record.signature.clone(),
             calls,
-            last_words,
+            exit_reason,
             rules: record.findings.iter().map(Finding::signature).collect(),
             is_undecided: !record.reason.is_empty(),
         }
@@ -276,7 +276,7 @@ impl Failure {
     fn is_like(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
         (other.verdict, &other.signature) == (self.verdict, &self.signature)
-            && other.last_words == self.last_words
+            && other.exit_reason == self.exit_reason
             && other.rules.is_subset(&self.rules)
             && other.is_undecided <= self.is_undecided
             && other.calls.iter().all(|call| self.calls.contains(call))
@@ -334,7 +334,7 @@ impl Runs<'_> {
 impl Judge for Runs<'_> {
     fn has_time(&self) -> bool {
         let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        !is_late && !self.interrupt.has_come()
+        !is_late && !self.interrupt.is_requested()
     }
 
     fn run(&mut self, attempt: &Attempt) -> RunRecord {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim_reports::outline::Outline;
 use detsim_reports::record::Verdict;
-use detsim_reports::sizing::Figures;
+use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, Report, Run, Setting};
 
 use super::campaign::{Job, Keep, run_one};
@@ -19,7 +19,7 @@ use super::interrupt::Interrupt;
 use super::library::{Loaded, read};
 use super::progress::{self, Goal};
 use super::seeds::{self, Seeds};
-use super::worlds::{Choice, Where};
+use super::worlds::{Choice, WorldArgs};
 use super::{Usage, pool, time};
 use crate::language::value::{Kind, Value, show_duration};
 
@@ -77,7 +77,7 @@ pub struct Size {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
-    place: Where,
+    place: WorldArgs,
 }
 
 fn span(text: &str) -> Result<Value, String> {
@@ -273,7 +273,7 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         let (setting, fault, seed) = (*setting, *fault, *seed);
         match record.verdict {
             Verdict::Passed => {
-                Ok(Some(Run { setting, fault, seed, figures: Figures::of(&record) }))
+                Ok(Some(Run { setting, fault, seed, figures: Measurements::of(&record) }))
             }
             // Nobody cuts the power of a real process.
             Verdict::Skipped => Ok(None),
@@ -292,7 +292,7 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
     });
     print!("{}", report.text());
     for (setting, (many, run)) in &failed {
-        let (setting, why) = (report.settings[*setting].told(), &run.explanation);
+        let (setting, why) = (report.settings[*setting].describe(), &run.explanation);
         eprintln!("{setting}: {many} of the runs measured nothing; first reason: {why}");
     }
     if let Some(file) = &command.csv {

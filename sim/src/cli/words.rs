@@ -17,7 +17,7 @@ use crate::world::process;
 
 /// What can be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Words {
+pub enum ListTopic {
     /// The available scenarios.
     Scenarios,
     /// Statements of the scenario language, with examples.
@@ -35,22 +35,22 @@ pub enum Words {
 }
 
 /// Lists scenarios, or the words that scripts can use.
-pub fn list(what: Words, is_json: bool) -> Result<u8, Usage> {
+pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
     match what {
-        Words::Scenarios => list_scenarios(is_json)?,
-        Words::Statements => {
+        ListTopic::Scenarios => list_scenarios(is_json)?,
+        ListTopic::Statements => {
             let rows = STATEMENTS.iter().map(|it| (it.word, it.example.to_owned(), it.meaning));
             list_examples(rows, is_json);
         }
-        Words::Workloads => list_entries(VOCABULARY.workloads, is_json),
-        Words::Nemeses => list_entries(VOCABULARY.nemeses, is_json),
-        Words::Options => list_parameters("", VOCABULARY.options, is_json),
-        Words::Flags => {
+        ListTopic::Workloads => list_entries(VOCABULARY.workloads, is_json),
+        ListTopic::Nemeses => list_entries(VOCABULARY.nemeses, is_json),
+        ListTopic::Options => list_parameters("", VOCABULARY.options, is_json),
+        ListTopic::Flags => {
             let example = |name: &str, value: &str| format!("{name}={value}");
             let rows = FLAGS.iter().map(|(name, value, it)| (*name, example(name, value), *it));
             list_examples(rows, is_json);
         }
-        Words::Checkers => {
+        ListTopic::Checkers => {
             for name in VOCABULARY.checkers {
                 match is_json {
                     true => println!("{}", json!({"name": name})),

@@ -9,11 +9,11 @@ use crate::language::Script;
 use crate::language::ast::{Action, Statement};
 use crate::run::{WORLDS, loop_world};
 use crate::world::World;
-use crate::world::process::{Leave, Links, ProcessWorld, fills_a_disk};
+use crate::world::process::{Links, ProcessWorld, Retention, fills_a_disk};
 
 /// Options that select the world.
 #[derive(Args, Clone, Debug)]
-pub struct Where {
+pub struct WorldArgs {
     /// The world: loop or process.
     #[arg(long, value_name = "WORLD", default_value = "loop")]
     world: String,
@@ -34,7 +34,7 @@ pub enum Choice {
 
 impl Choice {
     /// From what the command line says.
-    pub fn new(place: &Where) -> Result<Choice, Usage> {
+    pub fn new(place: &WorldArgs) -> Result<Choice, Usage> {
         match (place.world.as_str(), &*place.server) {
             ("loop", []) => Ok(Choice::Loop),
             ("loop", _) => Err(Usage("--server requires --world process".to_owned())),
@@ -80,7 +80,7 @@ impl Choice {
             Choice::Process(servers) => {
                 let links = if breaks_links(script) { Links::Relayed } else { Links::Direct };
                 let programs: Vec<&Path> = servers.iter().map(|(_, program)| &**program).collect();
-                let mut world = ProcessWorld::new(&programs, links, Leave::Nothing)
+                let mut world = ProcessWorld::new(&programs, links, Retention::Nothing)
                     .map_err(|error| error.to_string())?;
                 if script.statements().any(|(_, statement)| fills_a_disk(statement)) {
                     world.use_small_disks();

@@ -34,8 +34,8 @@ pub use timing::{DiskTimes, Kind as OperationKind, OperationTime};
 use crate::seed::{Draw, Stream};
 use inode::SECTOR;
 use names::Node;
+pub use state::FaultCounts;
 use state::State;
-pub use state::Suffered;
 
 /// Something that goes wrong with a disk, until `VirtualDisk::recover` or once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,8 +187,8 @@ impl VirtualDisk {
     }
 
     /// How often faults did what until now.
-    pub fn suffered(&self) -> Suffered {
-        lock(&self.state).suffered
+    pub fn fault_counts(&self) -> FaultCounts {
+        lock(&self.state).fault_counts
     }
 
     /// A digest of all operations with their contents and times.

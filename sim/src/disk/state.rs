@@ -31,7 +31,7 @@ pub(super) struct Faults {
 
 /// How often faults did what.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Suffered {
+pub struct FaultCounts {
     /// Operations took another time than usual.
     pub slowed: u64,
     /// Operations were refused for lack of space, or because nothing can be written.
@@ -50,7 +50,7 @@ pub(super) struct State {
     pub(super) epoch: u64,
     pub(super) queue: Queue,
     pub(super) faults: Faults,
-    pub(super) suffered: Suffered,
+    pub(super) fault_counts: FaultCounts,
     /// The nth operation of these kinds from now, and when it began and ended once it did.
     pub(super) awaited: Option<(&'static [Kind], u32)>,
     pub(super) seen: Option<(u64, u64)>,
@@ -128,7 +128,7 @@ impl State {
             epoch: 0,
             queue: Queue::new(times, rng),
             faults: Faults::default(),
-            suffered: Suffered::default(),
+            fault_counts: FaultCounts::default(),
             awaited: None,
             seen: None,
             names: Names::new(),
@@ -172,7 +172,7 @@ impl State {
         self.operations += 1;
         self.changes += u64::from(kind != Kind::Read);
         self.syncs += u64::from(kind == Kind::Sync);
-        self.suffered.slowed += u64::from(self.queue.is_slowed(kind));
+        self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
         let Slot { begun, end, delays } = self.queue.add(kind, content.len());
         if let Some(shift) = delays {
             self.shift(shift);
@@ -199,14 +199,14 @@ impl State {
     }
 
     fn require_writable(&mut self) -> io::Result<()> {
-        self.suffered.refused += u64::from(self.faults.read_only);
+        self.fault_counts.refused += u64::from(self.faults.read_only);
         if self.faults.read_only { Err(ErrorKind::ReadOnlyFilesystem.into()) } else { Ok(()) }
     }
 
     /// Room for more, on a disk that can be written.
     fn require_space(&mut self) -> io::Result<()> {
         self.require_writable()?;
-        self.suffered.refused += u64::from(self.faults.full);
+        self.fault_counts.refused += u64::from(self.faults.full);
         if self.faults.full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
@@ -346,10 +346,10 @@ impl State {
         let end = self.operation(Kind::Sync, &[8], path.as_bytes());
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
-            self.suffered.failed += 1;
+            self.fault_counts.failed += 1;
             return Err(injected());
         }
-        self.suffered.faked += u64::from(self.faults.names_lie);
+        self.fault_counts.faked += u64::from(self.faults.names_lie);
         if !self.faults.names_lie {
             self.names.sync(node, end);
         }
@@ -360,7 +360,7 @@ impl State {
         let size = self.file(node).read(offset, buffer);
         self.operation(Kind::Read, &[9, node as u64, offset], &buffer[..size]);
         if std::mem::take(&mut self.faults.next_read) {
-            self.suffered.failed += 1;
+            self.fault_counts.failed += 1;
             return Err(injected());
         }
         Ok(size)
@@ -373,7 +373,7 @@ impl State {
         let end = self.operation(Kind::Write, &[10, node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
-            self.suffered.failed += 1;
+            self.fault_counts.failed += 1;
             return Err(injected());
         }
         let delivery = self.delivery(node, offset);
@@ -384,7 +384,7 @@ impl State {
 
     fn delivery(&mut self, node: Node, offset: u64) -> Delivery {
         let is_lost = self.faults.lost_write || self.faults.misdirected_write;
-        self.suffered.lost += u64::from(is_lost);
+        self.fault_counts.lost += u64::from(is_lost);
         if std::mem::take(&mut self.faults.lost_write) {
             return Delivery::Lost;
         }
@@ -417,12 +417,12 @@ impl State {
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
-            self.suffered.failed += 1;
+            self.fault_counts.failed += 1;
             let inode = self.files[node].as_mut().expect("an open file is in the table");
             inode.fail_sync(now, end, &mut self.fault_rng);
             return Err(injected());
         }
-        self.suffered.faked += u64::from(self.faults.syncs_lie);
+        self.fault_counts.faked += u64::from(self.faults.syncs_lie);
         if !self.faults.syncs_lie {
             self.file_mut(node).sync(now, end);
         }

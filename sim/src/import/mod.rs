@@ -28,7 +28,7 @@ use serde::de::IgnoredAny;
 use thiserror::Error;
 
 use crate::check::Checker;
-use crate::objects::{self, Deeds, End};
+use crate::objects::{self, Effects, End};
 
 /// A file cannot be read as a history.
 #[derive(Debug, Error)]
@@ -204,9 +204,9 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
 /// An operation of another database on one key, with what it did there.
 type Keyed<T> = (String, objects::Operation, Vec<T>);
 
-/// Operations by the key that each is of, as parts to be judged alone. `deeds` says what kind of
+/// Operations by the key that each is of, as parts to be judged alone. `effects` says what kind of
 /// objects the keys name.
-fn by_key<T>(operations: Vec<Keyed<T>>, deeds: impl Fn(Vec<Vec<T>>) -> Deeds) -> Vec<Part> {
+fn by_key<T>(operations: Vec<Keyed<T>>, effects: impl Fn(Vec<Vec<T>>) -> Effects) -> Vec<Part> {
     let mut keys: BTreeMap<String, (Vec<objects::Operation>, Vec<Vec<T>>)> = BTreeMap::new();
     for (key, operation, done) in operations {
         let (operations, all) = keys.entry(key).or_default();
@@ -214,8 +214,8 @@ fn by_key<T>(operations: Vec<Keyed<T>>, deeds: impl Fn(Vec<Vec<T>>) -> Deeds) ->
         all.push(done);
     }
     let part = |(of, (operations, done))| {
-        let deeds = deeds(done);
-        Part { of, evidence: Evidence::Told(objects::History { operations, deeds }) }
+        let effects = effects(done);
+        Part { of, evidence: Evidence::Told(objects::History { operations, effects }) }
     };
     keys.into_iter().map(part).collect()
 }

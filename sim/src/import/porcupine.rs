@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Number, Value};
 
 use super::{ImportError, Imported, by_key, robustness};
-use crate::objects::{Access, Deeds, End, Operation, Touch};
+use crate::objects::{Access, CellAccess, Effects, End, Operation};
 
 /// From here on a time is no time: whoever writes a history puts the return of a call that was
 /// never answered at the end of all times, which is 2^63 - 1 or somewhat less. In nanoseconds since
@@ -111,8 +111,8 @@ pub(super) fn import(path: &Path, text: &str) -> Result<Imported, ImportError> {
         let of_kind = if request.is_register { &mut registers } else { &mut keys };
         of_kind.push((request.key, done.0, vec![done.1]));
     }
-    let mut parts = by_key(keys, |touches| Deeds::States(String::new(), touches));
-    parts.extend(by_key(registers, |touches| Deeds::States("0".to_owned(), touches)));
+    let mut parts = by_key(keys, |touches| Effects::States(String::new(), touches));
+    parts.extend(by_key(registers, |touches| Effects::States("0".to_owned(), touches)));
     Ok(Imported { format: "Porcupine", parts, not_checked: Vec::new(), ignored: 0 })
 }
 
@@ -236,7 +236,12 @@ impl Request {
         })
     }
 
-    fn done(&self, line: &Line, first: i64, place: String) -> Result<(Operation, Touch), String> {
+    fn done(
+        &self,
+        line: &Line,
+        first: i64,
+        place: String,
+    ) -> Result<(Operation, CellAccess), String> {
         let returned = line.returned.as_ref().map(|at| at.as_i64().unwrap_or(NEVER));
         let returned = returned.filter(|returned| is_answered(line.called, *returned));
         let (access, text) = self.access(returned.map(|_| &line.told))?;
@@ -251,6 +256,6 @@ impl Request {
             times,
             end: if returned.is_some() { End::Done } else { End::Unknown },
         };
-        Ok((operation, Touch { key: self.key.clone(), access, version: None }))
+        Ok((operation, CellAccess { key: self.key.clone(), access, version: None }))
     }
 }

@@ -9,7 +9,7 @@ use detsim_reports::record::{Alarm, AuthCall, DowngradeAction, SortTarget};
 
 use super::value::{Settings, word_for};
 use crate::fault::{BackupDamage, ClockFault, DiskFault, MessageClass, Trap};
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 
 /// A scenario or a plan.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -160,14 +160,14 @@ pub struct Branch {
     /// Another number, other draws.
     pub number: u64,
     /// Of which kinds; of all when empty.
-    pub of: Vec<Chance>,
+    pub of: Vec<RandomSource>,
 }
 
 impl Branch {
     /// The kinds that are drawn anew.
-    pub fn kinds(&self) -> Vec<Chance> {
+    pub fn kinds(&self) -> Vec<RandomSource> {
         match self.of.as_slice() {
-            [] => Chance::ALL.map(|(_, kind)| kind).to_vec(),
+            [] => RandomSource::ALL.map(|(_, kind)| kind).to_vec(),
             some => some.to_vec(),
         }
     }

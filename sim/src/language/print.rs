@@ -15,7 +15,7 @@ use super::parser::{BACKUP_DAMAGE, CLASSES, DISK_FAULTS, OCCASIONS};
 use super::value::{Settings, Value, quoted, quoted_if_needed, show_duration, show_size, word_for};
 use crate::disk::OperationTime;
 use crate::fault::{ClockFault, DiskFault, MessageClass, Side};
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 
 impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,7 +107,8 @@ impl fmt::Display for Statement {
 impl fmt::Display for Branch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "from {} draw {}", show_duration(self.at), self.number)?;
-        let kinds: Vec<&str> = self.of.iter().map(|kind| word_for(&Chance::ALL, kind)).collect();
+        let kinds: Vec<&str> =
+            self.of.iter().map(|kind| word_for(&RandomSource::ALL, kind)).collect();
         if kinds.is_empty() { Ok(()) } else { write!(f, " of={}", kinds.join(",")) }
     }
 }

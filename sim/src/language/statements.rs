@@ -3,7 +3,7 @@
 
 /// A statement by its first word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Phrase {
+pub struct StatementHelp {
     /// The word that begins it.
     pub word: &'static str,
     /// One of its forms.
@@ -12,12 +12,12 @@ pub struct Phrase {
     pub meaning: &'static str,
 }
 
-const fn phrase(word: &'static str, example: &'static str, meaning: &'static str) -> Phrase {
-    Phrase { word, example, meaning }
+const fn phrase(word: &'static str, example: &'static str, meaning: &'static str) -> StatementHelp {
+    StatementHelp { word, example, meaning }
 }
 
 /// All of them. Those from `put` on are operations of clients.
-pub const STATEMENTS: [Phrase; 65] = [
+pub const STATEMENTS: [StatementHelp; 65] = [
     phrase("worlds", "worlds loop", "only this world can express the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),

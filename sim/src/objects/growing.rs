@@ -178,18 +178,18 @@ impl Judge<'_> {
         let mut lengths = vec![0];
         for (place, element) in found.iter().enumerate() {
             let maker = self.object.added[element][0];
-            if versions.last().is_some_and(|last| last.makers == [maker]) {
+            if versions.last().is_some_and(|last| last.writers == [maker]) {
                 lengths.pop();
             } else {
-                versions.push(Version { makers: vec![maker], finders: Vec::new() });
+                versions.push(Version { writers: vec![maker], readers: Vec::new() });
             }
             lengths.push(place + 1);
         }
         let mut last = BTreeSet::new();
         for read in reads {
             match lengths.binary_search(&read.before) {
-                Ok(version) => versions[version].finders.push(read.operation),
-                Err(version) => flaws.push(self.intermediate(read, versions[version].makers[0])),
+                Ok(version) => versions[version].readers.push(read.operation),
+                Err(version) => flaws.push(self.intermediate(read, versions[version].writers[0])),
             }
             if read.before == found.len() {
                 last.insert(read.operation);
@@ -199,8 +199,8 @@ impl Judge<'_> {
         let (next, rest): (Vec<usize>, Vec<usize>) =
             self.unread(found).into_iter().partition(|adder| last.contains(adder));
         let alone = next.into_iter().map(|maker| vec![maker]);
-        for makers in alone.chain(Some(rest).filter(|rest| !rest.is_empty())) {
-            versions.push(Version { makers, finders: Vec::new() });
+        for writers in alone.chain(Some(rest).filter(|rest| !rest.is_empty())) {
+            versions.push(Version { writers, readers: Vec::new() });
         }
         if flaws.is_empty() { Ok(versions) } else { Err(flaws) }
     }
@@ -269,12 +269,12 @@ impl Judge<'_> {
                 if new.len() + last.len() != read.found.len() {
                     flaws.push(self.crossed(read));
                 }
-                let makers = new.iter().filter_map(|element| self.maker(element, intervals));
-                versions.push(Version { makers: makers.collect(), finders: Vec::new() });
+                let writers = new.iter().filter_map(|element| self.maker(element, intervals));
+                versions.push(Version { writers: writers.collect(), readers: Vec::new() });
                 last = &read.found;
             }
             let version = versions.last_mut().expect("there is the first one");
-            version.finders.push(read.operation);
+            version.readers.push(read.operation);
         }
         let lost = self.lost();
         if !lost.is_empty() || !flaws.is_empty() {
@@ -285,9 +285,9 @@ impl Judge<'_> {
         let rest = self.object.added.iter().filter(|(element, adders)| {
             last.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
         });
-        let makers: Vec<usize> =
+        let writers: Vec<usize> =
             rest.filter_map(|(element, _)| self.maker(element, intervals)).collect();
-        versions.push(Version { makers, finders: Vec::new() });
+        versions.push(Version { writers, readers: Vec::new() });
         Ok(versions)
     }
 

@@ -26,7 +26,7 @@ mod values;
 
 pub(crate) use calls::Calls;
 pub use growing::{Growth, Shape};
-pub use states::{Access, Touch};
+pub use states::{Access, CellAccess};
 
 /// Steps of search that decide all but the most ambiguous histories within a few seconds.
 pub const STEPS_MAX: u64 = 20_000_000;
@@ -75,9 +75,9 @@ impl Operation {
 
 /// What operations did, each in the order in which it did it.
 #[derive(Clone, Debug)]
-pub enum Deeds {
+pub enum Effects {
     /// On registers or texts that hold this at first.
-    States(String, Vec<Vec<Touch>>),
+    States(String, Vec<Vec<CellAccess>>),
     /// On lists that only grow, or sets.
     Growing(Shape, Vec<Vec<Growth>>),
 }
@@ -88,7 +88,7 @@ pub struct History {
     /// Who did what.
     pub operations: Vec<Operation>,
     /// What that was, for each operation.
-    pub deeds: Deeds,
+    pub effects: Effects,
 }
 
 /// A broken promise.
@@ -115,10 +115,10 @@ pub enum Judgement {
 
 /// Judges a history, in at most so many steps of search.
 pub fn judge(history: &History, steps: u64) -> Judgement {
-    match &history.deeds {
-        Deeds::States(initial, touches) => {
+    match &history.effects {
+        Effects::States(initial, touches) => {
             states::judge(&history.operations, touches, initial, steps)
         }
-        Deeds::Growing(shape, growths) => growing::judge(&history.operations, growths, *shape),
+        Effects::Growing(shape, growths) => growing::judge(&history.operations, growths, *shape),
     }
 }

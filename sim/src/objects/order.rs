@@ -32,9 +32,9 @@ pub(super) struct Order {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Version {
     /// Who made it; nobody the first one.
-    pub makers: Vec<usize>,
+    pub writers: Vec<usize>,
     /// Who found it.
-    pub finders: Vec<usize>,
+    pub readers: Vec<usize>,
 }
 
 impl Order {
@@ -62,7 +62,7 @@ impl Order {
         let mut last: Option<u32> = None;
         for (place, version) in versions.iter().enumerate() {
             let made = self.mark(Node::Made(object));
-            for &maker in &version.makers {
+            for &maker in &version.writers {
                 self.after[maker].push(made);
                 if let Some(last) = last {
                     self.after[last as usize].push(maker as u32);
@@ -70,8 +70,8 @@ impl Order {
             }
             let found = self.mark(Node::Found(object));
             self.after[made as usize].push(found);
-            let next = versions.get(place + 1).map_or(&[][..], |next| &next.makers);
-            for &finder in &version.finders {
+            let next = versions.get(place + 1).map_or(&[][..], |next| &next.writers);
+            for &finder in &version.readers {
                 self.after[made as usize].push(finder as u32);
                 // Who makes the next version alone may have found this one.
                 if next != [finder] {

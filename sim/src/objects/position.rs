@@ -2,7 +2,7 @@
 //! left to be found and written. Every step can be taken back.
 
 use super::calls::Calls;
-use super::states::{Does, Machine, Meets, Step};
+use super::states::{CellEffect, Machine, Precondition, Step};
 use super::values::{LOST, Value};
 
 /// How often an operation of unknown outcome may be placed.
@@ -62,7 +62,7 @@ impl<'a> Position<'a> {
         let (mut wanted, mut given) = (vec![0; count], vec![0; count]);
         let mut give = |steps: &[Step<Value>], times: u32| {
             for step in steps {
-                if let Does::Set(value) = step.does {
+                if let CellEffect::Set(value) = step.does {
                     machine.values.reach(value).for_each(|it| given[it as usize] += times);
                 }
             }
@@ -70,7 +70,7 @@ impl<'a> Position<'a> {
         machine.required.iter().for_each(|item| give(&item.steps, 1));
         machine.optional.iter().for_each(|alike| give(&alike.steps, alike.members.len() as u32));
         for step in machine.required.iter().flat_map(|item| &item.steps) {
-            if let Meets::Is(value) = step.meets {
+            if let Precondition::Is(value) = step.meets {
                 wanted[value.0 as usize] += 1;
             }
         }
@@ -130,9 +130,9 @@ impl<'a> Position<'a> {
     pub fn meets(&self, step: &Step<Value>) -> bool {
         let held = self.cells[step.cell];
         match step.meets {
-            Meets::Any => true,
-            Meets::Is(value) => held == value && value != LOST,
-            Meets::Not(value) => held != value,
+            Precondition::Any => true,
+            Precondition::Is(value) => held == value && value != LOST,
+            Precondition::Not(value) => held != value,
         }
     }
 
@@ -141,10 +141,10 @@ impl<'a> Position<'a> {
         let held = self.cells[step.cell];
         let Machine { values, texts, .. } = &mut *self.machine;
         match step.does {
-            Does::Nothing => held,
-            Does::Set(value) => value,
-            Does::Append(text) => values.append(step.cell, held, text, &texts[text as usize]),
-            Does::Next => values.next(held),
+            CellEffect::Nothing => held,
+            CellEffect::Set(value) => value,
+            CellEffect::Append(text) => values.append(step.cell, held, text, &texts[text as usize]),
+            CellEffect::Next => values.next(held),
         }
     }
 
@@ -216,11 +216,11 @@ impl<'a> Position<'a> {
             }
         };
         for step in steps {
-            if let (Meets::Is(value), Candidate::Required(_)) = (step.meets, what) {
+            if let (Precondition::Is(value), Candidate::Required(_)) = (step.meets, what) {
                 let wanted = &mut self.wanted[value.0 as usize];
                 *wanted = wanted.wrapping_add_signed(change);
             }
-            if let Does::Set(value) = step.does {
+            if let CellEffect::Set(value) = step.does {
                 for value in self.machine.values.reach(value) {
                     let given = &mut self.given[value as usize];
                     *given = given.wrapping_add_signed(change);

@@ -17,7 +17,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::position::{Candidate, Position, Supply};
-use super::states::{Does, Machine, Meets, Step};
+use super::states::{CellEffect, Machine, Precondition, Step};
 use super::unknown::Unknown;
 use super::values::Value;
 
@@ -167,7 +167,7 @@ impl<'a> Search<'a> {
             let mut progress = false;
             for &item in &self.callable {
                 let read = Candidate::Required(item);
-                let writes = |step: &Step<Value>| step.does != Does::Nothing;
+                let writes = |step: &Step<Value>| step.does != CellEffect::Nothing;
                 if !self.at.steps(read).iter().any(writes) && self.at.fits(read) {
                     self.at.place(read);
                     progress = true;
@@ -185,7 +185,7 @@ impl<'a> Search<'a> {
         if !at.counts_optional() {
             return self.visited.insert(at.sum);
         }
-        let used = at.in_use.iter().filter(|alike| self.unknown.is_of_use(at, **alike));
+        let used = at.in_use.iter().filter(|alike| self.unknown.is_useful(at, **alike));
         let mut used: Vec<(u32, u32)> =
             used.map(|alike| (*alike, at.used[*alike as usize])).collect();
         used.sort_unstable();
@@ -245,7 +245,8 @@ impl<'a> Search<'a> {
         let steps = at.steps(Candidate::Required(item));
         let objecting = steps.iter().find(|step| !at.meets(step)).or(steps.first());
         let cell = objecting.map(|step| step.cell);
-        let writes = |step: &Step<Value>| Some(step.cell) == cell && step.does != Does::Nothing;
+        let writes =
+            |step: &Step<Value>| Some(step.cell) == cell && step.does != CellEffect::Nothing;
         self.note(|at| {
             let mut path = at.path.iter().rev();
             let last = path.find(|placed| at.steps(placed.what).iter().any(writes));
@@ -255,7 +256,7 @@ impl<'a> Search<'a> {
 
     /// The last operation took away what another one must find.
     fn note_missed(&mut self, value: Value) {
-        let wants = |step: &Step<Value>| step.meets == Meets::Is(value);
+        let wants = |step: &Step<Value>| step.meets == Precondition::Is(value);
         self.note(|at| {
             let mut left = at.calls.left();
             let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));

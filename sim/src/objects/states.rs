@@ -28,7 +28,7 @@ pub enum Access {
 
 /// An access to one register or text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Touch {
+pub struct CellAccess {
     /// Which one.
     pub key: String,
     /// What was done.
@@ -39,7 +39,7 @@ pub struct Touch {
 
 /// What a cell must hold for an operation to fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Meets<V> {
+pub(super) enum Precondition<V> {
     Any,
     Is(V),
     Not(V),
@@ -47,7 +47,7 @@ pub(super) enum Meets<V> {
 
 /// What an operation does to a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Does<V> {
+pub(super) enum CellEffect<V> {
     Nothing,
     Set(V),
     /// Puts the text with this number behind what is there.
@@ -60,8 +60,8 @@ pub(super) enum Does<V> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Step<V> {
     pub cell: usize,
-    pub meets: Meets<V>,
-    pub does: Does<V>,
+    pub meets: Precondition<V>,
+    pub does: CellEffect<V>,
 }
 
 /// An operation that must be placed.
@@ -74,7 +74,7 @@ pub(super) struct Required {
 }
 
 /// Operations of unknown outcome that do the same: which of them did it, nobody can tell.
-pub(super) struct Alike {
+pub(super) struct EquivalentOps {
     pub steps: Vec<Step<Value>>,
     /// When each was invoked, ascending, and its place in the history.
     pub members: Vec<(u64, usize)>,
@@ -83,7 +83,7 @@ pub(super) struct Alike {
 /// A history as the search takes it.
 pub(super) struct Machine {
     pub required: Vec<Required>,
-    pub optional: Vec<Alike>,
+    pub optional: Vec<EquivalentOps>,
     /// What each cell holds at first.
     pub initial: Vec<Value>,
     pub values: Values,
@@ -94,7 +94,7 @@ pub(super) struct Machine {
 /// Judges a history by search.
 pub(super) fn judge(
     operations: &[Operation],
-    touches: &[Vec<Touch>],
+    touches: &[Vec<CellAccess>],
     initial: &str,
     steps: u64,
 ) -> Judgement {
@@ -134,7 +134,11 @@ enum Kind {
 }
 
 impl<'a> Draft<'a> {
-    fn of(operations: &'a [Operation], touches: &'a [Vec<Touch>], initial: &'a str) -> Draft<'a> {
+    fn of(
+        operations: &'a [Operation],
+        touches: &'a [Vec<CellAccess>],
+        initial: &'a str,
+    ) -> Draft<'a> {
         let has_versions = touches.iter().flatten().any(|touch| touch.version.is_some());
         let mut draft = Draft {
             operations,
@@ -158,7 +162,9 @@ impl<'a> Draft<'a> {
                     draft.count(&mut steps, touch);
                 }
             }
-            steps.retain(|step| (&step.meets, &step.does) != (&Meets::Any, &Does::Nothing));
+            steps.retain(|step| {
+                (&step.meets, &step.does) != (&Precondition::Any, &CellEffect::Nothing)
+            });
             steps.sort_unstable();
             if !steps.is_empty() {
                 draft.steps.push((place, steps));
@@ -177,12 +183,12 @@ impl<'a> Draft<'a> {
     fn touch(
         &mut self,
         steps: &mut Vec<Step<Content>>,
-        touch: &'a Touch,
+        touch: &'a CellAccess,
         end: End,
     ) -> Result<(), String> {
         let cell = self.cell(&touch.key, Kind::Value);
         let place = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
-            steps.push(Step { cell, meets: Meets::Any, does: Does::Nothing });
+            steps.push(Step { cell, meets: Precondition::Any, does: CellEffect::Nothing });
             steps.len() - 1
         });
         let step = &mut steps[place];
@@ -191,7 +197,9 @@ impl<'a> Draft<'a> {
             Access::Read(_) if end == End::Unknown => {}
             Access::Read(found) => {
                 let own = match (&step.does, &step.meets) {
-                    (Does::Set(own), _) | (Does::Nothing, Meets::Is(own)) => Some(own),
+                    (CellEffect::Set(own), _) | (CellEffect::Nothing, Precondition::Is(own)) => {
+                        Some(own)
+                    }
                     _ => None,
                 };
                 match own {
@@ -199,17 +207,17 @@ impl<'a> Draft<'a> {
                         return Err(format!("it read {found} where it had {own}"));
                     }
                     Some(_) => {}
-                    None => step.meets = Meets::Is(text(found)),
+                    None => step.meets = Precondition::Is(text(found)),
                 }
             }
-            Access::Write(new) => step.does = Does::Set(text(new)),
+            Access::Write(new) => step.does = CellEffect::Set(text(new)),
             Access::Swap(old, new) => {
-                step.meets = Meets::Is(text(old));
-                step.does = Does::Set(text(new));
+                step.meets = Precondition::Is(text(old));
+                step.does = CellEffect::Set(text(new));
             }
-            Access::Kept(old) => step.meets = Meets::Not(text(old)),
+            Access::Kept(old) => step.meets = Precondition::Not(text(old)),
             Access::Append(more) => {
-                step.does = Does::Append(self.texts.len() as u32);
+                step.does = CellEffect::Append(self.texts.len() as u32);
                 self.texts.push(more.clone());
             }
         }
@@ -217,21 +225,21 @@ impl<'a> Draft<'a> {
     }
 
     /// Counts the versions of a register: a write makes one, and what was told fits it.
-    fn count(&mut self, steps: &mut Vec<Step<Content>>, touch: &'a Touch) {
+    fn count(&mut self, steps: &mut Vec<Step<Content>>, touch: &'a CellAccess) {
         let cell = self.cell(&touch.key, Kind::Version);
         let is_read = matches!(touch.access, Access::Read(_) | Access::Kept(_));
         let met = match (touch.version, is_read) {
-            (Some(version), true) => Meets::Is(Content::Version(version)),
+            (Some(version), true) => Precondition::Is(Content::Version(version)),
             // No write makes version 0.
             (Some(version), false) => {
-                Meets::Is(Content::Version(version.checked_sub(1).unwrap_or(u64::MAX)))
+                Precondition::Is(Content::Version(version.checked_sub(1).unwrap_or(u64::MAX)))
             }
-            (None, _) => Meets::Any,
+            (None, _) => Precondition::Any,
         };
         steps.push(Step {
             cell,
             meets: met,
-            does: if is_read { Does::Nothing } else { Does::Next },
+            does: if is_read { CellEffect::Nothing } else { CellEffect::Next },
         });
     }
 
@@ -258,7 +266,7 @@ impl<'a> Draft<'a> {
         }
         let gather = |(steps, mut members): (Vec<Step<Value>>, Vec<(u64, usize)>)| {
             members.sort_unstable();
-            Alike { steps, members }
+            EquivalentOps { steps, members }
         };
         let optional = alike.into_iter().map(gather).collect();
         (Machine { required, optional, initial, values, texts: self.texts }, self.flaws)
@@ -269,16 +277,16 @@ impl<'a> Draft<'a> {
         let mut newest: BTreeMap<usize, u64> = BTreeMap::new();
         for step in self.steps.iter().flat_map(|(_, steps)| steps) {
             match &step.meets {
-                Meets::Is(Content::Version(version)) => {
+                Precondition::Is(Content::Version(version)) => {
                     // Nothing was written more often than there are operations.
                     let version = (*version).min(self.operations.len() as u64 + 1);
                     let newest = newest.entry(step.cell).or_default();
                     *newest = version.max(*newest);
                 }
-                Meets::Is(content) | Meets::Not(content) => {
+                Precondition::Is(content) | Precondition::Not(content) => {
                     told.push((step.cell, content.clone()));
                 }
-                Meets::Any => {}
+                Precondition::Any => {}
             }
         }
         for (cell, newest) in newest {
@@ -292,15 +300,15 @@ impl Step<Content> {
     fn numbered(&self, values: &mut Values) -> Step<Value> {
         let cell = self.cell;
         let meets = match &self.meets {
-            Meets::Any => Meets::Any,
-            Meets::Is(content) => Meets::Is(values.of(cell, content)),
-            Meets::Not(content) => Meets::Not(values.of(cell, content)),
+            Precondition::Any => Precondition::Any,
+            Precondition::Is(content) => Precondition::Is(values.of(cell, content)),
+            Precondition::Not(content) => Precondition::Not(values.of(cell, content)),
         };
         let does = match &self.does {
-            Does::Nothing => Does::Nothing,
-            Does::Set(content) => Does::Set(values.of(cell, content)),
-            Does::Append(text) => Does::Append(*text),
-            Does::Next => Does::Next,
+            CellEffect::Nothing => CellEffect::Nothing,
+            CellEffect::Set(content) => CellEffect::Set(values.of(cell, content)),
+            CellEffect::Append(text) => CellEffect::Append(*text),
+            CellEffect::Next => CellEffect::Next,
         };
         Step { cell, meets, does }
     }
@@ -310,7 +318,7 @@ impl Step<Content> {
 fn unwritten(
     machine: &Machine,
     operations: &[Operation],
-    touches: &[Vec<Touch>],
+    touches: &[Vec<CellAccess>],
 ) -> Vec<Violation> {
     let Machine { required, optional, initial, values, .. } = machine;
     let mut is_given = vec![false; values.count()];
@@ -318,14 +326,14 @@ fn unwritten(
     initial.iter().for_each(|value| give(*value));
     let steps = required.iter().map(|it| &it.steps).chain(optional.iter().map(|it| &it.steps));
     for step in steps.flatten() {
-        if let Does::Set(value) = step.does {
+        if let CellEffect::Set(value) = step.does {
             give(value);
         }
     }
     let mut found = Vec::new();
     for item in required {
         for step in &item.steps {
-            if let Meets::Is(Value(value)) = step.meets
+            if let Precondition::Is(Value(value)) = step.meets
                 && value != LOST.0
                 && !std::mem::replace(&mut is_given[value as usize], true)
                 && let Content::Text(text) = values.content(value)
@@ -340,11 +348,11 @@ fn unwritten(
 /// Says who, if anybody, wrote a value that nobody may read.
 fn no_writer(
     operations: &[Operation],
-    touches: &[Vec<Touch>],
+    touches: &[Vec<CellAccess>],
     reader: usize,
     value: &str,
 ) -> Violation {
-    let writes = |touch: &Touch| match &touch.access {
+    let writes = |touch: &CellAccess| match &touch.access {
         Access::Write(new) | Access::Swap(_, new) => new == value,
         _ => false,
     };

@@ -2,7 +2,7 @@
 //! to find. All others can be left out of every order.
 
 use super::position::{Candidate, Position};
-use super::states::{Does, Machine, Meets, Step};
+use super::states::{CellEffect, Machine, Precondition, Step};
 use super::values::{LOST, Value};
 
 /// What is known of them from the beginning.
@@ -27,25 +27,25 @@ impl Unknown {
         let count = values.count();
         let (mut givers, mut is_passed) = (vec![Vec::new(); count], vec![false; count]);
         let is_plain = |steps: &Vec<Step<Value>>| {
-            steps.len() == 1 && !matches!(steps[0].does, Does::Append(_) | Does::Next)
+            steps.len() == 1 && !matches!(steps[0].does, CellEffect::Append(_) | CellEffect::Next)
         };
         let mut all =
             required.iter().map(|it| &it.steps).chain(optional.iter().map(|it| &it.steps));
         let is_plain = all.all(is_plain);
         for (alike, steps) in (0..).zip(optional.iter().map(|alike| &alike.steps)) {
             for step in steps {
-                if let Meets::Is(value) = step.meets {
+                if let Precondition::Is(value) = step.meets {
                     is_passed[value.0 as usize] = true;
                 }
-                if let (Does::Set(value), true) = (step.does, is_plain) {
+                if let (CellEffect::Set(value), true) = (step.does, is_plain) {
                     givers[value.0 as usize].push(alike);
                 }
             }
         }
         let (mut is_made, mut has_unequal) = (vec![false; count], false);
         for step in required.iter().flat_map(|item| &item.steps) {
-            has_unequal |= matches!(step.meets, Meets::Not(_));
-            if let (Meets::Is(version), Does::Next) = (step.meets, step.does) {
+            has_unequal |= matches!(step.meets, Precondition::Not(_));
+            if let (Precondition::Is(version), CellEffect::Next) = (step.meets, step.does) {
                 is_made[values.next(version).0 as usize] = true;
             }
         }
@@ -71,7 +71,7 @@ impl Unknown {
     /// is wanted where nobody says that he made it.
     fn is_wanted(&self, at: &mut Position<'_>, what: Candidate) -> bool {
         let steps = at.steps(what).to_vec();
-        let version = steps.iter().find(|step| step.does == Does::Next);
+        let version = steps.iter().find(|step| step.does == CellEffect::Next);
         match version.map(|step| at.after(step)) {
             Some(version) if version != LOST => !self.is_made[version.0 as usize],
             _ => steps.iter().any(|step| {
@@ -83,9 +83,9 @@ impl Unknown {
 
     /// Whether an operation can still help anybody: that there is one less of those that cannot is
     /// no loss.
-    pub fn is_of_use(&self, at: &Position<'_>, alike: u32) -> bool {
+    pub fn is_useful(&self, at: &Position<'_>, alike: u32) -> bool {
         at.steps(Candidate::Optional(alike)).iter().any(|step| match step.does {
-            Does::Set(value) => self.is_sought(at, value),
+            CellEffect::Set(value) => self.is_sought(at, value),
             _ => true,
         })
     }
@@ -107,11 +107,11 @@ impl Unknown {
         while let Some(&Step { cell, meets, .. }) = wanted.get(done) {
             done += 1;
             let values = match meets {
-                Meets::Is(value) => value.0..value.0 + 1,
+                Precondition::Is(value) => value.0..value.0 + 1,
                 _ => 0..self.givers.len() as u32,
             };
             let helps = |value: &Value| match meets {
-                Meets::Not(unwanted) => *value != unwanted,
+                Precondition::Not(unwanted) => *value != unwanted,
                 _ => *value != LOST,
             };
             for value in values.map(Value).filter(helps) {
@@ -121,7 +121,7 @@ impl Unknown {
                         continue;
                     }
                     if at.meets(&step) {
-                        helpers.push((value, step.meets == Meets::Any, alike));
+                        helpers.push((value, step.meets == Precondition::Any, alike));
                     } else if !wanted.contains(&step) {
                         wanted.push(step);
                     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use detsim_reports::record::Incident;
 
 use super::active_faults::ActiveFault;
-use super::member::{Excuse, expand, launch};
+use super::member::{ExpectedExit, expand, launch};
 use super::runner::{Runner, Stop};
 use crate::fault::{End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
@@ -73,7 +73,7 @@ impl Runner<'_> {
                 Some(Action::CopyDisk(self.name_of(to), self.name_of(from)))
             }
             Action::Ask(operation) => {
-                self.ask_apart(operation)?.map(|operation| Action::Ask(Box::new(operation)))
+                self.request_detached(operation)?.map(|operation| Action::Ask(Box::new(operation)))
             }
         };
         if let Some(done) = &done {
@@ -162,7 +162,7 @@ impl Runner<'_> {
                             runner.omissions.awaits(place, action);
                         }
                         Some(_) => {}
-                        None => runner.omissions.awaits_no_longer(place),
+                        None => runner.omissions.stop_awaiting(place),
                     }
                     runner.act_trap(place, trap)
                 })?
@@ -171,7 +171,7 @@ impl Runner<'_> {
             Action::Disk(targets, fault) => {
                 let fault = fault.clone();
                 self.each(targets, source, move |runner, place| {
-                    if source == Source::Fault && !runner.members[place].may_suffer(&fault) {
+                    if source == Source::Fault && !runner.members[place].is_eligible_for(&fault) {
                         return Ok(false);
                     }
                     runner.act_disk(place, &fault)?;
@@ -362,17 +362,17 @@ impl Runner<'_> {
             // A member that begins anew has promised nothing, unless it is the same member still.
             member.is_intact = member.has_new_identity || !was_started;
             member.loses_synced_on_power_loss = false;
-            member.excuse = Excuse::None;
+            member.excuse = ExpectedExit::None;
         }
         member.is_leaving &= !member.has_new_identity;
         member.is_joining |= member.has_new_identity;
         member.has_new_identity = false;
-        if matches!(member.excuse, Excuse::DiskFailed | Excuse::DiskWasFull) {
-            member.excuse = Excuse::None;
+        if matches!(member.excuse, ExpectedExit::DiskFailed | ExpectedExit::DiskWasFull) {
+            member.excuse = ExpectedExit::None;
         }
         // What failed a process has ended it; what has not failed yet does so for the next.
         if self.active_faults.has_any(place, ActiveFault::fails_process) {
-            member.excuse = Excuse::DiskFailed;
+            member.excuse = ExpectedExit::DiskFailed;
         }
         member.is_up = true;
         member.is_blank = false;

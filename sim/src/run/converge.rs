@@ -5,12 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_reports::record::{Blob, Body, Call, Calm, Outcome, Put, Range, Reply, Severity, Time};
+use detsim_reports::record::{
+    Blob, Body, Call, Outcome, Put, QuietPeriod, Range, Reply, Severity, Time,
+};
 
 use super::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
-use crate::check::is_for_want_of_space;
+use crate::check::is_no_space_error;
 use crate::fault::{End, MessageClass};
 use crate::language::value::show_duration;
 
@@ -109,7 +111,7 @@ impl Runner<'_> {
     fn note_calm(&mut self) {
         let Some(healed) = self.history.healed else { return };
         let survivors = self.history.survivors.clone();
-        self.history.calm.push(Calm { healed, until: self.world.now(), survivors });
+        self.history.calm.push(QuietPeriod { healed, until: self.world.now(), survivors });
     }
 
     /// Lets workloads go on beyond the bound of recovery, so that checkers see whether everything
@@ -222,7 +224,7 @@ impl Runner<'_> {
                 Outcome::Ok(_) => break,
                 // A cluster whose databases are full does all it can. Whether they may be full is
                 // for the checkers.
-                outcome if is_for_want_of_space(outcome) => break,
+                outcome if is_no_space_error(outcome) => break,
                 Outcome::Fail(_) | Outcome::Unknown(_) => {}
             }
             if self.world.now() >= until {

@@ -10,9 +10,9 @@ use std::time::Duration;
 use detsim_reports::record::{Severity, Time};
 
 use super::active_faults::ActiveFault;
-use super::member::{Excuse, Role, launch};
+use super::member::{ExpectedExit, Role, launch};
 use super::runner::{Runner, Stop};
-use crate::fault::{ClockFault, DiskFault, NetworkFault, Occasion, Trap};
+use crate::fault::{ClockFault, CrashTrigger, DiskFault, NetworkFault, Trap};
 use crate::language::ast::Flag;
 use crate::world::WorldError;
 use crate::world::effect_counts::Subject;
@@ -31,7 +31,7 @@ impl Runner<'_> {
         let member = &self.members[place];
         // A disk can be watched before there is a process.
         let can = match trap {
-            Some(trap) => member.is_up || !matches!(trap.occasion, Occasion::Send(_)),
+            Some(trap) => member.is_up || !matches!(trap.occasion, CrashTrigger::Send(_)),
             None => member.trap.is_some(),
         };
         if !can {
@@ -67,7 +67,7 @@ impl Runner<'_> {
     /// What was to come has come: a kill or a power loss, in a script's word.
     pub(super) fn take_trap(&mut self, place: usize) -> (Option<Trap>, &'static str) {
         let trap = self.members[place].trap.take();
-        self.omissions.awaits_no_longer(place);
+        self.omissions.stop_awaiting(place);
         self.end_member_fault(ActiveFault::Trap, place);
         let is_power = trap.is_some_and(|trap| trap.power);
         (trap, if is_power { "power-loss" } else { "kill" })
@@ -122,22 +122,22 @@ impl Runner<'_> {
                 member.is_intact = false;
             }
             DiskFault::Full | DiskFault::ReadOnly | DiskFault::WriteError => {
-                member.excuse = Excuse::DiskFailed;
+                member.excuse = ExpectedExit::DiskFailed;
             }
             // What could not be synced may be read again, and is gone with the power.
             DiskFault::SyncError => {
-                member.excuse = Excuse::DiskFailed;
+                member.excuse = ExpectedExit::DiskFailed;
                 member.loses_synced_on_power_loss = true;
             }
             DiskFault::CorruptLogMiddle | DiskFault::Rot => {
                 member.is_intact = false;
-                member.excuse = Excuse::LogDamaged;
+                member.excuse = ExpectedExit::LogDamaged;
                 member.damaged = self.world.now();
             }
             DiskFault::Harm(harm) => {
                 member.is_intact = false;
                 if !harm.is_silent() {
-                    member.excuse = Excuse::FilesDamaged;
+                    member.excuse = ExpectedExit::FilesDamaged;
                     member.damaged = self.world.now();
                 }
             }
@@ -232,7 +232,8 @@ impl Runner<'_> {
             return Ok(());
         }
         let is_new = member.has_new_identity;
-        let is_damaged = matches!(member.excuse, Excuse::LogDamaged | Excuse::FilesDamaged);
+        let is_damaged =
+            matches!(member.excuse, ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged);
         if !member.may_start(is_new) || is_damaged && !is_new {
             self.members[place].is_downed = false;
             return Ok(());
@@ -251,14 +252,15 @@ impl Runner<'_> {
     pub(super) fn find_accepted_damage(&mut self) {
         for place in 0..self.members.len() {
             let member = &self.members[place];
-            let is_damaged = matches!(member.excuse, Excuse::LogDamaged | Excuse::FilesDamaged);
+            let is_damaged =
+                matches!(member.excuse, ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged);
             if !self.is_awake(place) || !is_damaged {
                 continue;
             }
             if member.started > member.damaged && self.world.status(place).ready {
-                if member.excuse == Excuse::FilesDamaged {
+                if member.excuse == ExpectedExit::FilesDamaged {
                     let member = &mut self.members[place];
-                    (member.is_intact, member.excuse) = (true, Excuse::None);
+                    (member.is_intact, member.excuse) = (true, ExpectedExit::None);
                     let what = format!("{} serves after damage to its files", member.name);
                     self.end_member_fault(ActiveFault::Damage, place);
                     self.incident(vec![place], what);

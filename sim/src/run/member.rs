@@ -23,7 +23,7 @@ pub enum Role {
 
 /// Why a member's next exit is not its own fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Excuse {
+pub enum ExpectedExit {
     /// None: it is.
     None,
     /// Its disk failed: it must stop, and may be started again.
@@ -75,7 +75,7 @@ pub struct Member {
     /// Its removal was asked for.
     pub is_leaving: bool,
     /// Why its next exit is not its own fault.
-    pub excuse: Excuse,
+    pub excuse: ExpectedExit,
     /// Its last exit by itself since its last start: a place in the history's list.
     pub exit: Option<usize>,
     /// Its part in the configuration.
@@ -109,7 +109,7 @@ impl Member {
             has_new_identity: false,
             is_joining: false,
             is_leaving: false,
-            excuse: Excuse::None,
+            excuse: ExpectedExit::None,
             exit: None,
             role,
             identity: None,
@@ -130,7 +130,7 @@ impl Member {
 
     /// A fault in time may do this to its disk: what is damaged for good is damaged once, and a
     /// disk is rolled back only under a process that has ended.
-    pub fn may_suffer(&self, fault: &DiskFault) -> bool {
+    pub fn is_eligible_for(&self, fault: &DiskFault) -> bool {
         match fault {
             DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::Harm(_) => {
                 !self.is_up && !self.is_lost()
@@ -146,20 +146,20 @@ impl Member {
     /// A fault in time may start it: what it would start as keeps its promises, or refuses.
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity;
-        let keeps =
-            self.is_intact || matches!(self.excuse, Excuse::LogDamaged | Excuse::FilesDamaged);
+        let keeps = self.is_intact
+            || matches!(self.excuse, ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged);
         self.is_inside() && (if wipe { is_new } else { !is_new && keeps })
     }
 
     /// Its disk does again what it should, and nothing that was to fail has failed.
     pub fn disk_recovers(&mut self, faults: &ActiveFaults, place: usize) {
         let was_impaired = faults.has_any(place, ActiveFault::impairs_disk);
-        if was_impaired && self.is_up && self.excuse == Excuse::DiskFailed {
+        if was_impaired && self.is_up && self.excuse == ExpectedExit::DiskFailed {
             let was_full = faults.has(place, ActiveFault::Full);
-            self.excuse = if was_full { Excuse::DiskWasFull } else { Excuse::None };
+            self.excuse = if was_full { ExpectedExit::DiskWasFull } else { ExpectedExit::None };
         }
         if faults.has_any(place, ActiveFault::fails_next_write) && self.is_up {
-            self.excuse = Excuse::None;
+            self.excuse = ExpectedExit::None;
             self.loses_synced_on_power_loss = false;
         }
         // What was promised falsely is made good.

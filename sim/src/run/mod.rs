@@ -6,23 +6,23 @@
 
 mod actions;
 mod active_faults;
-mod asked;
 mod branches;
-mod by_hand;
 mod calls;
 mod converge;
 mod damage;
+mod detached;
 mod expectations;
-mod kept;
+mod hints;
 mod member;
+mod memory;
 mod nemesis;
 mod offline;
 mod omissions;
 mod options;
 mod plan;
 mod restores;
-mod riddles;
 mod runner;
+mod scripted;
 mod targets;
 mod traffic;
 
@@ -190,7 +190,7 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
 
 /// Closes what workloads left open before anything is judged. Tells the least that the verdict
 /// can be by now, and why.
-fn wind_up(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, String) {
+fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, String) {
     let (verdict, reason) = match stop {
         Some(Stop::Skipped(why)) => return (Verdict::Skipped, why),
         Some(Stop::Harness(what) | Stop::Impossible(what)) => {
@@ -224,7 +224,7 @@ fn conclude(
     stop: Option<Stop>,
     plan: String,
 ) -> RunRecord {
-    let (mut least, mut reason) = wind_up(&mut runner, stop);
+    let (mut least, mut reason) = begin_shutdown(&mut runner, stop);
     if runner.world.trace_hash().is_some() && runner.options.database() == DatabaseKind::Logical {
         let what =
             "databases: what crashes do to their pages, because the harness keeps their rows";

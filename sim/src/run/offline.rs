@@ -8,10 +8,10 @@
 use detsim_reports::record::{Body, Call, Outcome};
 
 use super::active_faults::ActiveFault;
-use super::by_hand::compare;
 use super::member::launch;
 use super::restores::{Ending, NOTICED};
 use super::runner::{Runner, Stop};
+use super::scripted::compare;
 use crate::language::ast::{Answer, Statement, Target, Targets};
 use crate::world::Exit;
 use crate::world::loop_world::IMPORTED_INDEX;

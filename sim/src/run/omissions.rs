@@ -61,7 +61,7 @@ impl Omissions {
     }
 
     /// The moment came, or the script does not wait for it any more.
-    pub fn awaits_no_longer(&mut self, place: usize) {
+    pub fn stop_awaiting(&mut self, place: usize) {
         self.awaited.retain(|(whose, _)| *whose != place);
     }
 

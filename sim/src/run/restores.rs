@@ -9,7 +9,7 @@ use std::time::Duration;
 use detsim_reports::record::{Call, OpId, Outcome, Restored, Severity};
 
 use super::active_faults::ActiveFault;
-use super::member::{Excuse, Role, expand, launch};
+use super::member::{ExpectedExit, Role, expand, launch};
 use super::offline::unmet;
 use super::runner::{Runner, Stop};
 use crate::language::ast;
@@ -218,7 +218,7 @@ impl Runner<'_> {
         (member.is_intact, member.loses_synced_on_power_loss, member.is_blank) =
             (true, false, false);
         (member.has_new_identity, member.is_joining, member.is_leaving) = (false, false, false);
-        (member.is_downed, member.excuse, member.role) = (false, Excuse::None, Role::Voter);
+        (member.is_downed, member.excuse, member.role) = (false, ExpectedExit::None, Role::Voter);
         // It is started with the flags of a first start again.
         member.launch = None;
         self.leave_out(&initial_cluster, at + 1);

@@ -10,9 +10,9 @@ use detsim_reports::record::{
 
 use super::actions::{Faults, Source};
 use super::active_faults::ActiveFaults;
-use super::asked::Asked;
-use super::kept::{KEPT_MAX_GB, Kept};
-use super::member::{Excuse, Member, Role};
+use super::detached::Asked;
+use super::member::{ExpectedExit, Member, Role};
+use super::memory::{KEPT_MAX_GB, MemoryUsage};
 use super::nemesis::Schedule;
 use super::omissions::Omissions;
 use super::options::Options;
@@ -128,7 +128,7 @@ pub struct Runner<'w> {
     pub(super) checked: Vec<String>,
     pub(super) not_checked: Vec<String>,
     /// How much the run keeps in memory.
-    kept: Kept,
+    kept: MemoryUsage,
 }
 
 impl<'w> Runner<'w> {
@@ -172,7 +172,7 @@ impl<'w> Runner<'w> {
             checkers: None,
             checked: Vec::new(),
             not_checked: Vec::new(),
-            kept: Kept::default(),
+            kept: MemoryUsage::default(),
         }
     }
 
@@ -469,10 +469,10 @@ impl<'w> Runner<'w> {
         member.is_up = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
         if !was_asked {
-            if member.excuse == Excuse::DiskWasFull {
+            if member.excuse == ExpectedExit::DiskWasFull {
                 member.excuse = match exit.reason.contains(NO_SPACE) {
-                    true => Excuse::DiskFailed,
-                    false => Excuse::None,
+                    true => ExpectedExit::DiskFailed,
+                    false => ExpectedExit::None,
                 };
             }
             let is_told = is_removed && member.is_leaving;
@@ -488,10 +488,10 @@ impl<'w> Runner<'w> {
             }
             let expected = is_told
                 || is_early
-                || member.excuse != Excuse::None
+                || member.excuse != ExpectedExit::None
                 || member.role == Role::Removed;
             member.exit = Some(self.history.exits.len());
-            member.is_downed |= member.excuse == Excuse::DiskFailed;
+            member.is_downed |= member.excuse == ExpectedExit::DiskFailed;
             self.active_faults.failed(place);
             self.history.exits.push(ProcessExit {
                 at,

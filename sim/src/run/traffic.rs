@@ -137,7 +137,7 @@ impl Traffic {
     }
 
     /// Asks a member on behalf of a client of its own.
-    pub fn invoke_apart(
+    pub fn invoke_detached(
         &mut self,
         member: usize,
         call: Call,
@@ -223,7 +223,7 @@ impl Traffic {
         if matches!(outcome, Outcome::Fail(text) if text.contains(LOGGED_OUT)) {
             login.is_asking = true;
             let (user, password) = (login.user.clone(), login.password.clone());
-            self.invoke_apart(ended.member, Call::Authenticate { user, password }, None, way);
+            self.invoke_detached(ended.member, Call::Authenticate { user, password }, None, way);
         }
     }
 

@@ -31,7 +31,7 @@ pub struct Lines {
 
 /// A `run` with what is done at moments of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spell {
+pub struct RunPhase {
     /// The lines that begin with `at`, in the order of their times.
     moments: Vec<(Duration, usize)>,
     /// How long it lasts, and its line.
@@ -184,11 +184,11 @@ impl Lines {
     }
 
     /// Every `run` with its moments, where those can be others.
-    pub fn spells(&self) -> Vec<Spell> {
+    pub fn phases(&self) -> Vec<RunPhase> {
         if self.expects {
             return Vec::new();
         }
-        let mut spells = Vec::new();
+        let mut phases = Vec::new();
         let mut moments = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
             let time = line.get(1).and_then(|word| match Kind::Duration.read(word) {
@@ -199,23 +199,24 @@ impl Lines {
                 ("at", Some(time)) => moments.push((time, at)),
                 ("run", Some(time)) => {
                     moments.sort();
-                    spells.push(Spell { moments: std::mem::take(&mut moments), end: (time, at) });
+                    phases
+                        .push(RunPhase { moments: std::mem::take(&mut moments), end: (time, at) });
                 }
                 _ => {}
             }
         }
-        spells
+        phases
     }
 
     /// With a `run` that ends sooner, and without what is done at later moments of it; the boldest
     /// first.
-    pub fn with_sooner_end(&self, spell: &Spell) -> Vec<Lines> {
-        let (lasts, end) = spell.end;
+    pub fn with_sooner_end(&self, phase: &RunPhase) -> Vec<Lines> {
+        let (lasts, end) = phase.end;
         let sooner = SHARES.iter().map(|(part, of)| lasts * *part / *of);
         let with = |lasts: Duration| {
             let mut lines = self.clone();
             lines.set_time(end, lasts);
-            let late = spell.moments.iter().filter(|(at, _)| *at >= lasts);
+            let late = phase.moments.iter().filter(|(at, _)| *at >= lasts);
             lines.without_lines(&late.map(|(_, line)| *line).collect())
         };
         sooner.filter(|time| !time.is_zero()).map(with).collect()
@@ -223,9 +224,9 @@ impl Lines {
 
     /// With less time in one of the pauses between what is done during a `run`: all that is later
     /// comes sooner. `pause` counts them; the last one is before the end.
-    pub fn with_shorter_pause(&self, spell: &Spell, pause: usize) -> Vec<Lines> {
-        let mut times = spell.moments.clone();
-        times.push(spell.end);
+    pub fn with_shorter_pause(&self, phase: &RunPhase, pause: usize) -> Vec<Lines> {
+        let mut times = phase.moments.clone();
+        times.push(phase.end);
         let since = if pause == 0 { Duration::ZERO } else { times[pause - 1].0 };
         let lasts = times[pause].0.saturating_sub(since);
         let shorter = |(part, of): &(u32, u32)| {
@@ -260,7 +261,7 @@ impl Lines {
     }
 }
 
-impl Spell {
+impl RunPhase {
     /// How many pauses there are between what is done, the end included.
     pub fn pauses(&self) -> Range<usize> {
         0..self.moments.len() + 1
@@ -375,17 +376,17 @@ mod tests {
     #[test]
     fn what_is_done_later_comes_sooner_when_a_pause_is_shorter() {
         let lines = lines(PLAN);
-        let spells = lines.spells();
-        let [spell] = spells.as_slice() else { panic!("there is one run: {spells:?}") };
-        assert_eq!(spell.pauses(), 0..4);
+        let phases = lines.phases();
+        let [phase] = phases.as_slice() else { panic!("there is one run: {phases:?}") };
+        assert_eq!(phase.pauses(), 0..4);
         let times = |lines: &Lines| {
             let timed = (0..lines.len()).filter(|line| lines.is_timed(*line));
             timed.map(|line| lines.word((line, 1))).collect::<Vec<&str>>().join(" ")
         };
-        let shorter = lines.with_shorter_pause(spell, 1);
+        let shorter = lines.with_shorter_pause(phase, 1);
         assert_eq!(times(&shorter[0]), "2s 2s 3s 7s");
         assert_eq!(times(&shorter[3]), "2s 3.5s 4.5s 8.5s");
-        let sooner = lines.with_sooner_end(spell);
+        let sooner = lines.with_sooner_end(phase);
         assert_eq!(times(&sooner[0]), "625ms");
         assert_eq!(times(&sooner[2]), "2s 5s");
     }

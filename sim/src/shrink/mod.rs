@@ -6,8 +6,8 @@
 //! seed: each attempt is made with several, the more of them the rarer the failure is. Nothing here
 //! runs anything: whether an attempt fails alike is for a `Judge` to say.
 
-mod asked;
 mod lines;
+mod requests;
 #[cfg(test)]
 mod tests;
 
@@ -228,9 +228,9 @@ impl Shrinker<'_> {
 
     /// Ends each `run` sooner.
     fn end_sooner(&mut self) {
-        for place in 0..self.lines.spells().len() {
-            while let Some(spell) = self.lines.spells().get(place) {
-                if self.attempt(self.lines.with_sooner_end(spell), u64::MAX).is_none() {
+        for place in 0..self.lines.phases().len() {
+            while let Some(phase) = self.lines.phases().get(place) {
+                if self.attempt(self.lines.with_sooner_end(phase), u64::MAX).is_none() {
                     break;
                 }
             }
@@ -239,11 +239,11 @@ impl Shrinker<'_> {
 
     /// Has less time pass between what is done.
     fn shorten_pauses(&mut self) {
-        for place in 0..self.lines.spells().len() {
-            let Some(spell) = self.lines.spells().get(place).cloned() else { return };
-            for pause in spell.pauses() {
-                let Some(spell) = self.lines.spells().get(place).cloned() else { return };
-                self.attempt(self.lines.with_shorter_pause(&spell, pause), u64::MAX);
+        for place in 0..self.lines.phases().len() {
+            let Some(phase) = self.lines.phases().get(place).cloned() else { return };
+            for pause in phase.pauses() {
+                let Some(phase) = self.lines.phases().get(place).cloned() else { return };
+                self.attempt(self.lines.with_shorter_pause(&phase, pause), u64::MAX);
             }
         }
     }
@@ -260,12 +260,12 @@ impl Shrinker<'_> {
     /// it can be left out as well. The shorter script stays.
     fn write_out(&mut self) {
         let workloads = self.lines.beginning("workload");
-        let spells = self.lines.spells();
-        let (Some(spell), false) = (spells.first(), workloads.is_empty()) else { return };
+        let phases = self.lines.phases();
+        let (Some(phase), false) = (phases.first(), workloads.is_empty()) else { return };
         let Some(script) = self.lines.before_run().script(self.seed) else { return };
         let attempt = Attempt { script, seed: self.seed, operations_max: u64::MAX };
         let began = Time(self.judge.run(&attempt).simulated_ns);
-        let asked = asked::statements(&self.record, began, spell.lasts());
+        let asked = requests::statements(&self.record, began, phase.lasts());
         if asked.len() > ASKED_MAX {
             return;
         }

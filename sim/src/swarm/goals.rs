@@ -109,20 +109,21 @@ pub fn reached(run: &RunRecord) -> Vec<&'static str> {
 }
 
 fn leader_in_cut(it: &Evidence<'_>) -> bool {
-    it.reigns.iter().any(|reign| it.has_cut(reign.from))
+    it.leaderships.iter().any(|leadership| it.has_cut(leadership.from))
 }
 
 fn two_leaders(it: &Evidence<'_>) -> bool {
-    it.reigns.windows(2).any(|pair| pair[0].holds(pair[1].from))
+    it.leaderships.windows(2).any(|pair| pair[0].holds(pair[1].from))
 }
 
 fn stale(it: &Evidence<'_>, operation: &Operation) -> bool {
     let at = operation.invoked;
-    let is_led = |reign: &&evidence::Reign| reign.member == operation.member && reign.holds(at);
-    it.reigns
-        .iter()
-        .filter(is_led)
-        .any(|reign| it.reigns.iter().any(|other| other.term > reign.term && other.from <= at))
+    let is_led = |leadership: &&evidence::Leadership| {
+        leadership.member == operation.member && leadership.holds(at)
+    };
+    it.leaderships.iter().filter(is_led).any(|leadership| {
+        it.leaderships.iter().any(|other| other.term > leadership.term && other.from <= at)
+    })
 }
 
 fn stale_leader_asked(it: &Evidence<'_>) -> bool {
@@ -154,7 +155,7 @@ fn stepped_down(it: &Evidence<'_>) -> bool {
 }
 
 fn hung_leader(it: &Evidence<'_>) -> bool {
-    it.reigns
+    it.leaderships
         .windows(2)
         .any(|pair| pair[1].member != pair[0].member && it.is_hung(pair[0].member, pair[1].from))
 }

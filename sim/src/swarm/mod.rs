@@ -22,7 +22,7 @@ use crate::language::{Script, parse};
 use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
 
-use self::subjects::Said;
+use self::subjects::SubjectLines;
 
 /// How long faults last when nobody says so.
 pub const FAULTS: Duration = Duration::from_secs(60);
@@ -177,7 +177,7 @@ fn broken(nemeses: &[Named], faults: Duration, spells: u32) -> Vec<Statement> {
 }
 
 /// Workloads and nemeses: those that the subject needs, and some that the seed draws beside them.
-fn company(streams: &Streams, said: &Said, without: &[&str]) -> (Vec<Named>, Vec<Named>) {
+fn company(streams: &Streams, said: &SubjectLines, without: &[&str]) -> (Vec<Named>, Vec<Named>) {
     // A long run is a quiet one.
     let is_quiet = said.faults.is_some_and(|faults| faults > FAULTS);
     let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {

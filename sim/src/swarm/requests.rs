@@ -7,7 +7,7 @@ use detsim_reports::record::{
     Call, DeleteRange, DowngradeAction, Operation, Outcome, Put, Range, RunRecord, SortOrder,
     SortTarget, Txn, TxnOp, Watch,
 };
-use detsim_reports::sweep::asked::Table;
+use detsim_reports::sweep::requests::Table;
 
 /// How a request can end.
 const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];

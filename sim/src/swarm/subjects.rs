@@ -37,7 +37,7 @@ pub struct Subject {
 
 /// What a subject says, for one seed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Said {
+pub struct SubjectLines {
     /// Options; what is said last counts.
     pub options: Vec<Statement>,
     /// Flags of all members.
@@ -63,7 +63,7 @@ pub fn of(seed: u64) -> Option<&'static Subject> {
 
 impl Subject {
     /// What it says of a cluster of these members.
-    pub fn said(&self, members: &[String], streams: &Streams) -> Said {
+    pub fn said(&self, members: &[String], streams: &Streams) -> SubjectLines {
         let mut stream = streams.stream(&format!("swarm/subject/{}", self.name));
         let mut text =
             format!("cluster {} {}\n", members.join(" "), choose(self.flags, &mut stream));
@@ -81,13 +81,13 @@ impl Subject {
                 false => text += &(chosen + "\n"),
             }
         }
-        let mut said = Said::default();
+        let mut said = SubjectLines::default();
         read(&text).for_each(|statement| said.add(statement));
         said
     }
 }
 
-impl Said {
+impl SubjectLines {
     fn add(&mut self, statement: Statement) {
         match statement {
             // What comes later stays where it is.

@@ -8,8 +8,8 @@
 //!
 //! To add a workload: an `Entry` in `KINDS`, a constructor in `build`, a file beside this one.
 
-mod author;
-mod contest;
+mod concurrency;
+mod generator;
 mod kubernetes;
 mod lease;
 mod mixed;
@@ -33,10 +33,10 @@ use crate::seed::{Draw, Stream};
 /// The workloads that scripts can name.
 pub const KINDS: &[Entry] = &[
     transactions::APPEND,
-    contest::ELECTION,
+    concurrency::ELECTION,
     kubernetes::ENTRY,
     lease::ENTRY,
-    contest::LOCK,
+    concurrency::LOCK,
     mixed::ENTRY,
     register::ENTRY,
     set::ENTRY,
@@ -89,14 +89,14 @@ pub trait Workload {
 pub fn build(kind: &str, settings: &Settings) -> Option<Box<dyn Workload>> {
     match kind {
         "append" => Some(Box::new(transactions::Transactions::append(settings))),
-        "election" => Some(Box::new(contest::Contest::elections(settings))),
+        "election" => Some(Box::new(concurrency::ConcurrencyWorkload::elections(settings))),
         "kubernetes" => Some(Box::new(kubernetes::Kubernetes::new(settings))),
-        "lease" => Some(Box::new(lease::Leasing::new(settings))),
-        "lock" => Some(Box::new(contest::Contest::locks(settings))),
+        "lease" => Some(Box::new(lease::LeaseWorkload::new(settings))),
+        "lock" => Some(Box::new(concurrency::ConcurrencyWorkload::locks(settings))),
         "mixed" => Some(Box::new(mixed::Mixed::new(settings))),
         "register" => Some(Box::new(register::Register::new(settings))),
         "set" => Some(Box::new(set::Sets::new(settings))),
-        "watch" => Some(Box::new(watch::Watching::new(settings))),
+        "watch" => Some(Box::new(watch::WatchWorkload::new(settings))),
         "wr" => Some(Box::new(transactions::Transactions::wr(settings))),
         _ => None,
     }

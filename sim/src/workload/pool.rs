@@ -2,7 +2,7 @@
 
 use detsim_reports::record::Blob;
 
-use super::author::prefix_end;
+use super::generator::prefix_end;
 use crate::language::value::{Kind, Parameter, Settings};
 use crate::seed::{Draw, Stream};
 
@@ -79,7 +79,7 @@ impl Pool {
     }
 
     /// A key with the prefix that never exists.
-    pub fn stranger(&self) -> Blob {
+    pub fn absent_key(&self) -> Blob {
         Blob::text(&format!("{}-absent", self.prefix))
     }
 

@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use crate::fault::{BackupDamage, ClockFault, DiskFault, LinkQuality, NetworkFault, Trap};
 use crate::language::ast::Statement;
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 use effect_counts::{EffectCounts, Subject};
 
 /// A world cannot do what a scenario asks.
@@ -320,7 +320,7 @@ pub trait World {
     /// From now on all clients are known by this token.
     fn log_in(&mut self, _token: &str) {}
     /// From now on, chance decides otherwise here: of other numbers than before, for these kinds.
-    fn branch(&mut self, _number: u64, _kinds: &[Chance]) {}
+    fn branch(&mut self, _number: u64, _kinds: &[RandomSource]) {}
     /// Sends a client operation; it ends with `WorldEvent::Completed`. A watch stays open until
     /// `close`, and completes with its end.
     fn invoke(&mut self, op: OpId, client: ClientId, member: usize, call: &Call, timeout: Duration);

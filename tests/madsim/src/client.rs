@@ -4,7 +4,7 @@ use std::io;
 
 use detcd::api::{Request, Response};
 use detcd::proto::etcdserverpb as pb;
-use detcd_wire::grpc::{Channel, Ending, Fields, Told, question};
+use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields, question};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::host::TcpStream;
@@ -20,7 +20,7 @@ pub(super) struct Client {
 }
 
 /// Sends what is to be sent, and waits for something.
-async fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> io::Result<Vec<Told>> {
+async fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> io::Result<Vec<ChannelEvent>> {
     let written = channel.take_output();
     if !written.is_empty() {
         stream.write_all(&written).await?;
@@ -60,8 +60,8 @@ impl Client {
         loop {
             for told in exchange(&mut stream, &mut channel).await? {
                 match told {
-                    Told::Message { message, .. } => answer = Some(message),
-                    Told::Ended { ending, .. } => {
+                    ChannelEvent::Message { message, .. } => answer = Some(message),
+                    ChannelEvent::Ended { ending, .. } => {
                         self.connection = Some((stream, channel));
                         return match (ending, answer) {
                             (Ending::Done, Some(answer)) => {
@@ -70,7 +70,7 @@ impl Client {
                             (ending, _) => Err(io::Error::other(format!("{ending:?}"))),
                         };
                     }
-                    Told::Ready | Told::Leaving => {}
+                    ChannelEvent::Ready | ChannelEvent::Leaving => {}
                 }
             }
         }

@@ -20,8 +20,8 @@ use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detcd::storage::wal::WalSettings;
-use detcd_wire::client::Offer;
-use detcd_wire::node::{Node, Order, Port};
+use detcd_wire::client::PortRole;
+use detcd_wire::node::{Node, NodeAction, Port};
 use detsim::disk::VirtualDisk;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -33,17 +33,17 @@ const READ_BYTES: usize = 1 << 14;
 type Pending<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// A port, and whoever comes to it next.
-struct Door {
+struct Acceptor {
     port: Port,
     listener: Rc<TcpListener>,
     next: Pending<io::Result<TcpStream>>,
 }
 
-impl Door {
-    async fn open(port: Port, number: u16) -> io::Result<Door> {
+impl Acceptor {
+    async fn open(port: Port, number: u16) -> io::Result<Acceptor> {
         let listener = Rc::new(TcpListener::bind(("0.0.0.0", number)).await?);
-        let next = Door::next(&listener);
-        Ok(Door { port, listener, next })
+        let next = Acceptor::next(&listener);
+        Ok(Acceptor { port, listener, next })
     }
 
     fn next(listener: &Rc<TcpListener>) -> Pending<io::Result<TcpStream>> {
@@ -77,7 +77,7 @@ pub(super) struct Process {
     disk: VirtualDisk,
     log: LogStore,
     database: DatabaseWorker,
-    doors: Vec<Door>,
+    acceptors: Vec<Acceptor>,
     calls: Vec<(u32, Pending<io::Result<TcpStream>>)>,
     connections: BTreeMap<u32, Connection>,
     /// What is done at which moment.
@@ -114,9 +114,9 @@ impl Process {
             .map_err(|error| io::Error::other(format!("{name} does not start: {error:?}")))?;
         let mut node = Node::new(config);
         node.opened(Ok(opened.image), [name.as_bytes()[1]; 32], now());
-        let doors = vec![
-            Door::open(Port::Peers, 2380).await?,
-            Door::open(Port::Clients(Offer::All), 2379).await?,
+        let acceptors = vec![
+            Acceptor::open(Port::Peers, 2380).await?,
+            Acceptor::open(Port::Clients(PortRole::All), 2379).await?,
         ];
         let process = Process {
             name,
@@ -124,7 +124,7 @@ impl Process {
             disk,
             log: opened.log,
             database: opened.database.expect("it was opened with an engine"),
-            doors,
+            acceptors,
             calls: Vec::new(),
             connections: BTreeMap::new(),
             done: Vec::new(),
@@ -135,14 +135,14 @@ impl Process {
 
     /// Takes those who come, and those who answer.
     fn connect(&mut self, cx: &mut Context<'_>) {
-        for place in 0..self.doors.len() {
-            let door = &mut self.doors[place];
-            while self.node.takes(door.port)
-                && let Poll::Ready(stream) = door.next.as_mut().poll(cx)
+        for place in 0..self.acceptors.len() {
+            let acceptor = &mut self.acceptors[place];
+            while self.node.takes(acceptor.port)
+                && let Poll::Ready(stream) = acceptor.next.as_mut().poll(cx)
             {
-                door.next = Door::next(&door.listener);
+                acceptor.next = Acceptor::next(&acceptor.listener);
                 if let Ok(stream) = stream {
-                    let number = self.node.accept(door.port, false);
+                    let number = self.node.accept(acceptor.port, false);
                     self.connections.insert(number, Connection::new(stream));
                 }
             }
@@ -177,7 +177,7 @@ impl Process {
         let mut buffer = [0; READ_BYTES];
         let mut lost = Vec::new();
         for (number, Connection { stream, input }) in &mut self.connections {
-            while self.node.hears(*number) {
+            while self.node.wants_read(*number) {
                 let mut read = ReadBuf::new(&mut buffer);
                 match Pin::new(&mut *stream).poll_read(cx, &mut read) {
                     Poll::Pending => break,
@@ -236,32 +236,32 @@ impl Process {
         self.lose(lost);
     }
 
-    fn obey(&mut self, order: Order) {
+    fn perform_action(&mut self, order: NodeAction) {
         let now_ns = now().monotonic.as_nanos();
         match order {
-            Order::Connect { connection, host, port, .. } => {
+            NodeAction::Connect { connection, host, port, .. } => {
                 let port = port.parse().expect("the flags had numbers");
                 let call = async move { TcpStream::connect((host.as_str(), port)).await };
                 self.calls.push((connection, Box::pin(call)));
             }
-            Order::Close(number) => {
+            NodeAction::Close(number) => {
                 self.connections.remove(&number);
                 self.calls.retain(|(called, _)| *called != number);
             }
-            Order::Log(job) => {
+            NodeAction::Log(job) => {
                 self.disk.begin_in(Lane::Log, now_ns);
                 let done = Done::Log(self.log.perform(job));
                 self.done.push((self.disk.completion_in(Lane::Log), done));
             }
-            Order::Database(job) => {
+            NodeAction::Database(job) => {
                 self.disk.begin_in(Lane::Database, now_ns);
                 let done = Done::Database(self.database.perform(job));
                 self.done.push((self.disk.completion_in(Lane::Database), done));
             }
-            Order::Work(work) => self.done.push((now_ns, Done::Work(work.run()))),
+            NodeAction::Work(work) => self.done.push((now_ns, Done::Work(work.run()))),
             // Nobody ends these members in good order.
-            Order::CloseLog | Order::Ready | Order::Trace(_) => {}
-            Order::LogLine(line) => println!("{:?} {}: {line:?}", now().monotonic, self.name),
+            NodeAction::CloseLog | NodeAction::Ready | NodeAction::Trace(_) => {}
+            NodeAction::LogLine(line) => println!("{:?} {}: {line:?}", now().monotonic, self.name),
         }
     }
 }
@@ -275,14 +275,14 @@ impl Future for Process {
             self.finish_jobs();
             self.read(cx);
             self.node.step(now());
-            let orders = self.node.take_orders();
+            let orders = self.node.take_actions();
             let is_idle = orders.is_empty();
-            orders.into_iter().for_each(|order| self.obey(order));
+            orders.into_iter().for_each(|order| self.perform_action(order));
             self.write(cx);
             if let Some(code) = self.node.exit_code() {
                 return Poll::Ready(Err(io::Error::other(format!("exit code {code}"))));
             }
-            if !is_idle || self.node.has_news() {
+            if !is_idle || self.node.has_work() {
                 continue;
             }
             let done = self.done.iter().map(|(at, _)| *at).min().unwrap_or(u64::MAX);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim::objects::{Access, Deeds, End, History, Judgement, Operation, Touch, judge};
+use detsim::objects::{Access, CellAccess, Effects, End, History, Judgement, Operation, judge};
 use detsim::seed::{Draw, Stream};
 
 use super::host::{now, sleep, timeout};
@@ -26,7 +26,7 @@ pub(super) trait Register {
 #[derive(Default)]
 pub(super) struct Told {
     pub operations: Vec<Operation>,
-    touches: Vec<Vec<Touch>>,
+    touches: Vec<Vec<CellAccess>>,
 }
 
 impl Told {
@@ -44,7 +44,7 @@ impl Told {
     /// Whether all of it has an order.
     pub(super) fn judged(self) -> Judgement {
         let Told { operations, touches } = self;
-        judge(&History { operations, deeds: Deeds::States(String::new(), touches) }, STEPS_MAX)
+        judge(&History { operations, effects: Effects::States(String::new(), touches) }, STEPS_MAX)
     }
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn work(process: u32, mut register: impl Register, mut rng: Str
             times: (invoked, returned),
             end,
         });
-        told.touches.push(vec![Touch { key: "key".to_owned(), access, version: None }]);
+        told.touches.push(vec![CellAccess { key: "key".to_owned(), access, version: None }]);
     }
     told
 }

@@ -28,9 +28,9 @@ fn who_has_the_key_to_check_with_knows_what_was_signed() {
             "" => signs,
             public => Keys::new(method, b"", public.as_bytes()).unwrap(),
         };
-        assert!(checks.is_right(b"a message", &signature), "{method}");
-        assert!(!checks.is_right(b"another", &signature), "{method}");
-        assert!(!checks.is_right(b"a message", b""), "{method}");
+        assert!(checks.verify(b"a message", &signature), "{method}");
+        assert!(!checks.verify(b"another", &signature), "{method}");
+        assert!(!checks.verify(b"a message", b""), "{method}");
         assert_eq!(checks.sign(b"a message").is_some(), public.is_empty(), "{method}");
     };
     for method in ["HS256", "HS384", "HS512"] {

@@ -29,7 +29,7 @@ pub use tracing::Tracing;
 
 use self::deprecated::deprecation;
 use self::start::Derived;
-use self::verify::{NO_ADVERTISED_CLIENT_URLS, Wrong, verify};
+use self::verify::{InvalidConfig, NO_ADVERTISED_CLIENT_URLS, verify};
 use super::quote::quote;
 use super::value::{self, Kind};
 use super::{CompatVersion, Config};
@@ -109,8 +109,8 @@ pub fn parse_on(
     let advertised = derived.advertise_client_urls.as_deref();
     verify(&settings, &features, &derived.initial_cluster, advertised, compat).map_err(
         |wrong| match wrong {
-            Wrong::Text(text) => ConfigError::new(Stage::Verify, text),
-            Wrong::Panic(text) => ConfigError::new(Stage::Panic, text),
+            InvalidConfig::Text(text) => ConfigError::new(Stage::Verify, text),
+            InvalidConfig::Panic(text) => ConfigError::new(Stage::Panic, text),
         },
     )?;
     derived.fill_in(&settings, default_host);

@@ -115,7 +115,7 @@ impl Settings {
 
     /// Which of a flag and its `experimental-` forerunner counts: the forerunner where it is all
     /// there is, or where it was given.
-    pub fn heir(&self, name: &'static str) -> &'static str {
+    pub fn effective_flag(&self, name: &'static str) -> &'static str {
         let is_it = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
         let forerunner = TABLE.iter().find(is_it).map_or(name, |flag| flag.name);
         let has_name = self.values.contains_key(name);

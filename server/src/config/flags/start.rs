@@ -246,13 +246,13 @@ fn limits(config: &mut Config, s: &Settings) {
         (0, _) => 10_000,
         (count, _) => count,
     };
-    let catchup = s.heir("snapshot-catchup-entries");
+    let catchup = s.effective_flag("snapshot-catchup-entries");
     config.snapshot_catchup_entries = s.uint(catchup);
     config.max_snapshots = s.uint("max-snapshots") as usize;
     config.max_wals = s.uint("max-wals") as usize;
-    let defrag = s.heir("bootstrap-defrag-threshold-megabytes");
+    let defrag = s.effective_flag("bootstrap-defrag-threshold-megabytes");
     config.bootstrap_defrag_bytes = s.uint(defrag).wrapping_mul(1 << 20);
-    let batch = s.int(s.heir("compaction-batch-limit"));
+    let batch = s.int(s.effective_flag("compaction-batch-limit"));
     if batch > 0 {
         config.compaction_batch_limit = batch.unsigned_abs() as usize;
     }
@@ -260,7 +260,7 @@ fn limits(config: &mut Config, s: &Settings) {
 
 /// How often what is done.
 fn upkeep(config: &mut Config, s: &Settings) {
-    let span = |name| positive(s.nanos(s.heir(name)));
+    let span = |name| positive(s.nanos(s.effective_flag(name)));
     let progress = span("watch-progress-notify-interval");
     if !progress.is_zero() {
         config.watch_progress_notify_interval = progress;

@@ -18,12 +18,12 @@ pub struct Tracing<'a> {
 impl Tracing<'_> {
     /// As the flags say; nothing, if nobody asks for traces.
     pub fn of(flags: &Settings) -> Option<Tracing<'_>> {
-        let text = |name| flags.text(flags.heir(name));
-        flags.is_on(flags.heir("enable-distributed-tracing")).then(|| Tracing {
+        let text = |name| flags.text(flags.effective_flag(name));
+        flags.is_on(flags.effective_flag("enable-distributed-tracing")).then(|| Tracing {
             address: text("distributed-tracing-address"),
             service: text("distributed-tracing-service-name"),
             instance: text("distributed-tracing-instance-id"),
-            rate: flags.int(flags.heir("distributed-tracing-sampling-rate")),
+            rate: flags.int(flags.effective_flag("distributed-tracing-sampling-rate")),
         })
     }
 }

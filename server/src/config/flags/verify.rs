@@ -11,14 +11,14 @@ use crate::config::url::{Url, parse_ip};
 
 /// What is wrong, and whether etcd panics over it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wrong {
+pub(super) enum InvalidConfig {
     Text(String),
     Panic(String),
 }
 
-impl<T: Into<String>> From<T> for Wrong {
-    fn from(text: T) -> Wrong {
-        Wrong::Text(text.into())
+impl<T: Into<String>> From<T> for InvalidConfig {
+    fn from(text: T) -> InvalidConfig {
+        InvalidConfig::Text(text.into())
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) fn verify(
     initial_cluster: &str,
     advertise_client_urls: Option<&[String]>,
     compat: CompatVersion,
-) -> Result<(), Wrong> {
+) -> Result<(), InvalidConfig> {
     if compat > V3_5 && settings.text("discovery-fallback") == "proxy" {
         return Err("v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                     \"proxy\""
@@ -115,7 +115,7 @@ pub(super) fn verify(
     Ok(())
 }
 
-fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), Wrong> {
+fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConfig> {
     match settings.text("logger") {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".into()),
@@ -138,7 +138,7 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), Wrong> {
     let level = settings.text("log-level");
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
     if !levels.contains(&level.to_ascii_lowercase().as_str()) {
-        return Err(Wrong::Panic(format!("unrecognized level: {}", quote(level))));
+        return Err(InvalidConfig::Panic(format!("unrecognized level: {}", quote(level))));
     }
     let format = settings.text("log-format");
     if compat > V3_5 && !["", "json", "console"].contains(&format) {
@@ -148,7 +148,7 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), Wrong> {
 }
 
 /// A listener needs an address of this machine; nothing is looked up.
-fn bindable(urls: &[String]) -> Result<(), Wrong> {
+fn bindable(urls: &[String]) -> Result<(), InvalidConfig> {
     for text in urls {
         let url = parsed(text);
         if url.is_unix() {
@@ -162,7 +162,12 @@ fn bindable(urls: &[String]) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn reachable(name: &str, form: &str, urls: &[String], compat: CompatVersion) -> Result<(), Wrong> {
+fn reachable(
+    name: &str,
+    form: &str,
+    urls: &[String],
+    compat: CompatVersion,
+) -> Result<(), InvalidConfig> {
     for text in urls {
         let url = parsed(text);
         if url.is_unix() && compat == V3_7 {
@@ -196,7 +201,7 @@ fn bootstrap(
     settings: &Settings,
     initial_cluster: &str,
     compat: CompatVersion,
-) -> Result<(), Wrong> {
+) -> Result<(), InvalidConfig> {
     let endpoints = settings.list("discovery-endpoints");
     let ways = [
         !settings.text("discovery").is_empty(),
@@ -235,7 +240,7 @@ fn bootstrap(
     Ok(())
 }
 
-fn timing(settings: &Settings) -> Result<(), Wrong> {
+fn timing(settings: &Settings) -> Result<(), InvalidConfig> {
     let heartbeat = settings.uint("heartbeat-interval");
     let election = settings.uint("election-timeout");
     if heartbeat == 0 {
@@ -261,7 +266,7 @@ fn timing(settings: &Settings) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn tracing(settings: &Settings) -> Result<(), Wrong> {
+fn tracing(settings: &Settings) -> Result<(), InvalidConfig> {
     let Some(tracing) = Tracing::of(settings) else { return Ok(()) };
     let why = match tracing.rate {
         0..=1_000_000 => return Ok(()),
@@ -271,7 +276,11 @@ fn tracing(settings: &Settings) -> Result<(), Wrong> {
     Err(format!("distributed tracing configurition is not valid: ({why})").into())
 }
 
-fn checks(settings: &Settings, features: &Features, compat: CompatVersion) -> Result<(), Wrong> {
+fn checks(
+    settings: &Settings,
+    features: &Features,
+    compat: CompatVersion,
+) -> Result<(), InvalidConfig> {
     if features.is_on("LeaseCheckpointPersist") && !features.is_on("LeaseCheckpoint") {
         return Err(match compat {
             V3_5 => {
@@ -297,7 +306,7 @@ fn checks(settings: &Settings, features: &Features, compat: CompatVersion) -> Re
     Ok(())
 }
 
-fn tls(settings: &Settings) -> Result<(), Wrong> {
+fn tls(settings: &Settings) -> Result<(), InvalidConfig> {
     let (lowest, highest) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
     for version in [lowest, highest] {
         if !["", "TLS1.2", "TLS1.3"].contains(&version) {

@@ -79,7 +79,7 @@ impl Matching {
                     listed.id = existing.id;
                     self.at = (self.at.0 + 1, 0);
                 }
-                Comparison::Different(cause) => self.pass_over(cause),
+                Comparison::Different(cause) => self.skip_url(cause),
                 Comparison::Unresolved(name) => return Progress::Blocked(name),
             }
         }
@@ -89,10 +89,10 @@ impl Matching {
     /// Time is up for the name that blocked, and for all after it.
     pub(super) fn give_up(&mut self, name: &Unresolved) {
         self.time = Time::Up;
-        self.pass_over(name.cause());
+        self.skip_url(name.cause());
     }
 
-    fn pass_over(&mut self, cause: String) {
+    fn skip_url(&mut self, cause: String) {
         self.last_error = cause;
         self.at.1 += 1;
     }
@@ -100,7 +100,7 @@ impl Matching {
 
 /// What one member of the cluster says of its version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct PeerVersion {
     pub(super) member: MemberId,
     pub(super) cluster_version: String,
 }
@@ -108,7 +108,7 @@ pub(super) struct Heard {
 /// Whether a member of this version may join: nobody who answers may be outside the range, and
 /// somebody must be inside. While a downgrade goes on, only the version just above may be met.
 pub(super) fn is_compatible(
-    heard: &[Heard],
+    heard: &[PeerVersion],
     local: &Version,
     is_downgrading: bool,
     lines: &mut Vec<LogLine>,
@@ -119,7 +119,7 @@ pub(super) fn is_compatible(
         (Version::MIN_CLUSTER, local.major_minor())
     };
     let mut is_met = false;
-    for Heard { member, cluster_version } in heard {
+    for PeerVersion { member, cluster_version } in heard {
         let line = |text: &str| {
             LogLine::new(Level::Warn, text)
                 .with("remote-member-id", member.to_string())

@@ -33,9 +33,9 @@ pub use log::{
 pub use restored::{RestoredCluster, restored_cluster};
 
 use self::initial::{InitialCluster, InitialError, mismatch};
-use self::join::{Existing, Heard, Matching, Progress, is_compatible};
-use self::resolve::{Comparison, PATIENCE, Time, Wait, compare};
-use self::survey::{Asked, Survey};
+use self::join::{Existing, Matching, PeerVersion, Progress, is_compatible};
+use self::resolve::{Comparison, RETRY_TIMEOUT, Time, Wait, compare};
+use self::survey::{Asked, PeerPoll};
 use super::identity::cluster_id;
 use super::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::config::url::Url;
@@ -78,8 +78,8 @@ enum Phase {
     /// Asking for the members of the cluster.
     Fetch(Vec<MemberInfo>, VecDeque<String>),
     Match(Matching, Wait),
-    Versions(Joining, Survey),
-    Downgrade(Joining, Survey),
+    Versions(Joining, PeerPoll),
+    Downgrade(Joining, PeerPoll),
     Over,
 }
 
@@ -95,7 +95,7 @@ struct Joining {
     existing: Existing,
     /// The other members as listed, with the IDs of the existing ones, ascending.
     others: Vec<MemberInfo>,
-    heard: Vec<Heard>,
+    heard: Vec<PeerVersion>,
 }
 
 /// How long a founder waits for each answer whether it has been there before.
@@ -197,7 +197,7 @@ impl Bootstrap {
                     Comparison::Equal => self.found(config.discovers(), now, out),
                     Comparison::Different(why) => self.fail_mismatch(&listed, &why, out),
                     Comparison::Unresolved(name) => {
-                        let (wait, line) = Wait::new(name, now, now.after(PATIENCE));
+                        let (wait, line) = Wait::new(name, now, now.after(RETRY_TIMEOUT));
                         out.push(Action::Log(line));
                         self.phase = Phase::Advertise(wait);
                     }
@@ -303,7 +303,7 @@ impl Bootstrap {
             Ok(PeerAnswer::Members { cluster, mut members }) if !members.is_empty() => {
                 members.sort_by_key(|member| member.id);
                 let matching = Matching::new(Existing { cluster, members }, listed);
-                self.matching(matching, now, now.after(PATIENCE), out);
+                self.matching(matching, now, now.after(RETRY_TIMEOUT), out);
             }
             Ok(PeerAnswer::Members { .. }) => {
                 let reason = "cannot fetch cluster info from peer urls: \
@@ -340,7 +340,7 @@ impl Bootstrap {
                 listed.retain(|member| member.id != id);
                 listed.sort_by_key(|member| member.id);
                 let joining = Joining { id, existing, others: listed, heard: Vec::new() };
-                self.survey_versions(joining, Survey::default(), now, out);
+                self.survey_versions(joining, PeerPoll::default(), now, out);
             }
         }
     }
@@ -348,7 +348,7 @@ impl Bootstrap {
     fn survey_versions(
         &mut self,
         joining: Joining,
-        mut survey: Survey,
+        mut survey: PeerPoll,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
@@ -360,14 +360,14 @@ impl Bootstrap {
                 self.ask(now, url, PeerCall::Version, self.settings.request_timeout, out);
                 self.phase = Phase::Versions(joining, survey);
             }
-            None => self.survey_downgrade(joining, Survey::default(), now, out),
+            None => self.survey_downgrade(joining, PeerPoll::default(), now, out),
         }
     }
 
     fn survey_downgrade(
         &mut self,
         joining: Joining,
-        mut survey: Survey,
+        mut survey: PeerPoll,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
@@ -416,10 +416,10 @@ impl Bootstrap {
                 let member = joining.others[survey.member].id;
                 match result {
                     Ok(PeerAnswer::Version { cluster, .. }) => {
-                        joining.heard.push(Heard { member, cluster_version: cluster });
+                        joining.heard.push(PeerVersion { member, cluster_version: cluster });
                         survey.next_member();
                     }
-                    unusable => out.push(Action::Log(survey.pass_over(asked, member, unusable))),
+                    unusable => out.push(Action::Log(survey.skip_url(asked, member, unusable))),
                 }
                 self.survey_versions(joining, survey, now, out);
             }
@@ -429,7 +429,7 @@ impl Bootstrap {
                 }
                 unusable => {
                     let member = joining.others[survey.member].id;
-                    out.push(Action::Log(survey.pass_over(asked, member, unusable)));
+                    out.push(Action::Log(survey.skip_url(asked, member, unusable)));
                     self.survey_downgrade(joining, survey, now, out);
                 }
             },

@@ -11,7 +11,7 @@ use crate::report::{Level, LogLine};
 use crate::time::Monotonic;
 
 /// How long names are retried in all.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -46,13 +46,13 @@ fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
 
 /// The place in a round of questions.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct PeerPoll {
     pub(super) member: usize,
     url: usize,
     last_error: String,
 }
 
-impl Survey {
+impl PeerPoll {
     /// Where to ask next. A member that has been asked everywhere in vain is told of.
     pub(super) fn next_url(
         &mut self,
@@ -76,11 +76,11 @@ impl Survey {
 
     /// The present member has answered.
     pub(super) fn next_member(&mut self) {
-        *self = Survey { member: self.member + 1, ..Survey::default() };
+        *self = PeerPoll { member: self.member + 1, ..PeerPoll::default() };
     }
 
     /// The present URL has brought nothing.
-    pub(super) fn pass_over(
+    pub(super) fn skip_url(
         &mut self,
         asked: &Asked,
         member: MemberId,

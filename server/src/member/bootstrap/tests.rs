@@ -330,7 +330,7 @@ fn addresses_that_mean_the_same_place_match() {
 fn a_name_that_does_not_resolve_is_tried_for_half_a_minute() {
     let founder = new("d", "http://127.0.0.1:42380", "d=http://nowhere.invalid:42380");
     let (transcript, end) = run(&founder, None, &[]);
-    assert_eq!(end, Monotonic::ZERO.after(PATIENCE));
+    assert_eq!(end, Monotonic::ZERO.after(RETRY_TIMEOUT));
     let tries = transcript.iter().filter(|line| line.contains("failed to resolve URL Host url="));
     assert_eq!(tries.count(), 30);
     assert!(
@@ -429,7 +429,7 @@ fn a_name_that_does_not_resolve_holds_a_joiner_up_once() {
     let joiner = existing("b", URL_B, "a=http://nowhere8.invalid:1,b=http://127.0.0.1:22380");
     let answer: Peer = |_| members([member(A, "a", URL_A), member(B, "", URL_B)]);
     let (transcript, end) = run(&joiner, None, &[(url, answer)]);
-    assert_eq!(end, Monotonic::ZERO.after(PATIENCE));
+    assert_eq!(end, Monotonic::ZERO.after(RETRY_TIMEOUT));
     let tries = transcript.iter().filter(|line| line.contains("failed to resolve URL Host url="));
     assert_eq!(tries.count(), 30);
     let reason = failure(&joiner, &[(url, answer)]);

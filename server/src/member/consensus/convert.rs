@@ -5,7 +5,7 @@
 use raft::StateRole;
 use raft::eraftpb::{self, Entry, EntryType};
 
-use super::questions;
+use super::read_index;
 use crate::id::MemberId;
 use crate::member::io::Role;
 use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
@@ -24,7 +24,7 @@ pub(super) fn addressed(
     messages: &mut Vec<eraftpb::Message>,
 ) -> impl Iterator<Item = (MemberId, RaftMessage)> {
     messages.drain(..).map(|mut message| {
-        questions::unnumber(&mut message);
+        read_index::unnumber(&mut message);
         // etcd's messages have no such field: what is simulated without bytes must not profit.
         message.commit_term = 0;
         (MemberId(message.to), RaftMessage(Box::new(message)))

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::survey::{PeerHash, Survey};
+use super::survey::{PeerHash, PeerPoll};
 use crate::config::quote;
 use crate::id::MemberId;
 use crate::member::Server;
@@ -37,7 +37,7 @@ enum Stage {
 #[derive(Debug)]
 struct Round {
     current: CompactionHash,
-    survey: Survey,
+    survey: PeerPoll,
     /// After this one, newest first.
     rest: VecDeque<CompactionHash>,
     /// How many were begun.
@@ -51,7 +51,7 @@ impl CompactCheck {
         CompactCheck { interval: interval.unwrap_or_default(), stage, checked: 0 }
     }
 
-    pub(super) fn survey(&self) -> Option<&Survey> {
+    pub(super) fn survey(&self) -> Option<&PeerPoll> {
         match &self.stage {
             Stage::Asking(round) => Some(&round.survey),
             Stage::Off | Stage::Waiting(_) => None,
@@ -72,7 +72,7 @@ enum Verdict {
 
 impl Server {
     pub(in crate::member) fn compact_check_timer(&mut self, now: Now, out: &mut Outputs) {
-        match self.upkeep.compact.stage {
+        match self.maintenance.compact.stage {
             Stage::Waiting(until) if until <= now.monotonic => {}
             _ => return,
         }
@@ -86,14 +86,14 @@ impl Server {
                 .with("timeout", quote::duration(timeout)),
         ));
         let stored = self.state.store.compaction_hashes().iter().rev();
-        let unchecked = stored.take_while(|hash| hash.revision > self.upkeep.compact.checked);
+        let unchecked = stored.take_while(|hash| hash.revision > self.maintenance.compact.checked);
         let rest = unchecked.copied().collect();
         self.next_hash(rest, 0, now, out);
     }
 
     fn compact_check_later(&mut self, now: Now) {
-        let until = now.monotonic.after(self.upkeep.compact.interval);
-        self.upkeep.compact.stage = Stage::Waiting(until);
+        let until = now.monotonic.after(self.maintenance.compact.interval);
+        self.maintenance.compact.stage = Stage::Waiting(until);
     }
 
     fn finish_compact_check(&mut self, count: usize, now: Now, out: &mut Outputs) {
@@ -116,7 +116,7 @@ impl Server {
         let mut survey = self.survey(current.revision);
         if self.ask_next(&mut survey, out) {
             let round = Round { current, survey, rest, count: count + 1 };
-            self.upkeep.compact.stage = Stage::Asking(round);
+            self.maintenance.compact.stage = Stage::Asking(round);
         } else {
             self.finish_compact_check(count + 1 + rest.len(), now, out);
         }
@@ -129,11 +129,11 @@ impl Server {
         out: &mut Outputs,
     ) {
         let waiting = Stage::Waiting(now.monotonic);
-        let stage = std::mem::replace(&mut self.upkeep.compact.stage, waiting);
+        let stage = std::mem::replace(&mut self.maintenance.compact.stage, waiting);
         let Stage::Asking(mut round) = stage else { return };
         out.extend_lines(round.survey.answered(result));
         if self.ask_next(&mut round.survey, out) {
-            self.upkeep.compact.stage = Stage::Asking(round);
+            self.maintenance.compact.stage = Stage::Asking(round);
             return;
         }
         let Round { current, survey, rest, count } = round;
@@ -141,7 +141,8 @@ impl Server {
         match self.judge(current, &peers, out) {
             Verdict::Incomplete => self.next_hash(rest, count, now, out),
             Verdict::Agreed => {
-                self.upkeep.compact.checked = self.upkeep.compact.checked.max(current.revision);
+                self.maintenance.compact.checked =
+                    self.maintenance.compact.checked.max(current.revision);
                 self.finish_compact_check(count, now, out);
             }
             Verdict::Differs { wrong, has_quorum } => {

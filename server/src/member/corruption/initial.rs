@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::survey::{NoHash, PeerHash, Survey};
+use super::survey::{NoHash, PeerHash, PeerPoll};
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
@@ -21,7 +21,7 @@ pub(in crate::member) struct InitialCheck {
     identity: Identity,
     timeout: Duration,
     own: pb::HashKvResponse,
-    survey: Survey,
+    survey: PeerPoll,
     calls: u64,
 }
 
@@ -53,7 +53,7 @@ impl InitialCheck {
                 .with("timeout", quote::duration(nanos)),
         ));
         let own = view.hash_kv(0).expect("the newest revision has a hash");
-        let survey = Survey::new(own.hash_revision, identity, members);
+        let survey = PeerPoll::new(own.hash_revision, identity, members);
         InitialCheck { identity, timeout, own, survey, calls: next_call.0 }
     }
 

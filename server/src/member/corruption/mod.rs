@@ -14,7 +14,7 @@ pub(super) use compact::CompactCheck;
 pub(super) use initial::{InitialCheck, Progress};
 pub(super) use periodic::PeriodicCheck;
 
-use self::survey::Survey;
+use self::survey::PeerPoll;
 use super::Server;
 use super::io::{Outputs, PeerAnswer, PeerCallError};
 use super::server::ProposalWaiter;
@@ -25,12 +25,12 @@ use crate::time::Now;
 
 impl Server {
     /// A round of questions about one revision to all other members.
-    fn survey(&self, revision: i64) -> Survey {
-        Survey::new(revision, self.identity, self.state.membership.members())
+    fn survey(&self, revision: i64) -> PeerPoll {
+        PeerPoll::new(revision, self.identity, self.state.membership.members())
     }
 
     /// Asks the next member of a round. False when all have been asked.
-    fn ask_next(&mut self, survey: &mut Survey, out: &mut Outputs) -> bool {
+    fn ask_next(&mut self, survey: &mut PeerPoll, out: &mut Outputs) -> bool {
         let Some(url) = survey.next_url() else { return false };
         let question = survey.question();
         survey.asked(self.call(url, question, out));
@@ -45,11 +45,11 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> bool {
-        if self.upkeep.periodic.survey().is_some_and(|survey| survey.awaits(call)) {
+        if self.maintenance.periodic.survey().is_some_and(|survey| survey.awaits(call)) {
             self.periodic_answer(result, now, out);
             return true;
         }
-        if self.upkeep.compact.survey().is_some_and(|survey| survey.awaits(call)) {
+        if self.maintenance.compact.survey().is_some_and(|survey| survey.awaits(call)) {
             self.compact_check_answer(result, now, out);
             return true;
         }

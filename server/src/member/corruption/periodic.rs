@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
-use super::survey::{NoHash, PeerHash, Survey};
+use super::survey::{NoHash, PeerHash, PeerPoll};
 use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::MemberId;
 use crate::member::Server;
 use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
-use crate::member::server::{Reader, WorkWaiter};
+use crate::member::server::{ReadWaiter, WorkWaiter};
 use crate::member::work::{Job, WorkResult};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -35,7 +35,7 @@ pub(in crate::member) struct PeriodicCheck {
 enum Stage {
     Idle,
     Own,
-    Peers(pb::HashKvResponse, Survey),
+    Peers(pb::HashKvResponse, PeerPoll),
     Confirming(pb::HashKvResponse, Vec<PeerHash>),
     Again(pb::HashKvResponse, Vec<PeerHash>),
 }
@@ -57,7 +57,7 @@ impl PeriodicCheck {
         })
     }
 
-    pub(super) fn survey(&self) -> Option<&Survey> {
+    pub(super) fn survey(&self) -> Option<&PeerPoll> {
         match &self.stage {
             Stage::Peers(_, survey) => Some(survey),
             _ => None,
@@ -78,12 +78,12 @@ impl PeriodicCheck {
 
 impl Server {
     pub(in crate::member) fn periodic_check_timer(&mut self, now: Now, out: &mut Outputs) {
-        if !self.upkeep.periodic.is_due(now.monotonic) {
+        if !self.maintenance.periodic.is_due(now.monotonic) {
             return;
         }
-        self.upkeep.periodic.is_late = false;
+        self.maintenance.periodic.is_late = false;
         if self.consensus.is_leader() {
-            self.upkeep.periodic.stage = Stage::Own;
+            self.maintenance.periodic.stage = Stage::Own;
             self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
         }
     }
@@ -100,28 +100,28 @@ impl Server {
             Ok(_) => return,
             Err(error) => return self.check_failed(error, out),
         };
-        match std::mem::replace(&mut self.upkeep.periodic.stage, Stage::Idle) {
+        match std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle) {
             Stage::Own => {
                 let survey = self.survey(hash.hash_revision);
                 self.ask_about(hash, survey, now, out);
             }
             Stage::Again(own, peers) => self.compare(own, hash, &peers, now, out),
-            other => self.upkeep.periodic.stage = other,
+            other => self.maintenance.periodic.stage = other,
         }
     }
 
     fn ask_about(
         &mut self,
         own: pb::HashKvResponse,
-        mut survey: Survey,
+        mut survey: PeerPoll,
         now: Now,
         out: &mut Outputs,
     ) {
         if self.ask_next(&mut survey, out) {
-            self.upkeep.periodic.stage = Stage::Peers(own, survey);
+            self.maintenance.periodic.stage = Stage::Peers(own, survey);
         } else {
-            self.upkeep.periodic.stage = Stage::Confirming(own, survey.hashes());
-            self.register_read(Reader::CorruptionCheck, now, out);
+            self.maintenance.periodic.stage = Stage::Confirming(own, survey.hashes());
+            self.register_read(ReadWaiter::CorruptionCheck, now, out);
         }
     }
 
@@ -131,7 +131,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let stage = std::mem::replace(&mut self.upkeep.periodic.stage, Stage::Idle);
+        let stage = std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle);
         let Stage::Peers(own, mut survey) = stage else { return };
         out.extend_lines(survey.answered(result));
         self.ask_about(own, survey, now, out);
@@ -139,18 +139,18 @@ impl Server {
 
     /// This member is up to date.
     pub(in crate::member) fn check_confirmed(&mut self, out: &mut Outputs) {
-        match std::mem::replace(&mut self.upkeep.periodic.stage, Stage::Idle) {
+        match std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle) {
             Stage::Confirming(own, peers) => {
-                self.upkeep.periodic.stage = Stage::Again(own, peers);
+                self.maintenance.periodic.stage = Stage::Again(own, peers);
                 self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
             }
-            other => self.upkeep.periodic.stage = other,
+            other => self.maintenance.periodic.stage = other,
         }
     }
 
     /// The check ends without a result.
     pub(in crate::member) fn check_failed(&mut self, error: ApiError, out: &mut Outputs) {
-        self.upkeep.periodic.stage = Stage::Idle;
+        self.maintenance.periodic.stage = Stage::Idle;
         let line = LogLine::new(Level::Warn, "failed to check hash KV");
         out.push(Output::LogLine(line.with("error", error.text())));
     }

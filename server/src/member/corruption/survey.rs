@@ -64,7 +64,7 @@ impl PeerHash {
 
 /// A round that is going on.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct PeerPoll {
     revision: i64,
     identity: Identity,
     members: Vec<(MemberId, Vec<String>)>,
@@ -74,18 +74,18 @@ pub(super) struct Survey {
     hashes: Vec<PeerHash>,
 }
 
-impl Survey {
+impl PeerPoll {
     /// Before the first question. Members without URLs are passed over.
     pub(super) fn new<'a>(
         revision: i64,
         identity: Identity,
         members: impl Iterator<Item = &'a MemberInfo>,
-    ) -> Survey {
+    ) -> PeerPoll {
         let others = members
             .filter(|member| member.id != identity.member && !member.peer_urls.is_empty())
             .map(|member| (member.id, member.peer_urls.clone()));
         let members = others.collect();
-        Survey { revision, identity, members, url: 0, call: None, hashes: Vec::new() }
+        PeerPoll { revision, identity, members, url: 0, call: None, hashes: Vec::new() }
     }
 
     /// Where to ask next; `None` when everybody was asked.

@@ -111,7 +111,7 @@ impl LeafEdit {
     }
 
     /// All rows.
-    pub(super) fn take_apart(self) -> Vec<Row> {
+    pub(super) fn unpack(self) -> Vec<Row> {
         let mut rows = Vec::with_capacity(self.len());
         rows.extend((0..self.page.len()).map(|place| self.row(place)));
         rows.extend(self.rows);
@@ -182,7 +182,7 @@ impl BranchEdit {
     }
 
     /// All children.
-    pub(super) fn take_apart(self) -> Vec<Child> {
+    pub(super) fn unpack(self) -> Vec<Child> {
         let page = self.page;
         let child = |at| Child { key: page.key_bytes(at), link: Link::Page(page.child(at)) };
         let mut children: Vec<Child> = (0..page.len()).map(child).collect();
@@ -309,7 +309,7 @@ mod tests {
             assert_eq!((edit.len(), edit.size()), (expected.len(), whole.len()));
             assert_eq!(edit.first_key(), expected.first().map(|row| row.key.clone()));
             assert_eq!(encoded(|to| edit.encode(to, PLACE)), whole);
-            assert_eq!(encoded(|to| encode_leaf(to, PLACE, &edit.take_apart())), whole);
+            assert_eq!(encoded(|to| encode_leaf(to, PLACE, &edit.unpack())), whole);
         }
         assert!(done[1] > 10 && done[2] > 50 && done[0] > done[2] + 300, "{done:?}");
     }

@@ -36,7 +36,7 @@ use free::{Extent, Freelist};
 use meta::Meta;
 use pager::Pager;
 use walk::{LeavesByRoot, PageSet, Walk};
-use write::{Made, Transaction};
+use write::{PendingCommit, Transaction};
 
 /// How a database file is laid out and read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -285,7 +285,7 @@ impl Shared {
         self.has_failed = true;
         self.write(options, &made)?;
         self.has_failed = false;
-        let Made { meta, pages, given_up } = made;
+        let PendingCommit { meta, pages, given_up } = made;
         self.meta = meta;
         self.pager.keep(pages);
         self.free.give_up(meta.txid, given_up);
@@ -293,7 +293,7 @@ impl Shared {
         Ok(Committed { txid, size_bytes, in_use_bytes: self.in_use_bytes() })
     }
 
-    fn write(&mut self, options: &BoltOptions, made: &Made) -> Result<(), BoltError> {
+    fn write(&mut self, options: &BoltOptions, made: &PendingCommit) -> Result<(), BoltError> {
         let meta = made.meta;
         if meta.high_water > self.meta.high_water {
             self.grow((meta.high_water + 1) * u64::from(meta.page_bytes), options)?;

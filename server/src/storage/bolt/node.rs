@@ -70,18 +70,18 @@ impl Node {
     }
 
     /// Makes a list of what an edited page holds.
-    pub(super) fn take_apart(&mut self) {
+    pub(super) fn unpack(&mut self) {
         let elements = std::mem::replace(&mut self.elements, Elements::Leaf(Vec::new()));
         self.elements = match elements {
-            Elements::EditedLeaf(edit) => Elements::Leaf(edit.take_apart()),
-            Elements::EditedBranch(edit) => Elements::Branch(edit.take_apart()),
+            Elements::EditedLeaf(edit) => Elements::Leaf(edit.unpack()),
+            Elements::EditedBranch(edit) => Elements::Branch(edit.unpack()),
             lists => lists,
         };
     }
 
     /// The rows of a leaf, taken apart.
     pub(super) fn rows(&mut self) -> &mut Vec<Row> {
-        self.take_apart();
+        self.unpack();
         match &mut self.elements {
             Elements::Leaf(rows) => rows,
             _ => unreachable!("it is a leaf"),
@@ -101,13 +101,18 @@ impl Node {
     }
 
     /// Whether something was taken from it, or from a node below.
-    pub(super) fn is_upset(&self) -> bool {
-        let is_upset = |link: &Link| matches!(link, Link::Node(node) if node.is_upset());
+    pub(super) fn needs_rebalance(&self) -> bool {
+        let needs_rebalance =
+            |link: &Link| matches!(link, Link::Node(node) if node.needs_rebalance());
         self.is_unbalanced
             || match &self.elements {
                 Elements::Leaf(_) | Elements::EditedLeaf(_) => false,
-                Elements::Branch(children) => children.iter().any(|child| is_upset(&child.link)),
-                Elements::EditedBranch(edit) => edit.below.iter().any(|(_, link)| is_upset(link)),
+                Elements::Branch(children) => {
+                    children.iter().any(|child| needs_rebalance(&child.link))
+                }
+                Elements::EditedBranch(edit) => {
+                    edit.below.iter().any(|(_, link)| needs_rebalance(link))
+                }
             }
     }
 
@@ -179,7 +184,7 @@ impl Row {
 }
 
 /// Whether elements of this number and size, which comes with the header, stay on one page.
-pub(super) fn stays_one(len: usize, size: usize, page_bytes: usize) -> bool {
+pub(super) fn fits_one_page(len: usize, size: usize, page_bytes: usize) -> bool {
     len <= KEYS_MIN * 2 || size < page_bytes
 }
 

@@ -10,7 +10,8 @@ use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::node::{
-    Child, Elements, Link, Node, Place, Row, child_of, encode_branch, encode_leaf, split, stays_one,
+    Child, Elements, Link, Node, Place, Row, child_of, encode_branch, encode_leaf, fits_one_page,
+    split,
 };
 use super::page::{ELEMENT, HEADER, Page};
 use super::pager::Pager;
@@ -178,12 +179,12 @@ impl Work<'_> {
     /// Brings pages together from the root down, and makes the tree less deep where it can be.
     pub(super) fn rebalance(&mut self, root: &mut Link) -> Result<(), BoltError> {
         match root {
-            Link::Node(node) if node.is_upset() => self.settle(node, 0)?,
+            Link::Node(node) if node.needs_rebalance() => self.settle(node, 0)?,
             _ => return Ok(()),
         }
         loop {
             let Link::Node(node) = root else { return Ok(()) };
-            node.take_apart();
+            node.unpack();
             let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
             if !node.is_unbalanced || children.len() > 1 {
                 return Ok(());
@@ -203,14 +204,14 @@ impl Work<'_> {
 
     /// Brings together the children of a branch that are too small with their neighbours.
     fn settle(&mut self, node: &mut Node, depth: usize) -> Result<(), BoltError> {
-        node.take_apart();
+        node.unpack();
         let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
         if depth == DEPTH_MAX {
             return Err(self.too_deep(&Link::Page(node.source.map_or(0, |extent| extent.id))));
         }
         for child in children.iter_mut() {
             if let Link::Node(below) = &mut child.link
-                && below.is_upset()
+                && below.needs_rebalance()
             {
                 self.settle(below, depth + 1)?;
             }
@@ -245,8 +246,8 @@ impl Work<'_> {
         let mut right = children.remove(left + 1);
         let right = self.node(&mut right.link)?;
         let node = self.node(&mut children[left].link)?;
-        right.take_apart();
-        node.take_apart();
+        right.unpack();
+        node.unpack();
         match (&mut node.elements, &mut right.elements) {
             (Elements::Leaf(rows), Elements::Leaf(more)) => rows.append(more),
             (Elements::Branch(below), Elements::Branch(more)) => below.append(more),
@@ -305,8 +306,8 @@ impl Work<'_> {
     fn spill_leaf_edit(&mut self, edit: LeafEdit, fill_percent: usize) -> Vec<(Bytes, u64)> {
         let Some(first) = edit.first_key() else { return Vec::new() };
         let size = edit.size();
-        if !stays_one(edit.len(), size, self.pager.page_bytes()) {
-            return self.write_leaves(&edit.take_apart(), fill_percent);
+        if !fits_one_page(edit.len(), size, self.pager.page_bytes()) {
+            return self.write_leaves(&edit.unpack(), fill_percent);
         }
         let id = self.write_page(size, |page, place| edit.encode(page, place));
         vec![(first, id)]
@@ -327,7 +328,7 @@ impl Work<'_> {
         if let Some(behind) = edit::behind(&page, &spilled) {
             let more = behind.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
             let (len, size) = (page.len() + behind.len(), page.used() + more);
-            if stays_one(len, size, self.pager.page_bytes()) {
+            if fits_one_page(len, size, self.pager.page_bytes()) {
                 let encode =
                     |to: &mut _, place| encode_branch_edit(to, place, &page, &spilled, behind);
                 let id = self.write_page(size, encode);

@@ -30,7 +30,7 @@ struct Open {
 
 /// What a transaction made, before any of it is written.
 #[derive(Debug)]
-pub(super) struct Made {
+pub(super) struct PendingCommit {
     pub meta: Meta,
     pub pages: Vec<(u64, Bytes)>,
     pub given_up: Vec<Extent>,
@@ -149,12 +149,12 @@ impl<'a> Transaction<'a> {
     }
 
     /// Lays everything out on pages.
-    pub(super) fn finish(mut self) -> Result<Made, (BoltError, Vec<Extent>)> {
+    pub(super) fn finish(mut self) -> Result<PendingCommit, (BoltError, Vec<Extent>)> {
         match self.lay_out() {
             Ok(meta) => {
                 let Work { mut pages, given_up, .. } = self.work;
                 pages.sort_by_key(|(id, _)| *id);
-                Ok(Made { meta, pages, given_up })
+                Ok(PendingCommit { meta, pages, given_up })
             }
             Err(error) => Err((error, self.work.allocated)),
         }

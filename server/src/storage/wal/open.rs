@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::error::WalError;
 use super::read::{Reader, Source};
-use super::replay::{self, End, LogRecord, Survey, replay};
+use super::replay::{self, End, LogRecord, SnapshotScan, replay};
 use super::segment::{self, SegmentName, Tail};
 use super::{Wal, WalSettings};
 use crate::message::SnapshotMark;
@@ -27,7 +27,7 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
 /// The snapshots that a log may be started from, oldest first: those that it knows committed.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotMark>, WalError> {
     let (names, _) = segment::list(disk, dir)?;
-    let survey = Survey::read(&open_all(disk, dir, &names)?)?;
+    let survey = SnapshotScan::read(&open_all(disk, dir, &names)?)?;
     let mut marks = survey.snapshots;
     marks.retain(|mark| mark.index <= survey.state.commit);
     Ok(marks)

@@ -15,14 +15,14 @@ use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
 
 /// What a log says of its snapshots.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct SnapshotScan {
     pub(super) snapshots: Vec<SnapshotMark>,
     pub(super) state: HardState,
 }
 
-impl Survey {
+impl SnapshotScan {
     /// Reads all segments; a torn tail is tolerated.
-    pub(super) fn read(sources: &[Source]) -> Result<Survey, WalError> {
+    pub(super) fn read(sources: &[Source]) -> Result<SnapshotScan, WalError> {
         let mut reader = Reader::new(sources)?;
         let mut replay = Replay::new(None);
         loop {
@@ -32,7 +32,7 @@ impl Survey {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Survey { snapshots: replay.snapshots, state: replay.state })
+        Ok(SnapshotScan { snapshots: replay.snapshots, state: replay.state })
     }
 }
 

@@ -9,7 +9,7 @@ use detcd::config::CompatVersion;
 use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::etcdserverpb as pb;
-use detcd_wire::client::{ClientConnection, ClientSettings, Offer};
+use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
 use detcd_wire::grpc::GrpcSettings;
 use detcd_wire::h2::{Connection, Event, Limits, PREFACE};
 use flate2::Compression;
@@ -86,7 +86,7 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
         has_traces,
     };
     let settings = ClientSettings { grpc, access: Arc::default() };
-    let mut connection = ClientConnection::new(1, settings, Offer::All, false);
+    let mut connection = ClientConnection::new(1, settings, PortRole::All, false);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
     for part in bytes.chunks(piece) {
         input.extend_from_slice(part);
@@ -106,14 +106,14 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
 }
 
 /// A message as a call has it.
-fn message(message: &impl Message, packs: bool) -> Vec<u8> {
+fn message(message: &impl Message, compresses: bool) -> Vec<u8> {
     let mut body = message.encode_to_vec();
-    if packs {
+    if compresses {
         let mut packer = GzEncoder::new(Vec::new(), Compression::default());
         packer.write_all(&body).expect("a vector grows");
         body = packer.finish().expect("a vector grows");
     }
-    [&[u8::from(packs)], &(body.len() as u32).to_be_bytes()[..], &body].concat()
+    [&[u8::from(compresses)], &(body.len() as u32).to_be_bytes()[..], &body].concat()
 }
 
 /// Clients that are understood.

@@ -45,7 +45,7 @@ pub(super) struct Call {
     /// The member knows of it.
     pub is_asked: bool,
     /// The client compresses, and is answered alike.
-    pub packs: bool,
+    pub compresses: bool,
     /// The answer has begun.
     pub has_begun: bool,
     /// The client has said all.
@@ -61,7 +61,7 @@ pub(super) struct Call {
 impl Call {
     /// A call of somebody who is known by `caller` unless it brings a token.
     pub fn new(method: Method, head: &Head, caller: &Credentials) -> Result<Call, Status> {
-        let packs = match head.field("grpc-encoding").map(|value| &**value) {
+        let compresses = match head.field("grpc-encoding").map(|value| &**value) {
             None | Some(b"identity") => false,
             Some(b"gzip") => true,
             Some(other) => {
@@ -87,7 +87,7 @@ impl Call {
             kind: answer_type(head),
             messages: Messages::default(),
             is_asked: false,
-            packs,
+            compresses,
             has_begun: false,
             is_whole: false,
             unanswered: 0,
@@ -102,7 +102,7 @@ impl Call {
             return None;
         }
         let mut fields = first_fields("200", self.kind.clone());
-        if self.packs {
+        if self.compresses {
             fields.push(("grpc-encoding", "gzip".into()));
         }
         Some(fields)
@@ -111,7 +111,7 @@ impl Call {
     /// Tells the member of a stream that it serves before the client has said anything.
     pub fn open(&mut self, id: StreamId) -> Option<Input> {
         let Method::Streaming(method) = self.method else { return None };
-        (!method.is_asked_once).then(|| self.opened(id, method.kind))
+        (!method.has_single_request).then(|| self.opened(id, method.kind))
     }
 
     fn opened(&mut self, id: StreamId, kind: StreamKind) -> Input {
@@ -144,7 +144,7 @@ impl Call {
                     continue;
                 }
                 let is_last = matches!(self.method, Method::HealthCheck);
-                return Ok(Taken::Health { answer: health(message, self.packs)?, is_last });
+                return Ok(Taken::Health { answer: health(message, self.compresses)?, is_last });
             }
             self.message(message, id, inputs)?;
         }
@@ -164,12 +164,12 @@ impl Call {
     fn check_end(&self) -> Result<(), Status> {
         const UNASKED: &str =
             "cardinality violation: received no request message from non-client-streaming RPC";
-        let is_broken_off = self.messages.is_broken_off();
+        let is_truncated = self.messages.is_truncated();
         let (code, text) = match self.method {
-            Method::Unary(_) | Method::HealthCheck if is_broken_off => {
+            Method::Unary(_) | Method::HealthCheck if is_truncated => {
                 (Code::Unknown, "unexpected EOF")
             }
-            _ if is_broken_off => (Code::Internal, "unexpected EOF"),
+            _ if is_truncated => (Code::Internal, "unexpected EOF"),
             _ if self.is_asked => return Ok(()),
             Method::Unary(_) | Method::HealthCheck => (Code::Unknown, "EOF"),
             Method::Streaming(_) | Method::HealthWatch => (Code::Internal, UNASKED),
@@ -193,7 +193,7 @@ impl Call {
                 inputs.push(Input::Request { id: RequestId(id), request, options });
             }
             // The member was asked once, and who asks again is not heard, as in etcd.
-            Method::Streaming(method) if method.is_asked_once && self.is_asked => {}
+            Method::Streaming(method) if method.has_single_request && self.is_asked => {}
             Method::Streaming(method) => {
                 let id = StreamId(id);
                 if !self.is_asked {
@@ -263,10 +263,10 @@ struct HealthResponse {
 }
 
 /// A server is well as a whole, and knows of no parts (contract-api.md, section 1.2).
-fn health(message: Bytes, packs: bool) -> Result<Bytes, Status> {
+fn health(message: Bytes, compresses: bool) -> Result<Bytes, Status> {
     const SERVING: i32 = 1;
     match HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() {
-        true => Ok(frame(&HealthResponse { status: SERVING }, packs)),
+        true => Ok(frame(&HealthResponse { status: SERVING }, compresses)),
         false => Err(Status::new(Code::NotFound, "unknown service")),
     }
 }

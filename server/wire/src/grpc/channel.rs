@@ -9,7 +9,7 @@ use crate::h2::{Answer, Broken, Caller, Field, Fields};
 
 /// What a server tells its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum ChannelEvent {
     /// It takes calls.
     Ready,
     /// A message answers a call.
@@ -51,7 +51,7 @@ struct Call {
     /// What messages take that were told to the client and not taken.
     untaken: u32,
     /// What was taken, and the server was not told of.
-    untold: u32,
+    unacknowledged: u32,
     /// Room that was made for a message that is larger than all of it.
     ahead: u32,
 }
@@ -62,18 +62,18 @@ impl Call {
     fn more_room(&mut self, window_bytes: u32) -> u32 {
         let missing = self.messages.missing() as u32;
         let lacking = if self.untaken == 0 { missing.saturating_sub(self.room) } else { 0 };
-        if lacking == 0 && self.untold < window_bytes / 4 {
+        if lacking == 0 && self.unacknowledged < window_bytes / 4 {
             return 0;
         }
-        let more = lacking.max(self.untold);
-        self.ahead += more - self.untold;
-        (self.room, self.untold) = (self.room + more, 0);
+        let more = lacking.max(self.unacknowledged);
+        self.ahead += more - self.unacknowledged;
+        (self.room, self.unacknowledged) = (self.room + more, 0);
         more
     }
 
     fn took(&mut self, bytes: u32) {
         let paid = self.ahead.min(bytes);
-        (self.ahead, self.untold) = (self.ahead - paid, self.untold + bytes - paid);
+        (self.ahead, self.unacknowledged) = (self.ahead - paid, self.unacknowledged + bytes - paid);
         self.untaken = self.untaken.saturating_sub(bytes);
     }
 }
@@ -144,14 +144,14 @@ impl Channel {
     }
 
     /// Takes what was received.
-    pub fn receive(&mut self, bytes: &[u8], told: &mut Vec<Told>) -> Result<(), Broken> {
+    pub fn receive(&mut self, bytes: &[u8], told: &mut Vec<ChannelEvent>) -> Result<(), Broken> {
         let mut answers = std::mem::take(&mut self.answers);
         let read = self.caller.receive(bytes, &mut answers);
         for answer in answers.drain(..) {
             match answer {
                 Answer::Ready => {
                     self.is_ready = true;
-                    told.push(Told::Ready);
+                    told.push(ChannelEvent::Ready);
                 }
                 Answer::Data { stream, data, is_last } => {
                     self.data(stream, data, told)?;
@@ -171,7 +171,7 @@ impl Channel {
                 }
                 Answer::GoAway { last } => {
                     self.is_ready = false;
-                    told.push(Told::Leaving);
+                    told.push(ChannelEvent::Leaving);
                     let unheard: Vec<u32> =
                         self.calls.range(last.saturating_add(1)..).map(|(it, _)| *it).collect();
                     unheard.into_iter().for_each(|it| self.end(it, Ending::Unheard, told));
@@ -182,13 +182,18 @@ impl Channel {
         read
     }
 
-    fn end(&mut self, stream: u32, ending: Ending, told: &mut Vec<Told>) {
+    fn end(&mut self, stream: u32, ending: Ending, told: &mut Vec<ChannelEvent>) {
         if self.calls.remove(&stream).is_some() {
-            told.push(Told::Ended { stream, ending });
+            told.push(ChannelEvent::Ended { stream, ending });
         }
     }
 
-    fn data(&mut self, stream: u32, data: Bytes, told: &mut Vec<Told>) -> Result<(), Broken> {
+    fn data(
+        &mut self,
+        stream: u32,
+        data: Bytes,
+        told: &mut Vec<ChannelEvent>,
+    ) -> Result<(), Broken> {
         let Some(call) = self.calls.get_mut(&stream) else { return Ok(()) };
         let room = call.room.checked_sub(data.len() as u32);
         call.room = room.ok_or("more is sent than there is room for")?;
@@ -204,7 +209,7 @@ impl Channel {
             };
             let bytes = (PREFIX_BYTES + message.len()) as u32;
             call.untaken += bytes;
-            told.push(Told::Message { stream, message, bytes });
+            told.push(ChannelEvent::Message { stream, message, bytes });
         }
         let more = call.more_room(self.window_bytes);
         self.caller.make_room(stream, more);
@@ -273,12 +278,12 @@ mod tests {
             };
             let server = GrpcConnection::new(1, settings, Credentials::None);
             let mut both = Both { channel: Channel::new(bytes), server, inputs: vec![] };
-            assert_eq!(both.exchange(), [Told::Ready]);
+            assert_eq!(both.exchange(), [ChannelEvent::Ready]);
             both
         }
 
         /// Lets all that is written be read, in pieces of a few bytes.
-        fn exchange(&mut self) -> Vec<Told> {
+        fn exchange(&mut self) -> Vec<ChannelEvent> {
             let mut told = Vec::new();
             loop {
                 let (up, down) = (self.channel.take_output(), std::mem::take(self.server.output()));
@@ -329,7 +334,10 @@ mod tests {
         let (id, answer) = (*id, Response::Put(pb::PutResponse::default()));
         both.server.reply(id, &Ok(answer.clone()));
         let told = both.exchange();
-        let [Told::Message { message, .. }, Told::Ended { ending: Ending::Done, .. }] = &told[..]
+        let [
+            ChannelEvent::Message { message, .. },
+            ChannelEvent::Ended { ending: Ending::Done, .. },
+        ] = &told[..]
         else {
             panic!("{told:?}")
         };
@@ -347,7 +355,7 @@ mod tests {
             both.exchange();
             both.server.reply(RequestId(1 << 32 | u64::from(stream)), &Err(error.clone()));
             let ending = Ending::Failed(error.text().to_owned());
-            assert_eq!(both.exchange(), [Told::Ended { stream, ending }]);
+            assert_eq!(both.exchange(), [ChannelEvent::Ended { stream, ending }]);
         }
     }
 
@@ -364,7 +372,7 @@ mod tests {
         assert_eq!(both.exchange(), [], "there is something else to read");
         both.channel.took(stream, 6_022);
         let more = both.exchange();
-        let [Told::Message { message, .. }, ..] = &more[..] else { panic!("{more:?}") };
+        let [ChannelEvent::Message { message, .. }, ..] = &more[..] else { panic!("{more:?}") };
         let method = said(&StreamMessage::Watch(pb::WatchRequest::default())).0;
         assert_eq!(read_item(method.kind, message.clone()), Ok(events(4_000)));
     }
@@ -375,7 +383,7 @@ mod tests {
         let (stream, id) = both.watch();
         both.server.item(id, &events(100_000), 100_000, &mut Vec::new());
         let told = both.exchange();
-        let [Told::Message { bytes, .. }] = &told[..] else { panic!("{}", told.len()) };
+        let [ChannelEvent::Message { bytes, .. }] = &told[..] else { panic!("{}", told.len()) };
         both.channel.took(stream, *bytes);
         for _ in 0..3 {
             both.server.item(id, &events(600), 600, &mut Vec::new());
@@ -394,7 +402,13 @@ mod tests {
         let unheard = both.channel.call(question.path, Fields::new());
         both.channel.say(unheard, &question.message, true);
         let told = both.exchange();
-        assert_eq!(told, [Told::Leaving, Told::Ended { stream: unheard, ending: Ending::Unheard }]);
+        assert_eq!(
+            told,
+            [
+                ChannelEvent::Leaving,
+                ChannelEvent::Ended { stream: unheard, ending: Ending::Unheard }
+            ]
+        );
         assert!(both.channel.calls.contains_key(&heard));
     }
 

@@ -118,7 +118,7 @@ impl Messages {
     }
 
     /// Whether a part of a message is still missing. One whose length is not known has not begun.
-    pub fn is_broken_off(&self) -> bool {
+    pub fn is_truncated(&self) -> bool {
         self.parts.len() >= PREFIX_BYTES
     }
 }
@@ -147,11 +147,11 @@ fn unpack(message: &[u8], max_bytes: usize) -> Result<Bytes, Status> {
 }
 
 /// A message with what stands before it; compressed, if the client sent its own so.
-pub(super) fn frame(message: &impl prost::Message, packs: bool) -> Bytes {
+pub(super) fn frame(message: &impl prost::Message, compresses: bool) -> Bytes {
     let length = message.encoded_len();
     let mut framed = Vec::with_capacity(PREFIX_BYTES + length);
     framed.extend_from_slice(&[0; PREFIX_BYTES]);
-    if packs {
+    if compresses {
         framed = pack(framed, &message.encode_to_vec()).expect("a vector grows");
         framed[0] = 1;
     } else {
@@ -164,10 +164,10 @@ pub(super) fn frame(message: &impl prost::Message, packs: bool) -> Bytes {
 }
 
 /// The same of pairs.
-pub(super) fn frame_pairs(message: &RangeResponse, packs: bool) -> Framed {
+pub(super) fn frame_pairs(message: &RangeResponse, compresses: bool) -> Framed {
     let is_shared = |kv: &KeyValue| kv.value.len() >= SHARED_BYTES;
-    if packs || !message.kvs.iter().any(is_shared) {
-        return frame(message, packs).into();
+    if compresses || !message.kvs.iter().any(is_shared) {
+        return frame(message, compresses).into();
     }
     let RangeResponse { header, more, count, .. } = *message;
     let length = message.encoded_len() as u32;
@@ -213,8 +213,8 @@ mod tests {
 
     #[test]
     fn messages_are_put_together_however_they_arrive() {
-        for packs in [false, true] {
-            let framed = frame(&put(), packs);
+        for compresses in [false, true] {
+            let framed = frame(&put(), compresses);
             let two: Vec<u8> = framed.iter().chain(&framed).copied().collect();
             for size in 1..two.len() {
                 let (mut messages, mut seen) = (Messages::default(), Vec::new());
@@ -257,9 +257,9 @@ mod tests {
 
     #[test]
     fn messages_beyond_the_limit_are_refused_before_and_after_unpacking() {
-        for (packs, said) in [(false, "(306 vs. 100)"), (true, "(101 vs. 100)")] {
+        for (compresses, said) in [(false, "(306 vs. 100)"), (true, "(101 vs. 100)")] {
             let mut messages = Messages::default();
-            let framed = frame(&put(), packs);
+            let framed = frame(&put(), compresses);
             messages.push(framed.slice(..20));
             messages.push(framed.slice(20..));
             let status = messages.next(100).unwrap_err();

@@ -26,7 +26,7 @@ pub struct Streaming {
     /// What it is to the member.
     pub kind: StreamKind,
     /// The client sends one message, and the member begins with it.
-    pub is_asked_once: bool,
+    pub has_single_request: bool,
     /// Reads a message of the client.
     pub decode: fn(Bytes) -> Result<StreamMessage, DecodeError>,
 }
@@ -138,11 +138,11 @@ macro_rules! auth {
 }
 
 macro_rules! streaming {
-    ($($path:literal $kind:ident($message:ty) $is_asked_once:literal;)*) => {
+    ($($path:literal $kind:ident($message:ty) $has_single_request:literal;)*) => {
         &[$(Streaming {
             path: $path,
             kind: StreamKind::$kind,
-            is_asked_once: $is_asked_once,
+            has_single_request: $has_single_request,
             decode: |bytes| <$message>::decode(bytes).map(StreamMessage::$kind),
         },)*]
     };
@@ -266,14 +266,14 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, String> {
 }
 
 /// An answer as it is sent.
-pub(super) fn answer(response: &Response, packs: bool) -> Framed {
+pub(super) fn answer(response: &Response, compresses: bool) -> Framed {
     macro_rules! any {
         ($($kind:ident)*) => {
             match response {
-                Response::Range(message) => frame_pairs(message, packs),
-                $(Response::$kind(message) => frame(message, packs).into(),)*
-                Response::Status(message) => frame(&**message, packs).into(),
-                Response::Auth(message) => auth_answer(message, packs).into(),
+                Response::Range(message) => frame_pairs(message, compresses),
+                $(Response::$kind(message) => frame(message, compresses).into(),)*
+                Response::Status(message) => frame(&**message, compresses).into(),
+                Response::Auth(message) => auth_answer(message, compresses).into(),
             }
         };
     }
@@ -284,27 +284,29 @@ pub(super) fn answer(response: &Response, packs: bool) -> Framed {
     }
 }
 
-fn auth_answer(response: &AuthResponse, packs: bool) -> Bytes {
+fn auth_answer(response: &AuthResponse, compresses: bool) -> Bytes {
     match response {
         // All of these have the header as their first field and nothing else.
-        AuthResponse::Done(header) => frame(&pb::AuthEnableResponse { header: *header }, packs),
-        AuthResponse::Status(message) => frame(message, packs),
-        AuthResponse::Authenticate(message) => frame(message, packs),
-        AuthResponse::UserGet(message) => frame(message, packs),
-        AuthResponse::UserList(message) => frame(message, packs),
-        AuthResponse::RoleGet(message) => frame(message, packs),
-        AuthResponse::RoleList(message) => frame(message, packs),
+        AuthResponse::Done(header) => {
+            frame(&pb::AuthEnableResponse { header: *header }, compresses)
+        }
+        AuthResponse::Status(message) => frame(message, compresses),
+        AuthResponse::Authenticate(message) => frame(message, compresses),
+        AuthResponse::UserGet(message) => frame(message, compresses),
+        AuthResponse::UserList(message) => frame(message, compresses),
+        AuthResponse::RoleGet(message) => frame(message, compresses),
+        AuthResponse::RoleList(message) => frame(message, compresses),
     }
 }
 
 /// A message on a stream as it is sent.
-pub(super) fn item(item: &StreamItem, packs: bool) -> Framed {
+pub(super) fn item(item: &StreamItem, compresses: bool) -> Framed {
     match item {
-        StreamItem::Watch(message) => frame(message, packs).into(),
-        StreamItem::KeepAlive(message) => frame(message, packs).into(),
-        StreamItem::Range(message) => frame(message, packs).into(),
-        StreamItem::Snapshot(message) => frame(message, packs).into(),
-        StreamItem::Observe(message) => frame(message, packs).into(),
+        StreamItem::Watch(message) => frame(message, compresses).into(),
+        StreamItem::KeepAlive(message) => frame(message, compresses).into(),
+        StreamItem::Range(message) => frame(message, compresses).into(),
+        StreamItem::Snapshot(message) => frame(message, compresses).into(),
+        StreamItem::Observe(message) => frame(message, compresses).into(),
     }
 }
 

@@ -5,11 +5,11 @@ mod broadcast;
 mod call;
 mod calls;
 mod channel;
+mod keepalive;
 mod message;
 mod methods;
 mod opening;
 mod paths;
-mod silence;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -27,7 +27,9 @@ pub use self::call::STREAM_WINDOW;
 pub(crate) use self::call::bearer;
 use self::call::{Call, Taken};
 use self::calls::Calls;
-pub use self::channel::{Channel, Ending, Told};
+pub use self::channel::{Channel, ChannelEvent, Ending};
+pub use self::keepalive::KeepAlive;
+use self::keepalive::KeepAliveState;
 use self::message::Framed;
 pub use self::methods::{
     Method, Question, Streaming, find as find_method, method_paths, question, read_item, said,
@@ -37,8 +39,6 @@ use self::opening::{answer_type, first_fields};
 #[cfg(test)]
 pub(crate) use self::paths::PATHS;
 pub use self::paths::method_behind;
-pub use self::silence::KeepAlive;
-use self::silence::Silence;
 pub use self::status::Status;
 pub use self::trace::{Parent, Traced};
 use crate::client::OUTPUT_MAX;
@@ -112,7 +112,7 @@ pub struct GrpcConnection {
     /// When the last ping was counted; nothing since an answer was sent.
     pinged_ns: Option<u64>,
     strikes: u32,
-    silence: Silence,
+    silence: KeepAliveState,
     /// Calls that began, and those that ended, since somebody took them.
     pub started: Vec<&'static str>,
     pub handled: Vec<Handled>,
@@ -134,7 +134,7 @@ impl GrpcConnection {
             events: Vec::new(),
             pinged_ns: None,
             strikes: 0,
-            silence: Silence::New,
+            silence: KeepAliveState::New,
             started: Vec::new(),
             handled: Vec::new(),
             traced: Vec::new(),
@@ -160,7 +160,7 @@ impl GrpcConnection {
     pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
         while self.http.output().len() <= OUTPUT_MAX && self.http.receive_one(bytes, &mut events) {
-            self.silence = Silence::HeardAt(now_ns);
+            self.silence = KeepAliveState::HeardAt(now_ns);
             self.handle(&mut events, now_ns, inputs);
         }
         self.events = events;
@@ -190,17 +190,17 @@ impl GrpcConnection {
 
     /// Whether the client did not answer a ping: it will not read what waits for it either.
     pub fn is_given_up(&self) -> bool {
-        self.silence == Silence::GivenUp
+        self.silence == KeepAliveState::GivenUp
     }
 
     /// Ends calls whose time is over, and asks for a silent client.
     pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
         if self.silence.due_ns(self.settings.keep_alive).is_some_and(|due_ns| due_ns <= now_ns) {
-            if let Silence::HeardAt(_) = self.silence {
+            if let KeepAliveState::HeardAt(_) = self.silence {
                 self.http.send_ping();
-                self.silence = Silence::AskedAt(now_ns);
+                self.silence = KeepAliveState::AskedAt(now_ns);
             } else {
-                self.silence = Silence::GivenUp;
+                self.silence = KeepAliveState::GivenUp;
             }
         }
         while let Some((stream, call)) = self.calls.pop_late(now_ns) {
@@ -257,7 +257,7 @@ impl GrpcConnection {
         self.pinged_ns = Some(now_ns);
         match is_early {
             true => self.strikes += 1,
-            false => self.http.regain_patience(),
+            false => self.http.refill_flood_budget(),
         }
         if self.strikes > PING_STRIKES {
             self.http.fail(ErrorCode::EnhanceYourCalm, b"too_many_pings");
@@ -357,7 +357,7 @@ impl GrpcConnection {
                 self.end(stream, &call, Status::new(Code::Unavailable, text));
             }
             Ok(response) => {
-                let answer = methods::answer(response, call.packs);
+                let answer = methods::answer(response, call.compresses);
                 self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
             }
@@ -371,7 +371,7 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let message = methods::item(item, call.packs);
+        let message = methods::item(item, call.compresses);
         call.owes(message.len() as u64, bytes);
         let (fields, is_done) = (call.begin_answer(), call.answered());
         self.send(stream, fields, message);
@@ -388,7 +388,8 @@ impl GrpcConnection {
         inputs: &mut Vec<Input>,
     ) {
         let (_, stream) = ids::split(to.stream.0);
-        let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.packs) else {
+        let Some(call) = self.calls.get_mut(stream).filter(|it| it.has_begun && !it.compresses)
+        else {
             return shared
                 .items(to.watch_id)
                 .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs));

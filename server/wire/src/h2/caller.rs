@@ -11,7 +11,7 @@ use super::frame::{ErrorCode, HEAD_BYTES, Head, Kind, PAYLOAD_MAX, WINDOW, flag,
 use super::hpack::{Decoder, Encoder, Field, Fields};
 
 /// The server is told of more room on the connection whenever it has used up so much.
-const ROOM_TOLD: u32 = WINDOW as u32 / 4;
+const WINDOW_UPDATE_THRESHOLD: u32 = WINDOW as u32 / 4;
 
 /// What a server said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub struct Caller {
     /// Of a new stream.
     first_window: i64,
     /// What was received and the server was not told of.
-    untold: u32,
+    unacknowledged: u32,
 }
 
 impl Caller {
@@ -102,7 +102,7 @@ impl Caller {
             next: 1,
             window: WINDOW,
             first_window: WINDOW,
-            untold: 0,
+            unacknowledged: 0,
         }
     }
 
@@ -232,9 +232,9 @@ impl Caller {
         is_last: bool,
         answers: &mut Vec<Answer>,
     ) -> Result<(), Broken> {
-        self.untold += data.len() as u32;
-        if self.untold >= ROOM_TOLD {
-            let told = std::mem::take(&mut self.untold).to_be_bytes();
+        self.unacknowledged += data.len() as u32;
+        if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {
+            let told = std::mem::take(&mut self.unacknowledged).to_be_bytes();
             write(&mut self.output, Kind::WindowUpdate, 0, 0, &told);
         }
         if id == 0 || id >= self.next {

@@ -22,7 +22,7 @@ const STREAM_WINDOW: i64 = 1 << 20;
 const CONNECTION_WINDOW: i64 = 1 << 24;
 
 /// How many frames that bring nothing a client may send, beyond those that others make up for.
-const PATIENCE: u32 = 1_000;
+const FLOOD_BUDGET: u32 = 1_000;
 
 /// To look at so many streams costs as much as a frame that brings nothing.
 const STREAMS_A_FRAME: usize = 1_000;
@@ -81,7 +81,7 @@ pub struct Connection {
     pub(super) send_window: i64,
     /// The window that a new stream has for sending.
     first_window: i64,
-    pub(super) patience: u32,
+    pub(super) flood_budget: u32,
     /// No further streams are served.
     pub(super) is_closing: bool,
     pub(super) is_over: bool,
@@ -117,7 +117,7 @@ impl Connection {
             receive_window: CONNECTION_WINDOW,
             send_window: WINDOW,
             first_window: WINDOW,
-            patience: PATIENCE,
+            flood_budget: FLOOD_BUDGET,
             is_closing: false,
             is_over: false,
             output,
@@ -238,13 +238,13 @@ impl Connection {
     /// A frame that brings nothing is borne as long as others make up for it.
     fn bear(&mut self) -> Checked {
         let calm = Wrong::Connection(ErrorCode::EnhanceYourCalm);
-        self.patience = self.patience.checked_sub(1).ok_or(calm)?;
+        self.flood_budget = self.flood_budget.checked_sub(1).ok_or(calm)?;
         Ok(())
     }
 
     /// The client did something useful.
-    pub fn regain_patience(&mut self) {
-        self.patience = (self.patience + 4).min(PATIENCE);
+    pub fn refill_flood_budget(&mut self) {
+        self.flood_budget = (self.flood_budget + 4).min(FLOOD_BUDGET);
     }
 
     /// Why a frame for a stream that is not open is wrong; nothing if it only comes late.
@@ -281,7 +281,7 @@ impl Connection {
         let is_last = head.has(flag::END_STREAM);
         match data.is_empty() && !is_last {
             true => self.bear()?,
-            false => self.regain_patience(),
+            false => self.refill_flood_budget(),
         }
         let stream = self.streams.get_mut(&id).expect("it is open");
         if !stream.is_open {

@@ -54,7 +54,7 @@ impl Connection {
         self.send_window -= size as i64;
         write(&mut self.output, Kind::Data, 0, id, data);
         events.push(Event::Sent { stream: id, bytes: size as u64 });
-        self.regain_patience();
+        self.refill_flood_budget();
         true
     }
 
@@ -137,7 +137,7 @@ impl Connection {
                     let flags = if ends { flag::END_STREAM } else { 0 };
                     complete_head(&mut self.output[start..], size, flags);
                     events.push(Event::Sent { stream: id, bytes: size as u64 });
-                    self.regain_patience();
+                    self.refill_flood_budget();
                     if ends {
                         self.finish(id);
                     }
@@ -186,7 +186,7 @@ impl Connection {
 
     /// The answer is whole. A client that still sends is told that nobody listens.
     fn finish(&mut self, id: u32) {
-        self.regain_patience();
+        self.refill_flood_budget();
         if self.streams.get(&id).is_some_and(|stream| stream.is_open) {
             return self.reset(id, ErrorCode::NoError);
         }

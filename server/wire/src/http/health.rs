@@ -27,14 +27,14 @@ pub(super) struct Health {
 }
 
 /// An answer: a status and a text.
-pub(super) type Told = (u16, String);
+pub(super) type HealthResponse = (u16, String);
 
 const SERIALIZABLE: &str = "serializable_read";
 const LINEARIZABLE: &str = "linearizable_read";
 
 impl Health {
     /// The question at a path, if there is one.
-    pub fn find(path: &str, query: &str) -> Option<Result<Health, Told>> {
+    pub fn find(path: &str, query: &str) -> Option<Result<Health, HealthResponse>> {
         let (kind, only) = match path.trim_start_matches('/').split_once('/') {
             None => (path.trim_start_matches('/'), None),
             Some((kind, only)) => (kind, Some(only)),
@@ -121,7 +121,7 @@ impl Health {
     }
 
     /// What the client is told.
-    pub fn told(&self) -> Told {
+    pub fn told(&self) -> HealthResponse {
         if self.kind == Kind::Health {
             let failed = self.reads.iter().find_map(|(_, result)| result.as_ref().err());
             let reason = self.refusal().or(failed.map(|error| format!("RANGE ERROR:{error}")));
@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
 
-    fn ask(path: &str, query: &str, status: &pb::StatusResponse, read: bool) -> Told {
+    fn ask(path: &str, query: &str, status: &pb::StatusResponse, read: bool) -> HealthResponse {
         let mut health = Health::find(path, query).unwrap().unwrap();
         while let Some(request) = health.next() {
             let result = match &request {

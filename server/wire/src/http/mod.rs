@@ -2,9 +2,9 @@
 //! WebSocket. One request at a time; others wait. Source: contract-api.md, section 8.
 
 mod access;
-mod figures;
 mod gateway;
 mod health;
+mod metrics;
 mod pairs;
 mod socket;
 #[cfg(test)]
@@ -20,13 +20,13 @@ use detcd::member::io::{
 
 pub use self::access::Access;
 use self::access::cors;
-pub use self::figures::Figures;
-use self::figures::PROFILES;
 use self::gateway::{Gateway, failure, http_status, stream_failure};
 use self::health::Health;
+pub use self::metrics::MetricsRequest;
+use self::metrics::PROFILES;
 use self::pairs::Pairs;
 use self::socket::WebSocket;
-use crate::client::{ClientSettings, OUTPUT_MAX, Offer};
+use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
     Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, plain_answer, plain_item,
     timeout_ns,
@@ -57,8 +57,8 @@ enum Exchange {
     Pairs(Box<Pairs>),
     Stream(Gateway, &'static Streaming, Form),
     Version,
-    Figures {
-        wanted: Figures,
+    MetricsRequest {
+        wanted: MetricsRequest,
         /// Somebody is at it.
         is_asked: bool,
     },
@@ -71,7 +71,7 @@ pub struct HttpConnection {
     /// The upper half of all its requests' numbers.
     number: u32,
     settings: ClientSettings,
-    offer: Offer,
+    offer: PortRole,
     is_secure: bool,
     /// Whose pages may see the present answer.
     origin: Option<String>,
@@ -100,7 +100,7 @@ impl HttpConnection {
     pub fn new(
         number: u32,
         settings: ClientSettings,
-        offer: Offer,
+        offer: PortRole,
         is_secure: bool,
     ) -> HttpConnection {
         HttpConnection {
@@ -173,7 +173,7 @@ impl HttpConnection {
         self.takes_chunks = !head.is_old;
         let Start::Request { method, target } = &head.start else { return };
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let has_methods = self.offer != Offer::Metrics;
+        let has_methods = self.offer != PortRole::Metrics;
         if has_methods {
             self.origin = self.settings.access.origin(head.field("Origin"));
             let host = head.field("Host").unwrap_or_default();
@@ -195,10 +195,10 @@ impl HttpConnection {
         }
         let health = Health::find(path, query);
         let has_profiles = has_methods && self.settings.access.has_profiles;
-        let figures = Figures::at(path, query).filter(|figures| match figures {
-            Figures::Metrics => true,
-            Figures::Variables => has_methods,
-            Figures::CommandLine | Figures::Profile(_) => has_profiles,
+        let figures = MetricsRequest::at(path, query).filter(|figures| match figures {
+            MetricsRequest::Metrics => true,
+            MetricsRequest::Variables => has_methods,
+            MetricsRequest::CommandLine | MetricsRequest::Profile(_) => has_profiles,
         });
         if has_profiles && path == "/debug/pprof/" {
             return self.answer(200, &[TEXT], PROFILES);
@@ -211,7 +211,7 @@ impl HttpConnection {
             return self.answer(405, &[TEXT, ("Allow", "GET")], "Method Not Allowed\n");
         }
         if let Some(figures) = figures {
-            self.exchange = Some(Exchange::Figures { wanted: figures, is_asked: false });
+            self.exchange = Some(Exchange::MetricsRequest { wanted: figures, is_asked: false });
             return;
         }
         match health {
@@ -393,7 +393,8 @@ impl HttpConnection {
                 inputs.push(Input::Cancel(RequestId(self.id())));
             }
             Some(Exchange::Stream(..)) => inputs.push(Input::StreamClose(StreamId(self.id()))),
-            Some(Exchange::Version | Exchange::Figures { .. } | Exchange::Pairs(_)) | None => {}
+            Some(Exchange::Version | Exchange::MetricsRequest { .. } | Exchange::Pairs(_))
+            | None => {}
         }
     }
 

@@ -21,7 +21,7 @@ fn connection() -> HttpConnection {
         has_traces,
     };
     let settings = ClientSettings { grpc, access: Arc::default() };
-    HttpConnection::new(1, settings, Offer::All, false)
+    HttpConnection::new(1, settings, PortRole::All, false)
 }
 
 fn said(connection: &mut HttpConnection) -> String {

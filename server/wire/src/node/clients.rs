@@ -11,7 +11,7 @@ use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
 
 use super::alarms::Alarms;
 use super::metrics::Metrics;
-use crate::client::{self, ClientConnection, ClientSettings, Figures, Offer};
+use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
 use crate::grpc::Broadcasts;
 use crate::grpc::{Handled, Traced};
 use crate::ids;
@@ -58,7 +58,7 @@ impl Clients {
     }
 
     /// Somebody came.
-    pub fn accept(&mut self, number: u32, offer: Offer, is_secure: bool) {
+    pub fn accept(&mut self, number: u32, offer: PortRole, is_secure: bool) {
         let wire = ClientConnection::new(number, self.settings.clone(), offer, is_secure);
         self.clients.insert(number, wire);
     }
@@ -79,9 +79,9 @@ impl Clients {
     }
 
     /// Whether more is to be read from a client.
-    pub fn hears(&mut self, number: u32) -> bool {
+    pub fn wants_read(&mut self, number: u32) -> bool {
         let client = self.clients.get_mut(&number);
-        client.is_some_and(ClientConnection::hears)
+        client.is_some_and(ClientConnection::wants_read)
     }
 
     /// Whether the name in a client's certificate counts, and is not known yet.
@@ -169,7 +169,7 @@ impl Clients {
     }
 
     /// The figures that a client waits for, once.
-    pub fn take_wanted(&mut self, number: u32) -> Option<Figures> {
+    pub fn take_wanted(&mut self, number: u32) -> Option<MetricsRequest> {
         self.clients.get_mut(&number)?.take_wanted()
     }
 
@@ -182,9 +182,9 @@ impl Clients {
     }
 
     /// Tells them.
-    pub fn tell_figures(&mut self, number: u32, text: &str) {
+    pub fn provide_metrics(&mut self, number: u32, text: &str) {
         if let Some(client) = self.clients.get_mut(&number) {
-            client.tell_figures(text);
+            client.provide_metrics(text);
         }
     }
 

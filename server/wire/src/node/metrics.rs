@@ -183,7 +183,7 @@ impl Metrics {
 
     fn server(&self, page: &mut Page, member: &Member, config: &Config, now: Monotonic) {
         let Some(view) = member.raft_view() else { return };
-        let figures = member.figures(now).unwrap_or_default();
+        let figures = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
         let is_learner =
             member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
@@ -327,7 +327,7 @@ mod tests {
     #[test]
     fn calls_are_told_apart_by_method_and_code() {
         let (mut metrics, mut page) = (Metrics::default(), Page::default());
-        metrics.handled(("/etcdserverpb.Watch/Watch", Code::Unavailable));
+        metrics.handled(("/etcdserverpb.Watch/Watch", Code::Unavailable), 1);
         metrics.calls(&mut page);
         let line = concat!(
             r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch","#,

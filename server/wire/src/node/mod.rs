@@ -30,18 +30,18 @@ use detcd::storage::database::SnapshotTask;
 use detcd::time::Now;
 
 pub use self::metrics::Page;
-pub use self::peers::{Around, PeerConnections, UNREADABLE};
+pub use self::peers::{PeerConnections, PeerContext, UNREADABLE};
 
 use self::clients::Clients;
 use self::metrics::Metrics;
 use self::traces::Traces;
-use crate::client::{Figures, Offer};
+use crate::client::{MetricsRequest, PortRole};
 use crate::grpc::Broadcasts;
 use crate::ids;
 
 /// What a node has done for it.
 #[derive(Debug)]
-pub enum Order {
+pub enum NodeAction {
     /// Somebody is to be called. What is to be said waits already.
     Connect {
         /// The number of the connection.
@@ -79,7 +79,7 @@ pub enum Port {
     /// Other members.
     Peers,
     /// Nobody but who asks for figures is taken before the member serves.
-    Clients(Offer),
+    Clients(PortRole),
 }
 
 /// How a node comes to its end.
@@ -120,7 +120,7 @@ pub struct Node {
     outputs: Outputs,
     /// Empty between steps.
     broadcasts: Broadcasts,
-    orders: Vec<Order>,
+    orders: Vec<NodeAction>,
     metrics: Metrics,
     traces: Option<Traces>,
     /// Why the process ends has been said.
@@ -192,7 +192,7 @@ impl Node {
         match (&self.member, port) {
             (_, Port::Peers) => true,
             (None, Port::Clients(_)) => false,
-            (Some(_), Port::Clients(Offer::Metrics)) => true,
+            (Some(_), Port::Clients(PortRole::Metrics)) => true,
             (Some(member), Port::Clients(_)) => member.is_ready() && self.ending == Ending::None,
         }
     }
@@ -234,13 +234,14 @@ impl Node {
     }
 
     /// Whether more is to be read from a connection now.
-    pub fn hears(&mut self, connection: u32) -> bool {
-        self.clients.hears(connection) || self.member.is_some() && self.peers.hears(connection)
+    pub fn wants_read(&mut self, connection: u32) -> bool {
+        self.clients.wants_read(connection)
+            || self.member.is_some() && self.peers.wants_read(connection)
     }
 
     /// Takes what was received on a connection, as far as it can be now.
     pub fn receive(&mut self, connection: u32, bytes: &mut BytesMut, now: Now) {
-        if bytes.is_empty() || !self.hears(connection) {
+        if bytes.is_empty() || !self.wants_read(connection) {
             return;
         }
         if self.clients.has(connection) {
@@ -281,22 +282,28 @@ impl Node {
     }
 
     /// The figures that a client waits for, once.
-    pub fn take_wanted(&mut self, connection: u32) -> Option<Figures> {
+    pub fn take_wanted(&mut self, connection: u32) -> Option<MetricsRequest> {
         self.clients.take_wanted(connection)
     }
 
     /// Tells them, with those that are known of the process.
-    pub fn tell_figures(&mut self, connection: u32, wanted: Figures, process: &str, now: Now) {
+    pub fn provide_metrics(
+        &mut self,
+        connection: u32,
+        wanted: MetricsRequest,
+        process: &str,
+        now: Now,
+    ) {
         let Some(member) = &self.member else { return };
         let peers = (&self.peers.traffic, &self.peers.prober.round_trips);
         let text = match wanted {
-            Figures::Metrics => {
+            MetricsRequest::Metrics => {
                 self.metrics.text(member, &self.config, peers, now.monotonic) + process
             }
-            Figures::Variables => variables::text(member, process),
-            Figures::CommandLine | Figures::Profile(_) => process.to_owned(),
+            MetricsRequest::Variables => variables::text(member, process),
+            MetricsRequest::CommandLine | MetricsRequest::Profile(_) => process.to_owned(),
         };
-        self.clients.tell_figures(connection, &text);
+        self.clients.provide_metrics(connection, &text);
     }
 
     /// Hands over the profile that a client waits for, or tells why there is none.
@@ -312,12 +319,12 @@ impl Node {
     }
 
     /// What is to be done, in this order.
-    pub fn take_orders(&mut self) -> Vec<Order> {
+    pub fn take_actions(&mut self) -> Vec<NodeAction> {
         std::mem::take(&mut self.orders)
     }
 
     /// Whether something has happened since the last step, or is to be done.
-    pub fn has_news(&self) -> bool {
+    pub fn has_work(&self) -> bool {
         !self.inputs.is_empty()
             || !self.peer_inputs.is_empty()
             || !self.orders.is_empty()
@@ -346,7 +353,7 @@ impl Node {
     fn trace(&mut self, now: Now) {
         let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
         self.clients.traced.drain(..).for_each(|call| traces.add(call));
-        self.orders.extend(traces.take_due(now).map(Order::Trace));
+        self.orders.extend(traces.take_due(now).map(NodeAction::Trace));
     }
 
     /// Does all that can be done now.
@@ -388,7 +395,7 @@ impl Node {
         if let Ending::WindingUp(code) = self.ending
             && is_idle
         {
-            self.orders.push(Order::CloseLog);
+            self.orders.push(NodeAction::CloseLog);
             self.ending = Ending::Closing(code);
         }
     }
@@ -405,13 +412,13 @@ impl Node {
             && let Some(job) = self.disk.next_log()
         {
             self.is_log_busy = true;
-            self.orders.push(Order::Log(job));
+            self.orders.push(NodeAction::Log(job));
         }
         if !self.is_database_busy
             && let Some(job) = self.disk.next_database()
         {
             self.is_database_busy = true;
-            self.orders.push(Order::Database(job));
+            self.orders.push(NodeAction::Database(job));
         }
     }
 
@@ -419,13 +426,13 @@ impl Node {
     fn with_peers<T: Default>(
         &mut self,
         now: Now,
-        act: impl FnOnce(&mut PeerConnections, &mut Around<'_>) -> T,
+        act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>) -> T,
     ) -> T {
         let Some(member) = &self.member else { return T::default() };
         let (last, disk) = (&mut self.last_peer, &mut self.disk);
         let (inputs, orders) = (&mut self.peer_inputs, &mut self.orders);
         let introduce = &|to| member.peer_header(to);
-        act(&mut self.peers, &mut Around { introduce, now, last, disk, inputs, orders })
+        act(&mut self.peers, &mut PeerContext { introduce, now, last, disk, inputs, orders })
     }
 
     fn take_all(&mut self, mut outputs: Outputs, now: Now) {
@@ -469,24 +476,24 @@ impl Node {
                 (0, _) => self.peers.told(id, &result, self.config.compat),
                 _ => self.clients.told(id, &result),
             },
-            Output::Work(work) => self.orders.push(Order::Work(work)),
+            Output::Work(work) => self.orders.push(NodeAction::Work(work)),
             Output::LogLine(line) => self.say(line),
             Output::Stop(stop) => self.stopped(&stop),
             Output::Note(Note::Role { leader, .. }) => self.metrics.follows(leader.0),
-            Output::Ready => self.orders.push(Order::Ready),
+            Output::Ready => self.orders.push(NodeAction::Ready),
             Output::Note(_) => {}
             Output::Send { .. }
             | Output::Peers(_)
             | Output::DialAnswer { .. }
             | Output::PeerCall { .. } => {
-                self.with_peers(now, |peers, around| peers.obey(around, output));
+                self.with_peers(now, |peers, around| peers.perform_action(around, output));
             }
         }
     }
 
     fn say(&mut self, line: LogLine) {
         self.has_said_why |= line.level == Level::Fatal;
-        self.orders.push(Order::LogLine(line));
+        self.orders.push(NodeAction::LogLine(line));
     }
 
     /// Ends in good order. As in etcd, the member goes on until clients have their answers, for as
@@ -515,7 +522,7 @@ impl Node {
             return;
         }
         self.clients.shut_down();
-        self.disk.wind_up();
+        self.disk.begin_shutdown();
         self.ending = Ending::WindingUp(stop.exit_code);
     }
 
@@ -555,7 +562,7 @@ impl Node {
             Err(failure) => self.fail(&failure),
         }
         self.with_peers(now, |peers, around| {
-            events.into_iter().for_each(|event| peers.disk_did(around, event));
+            events.into_iter().for_each(|event| peers.on_disk_event(around, event));
         });
     }
 

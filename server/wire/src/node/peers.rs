@@ -1,8 +1,8 @@
 //! What passes between members. What is dialed, posted and closed is decided by `driver::peers`;
 //! this says it in bytes. Source: contract-cluster.md, section 5.
 
-mod called;
 mod databases;
+mod inbound;
 mod probing;
 mod reuse;
 mod timers;
@@ -25,7 +25,7 @@ use detcd::time::Now;
 use self::databases::{Outgoing, Upload};
 use self::probing::{Probe, Prober};
 use self::writing::Unsent;
-use super::Order;
+use super::NodeAction;
 use super::metrics::Traffic;
 use crate::h1::{self, Head, Message, Reader, Start};
 use crate::ids;
@@ -90,7 +90,7 @@ struct Connection {
 }
 
 /// What is at hand when something happens between members.
-pub struct Around<'a> {
+pub struct PeerContext<'a> {
     /// What the member says of itself, to a peer or to anybody, once it knows.
     pub introduce: &'a dyn Fn(Option<MemberId>) -> Option<PeerHeader>,
     /// Its clocks.
@@ -102,10 +102,10 @@ pub struct Around<'a> {
     /// What the member is to be told.
     pub inputs: &'a mut Vec<Input>,
     /// What is to be done.
-    pub orders: &'a mut Vec<Order>,
+    pub orders: &'a mut Vec<NodeAction>,
 }
 
-impl Around<'_> {
+impl PeerContext<'_> {
     fn now_ns(&self) -> u64 {
         self.now.monotonic.as_nanos()
     }
@@ -167,7 +167,7 @@ impl PeerConnections {
     }
 
     /// Whether somebody is listened to: not while an answer is awaited, or answers are not read.
-    pub fn hears(&self, number: u32) -> bool {
+    pub fn wants_read(&self, number: u32) -> bool {
         self.connections.get(&number).is_some_and(|connection| match connection.role {
             Role::Server { is_busy, .. } => !is_busy && connection.output.len() < UNREAD_MAX,
             _ => true,
@@ -195,16 +195,16 @@ impl PeerConnections {
     }
 
     /// Forgets a connection, which is to be closed.
-    fn forget(&mut self, around: &mut Around<'_>, number: u32) -> Option<Connection> {
+    fn forget(&mut self, around: &mut PeerContext<'_>, number: u32) -> Option<Connection> {
         let connection = self.connections.remove(&number)?;
-        around.orders.push(Order::Close(number));
+        around.orders.push(NodeAction::Close(number));
         Some(connection)
     }
 
     /// Does what becomes of a change in what connects the member to its peers.
     pub fn change(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         change: impl FnOnce(&mut Peers<u32>, &mut Vec<PeerAction<u32>>),
     ) {
         let mut actions = Vec::new();
@@ -219,7 +219,7 @@ impl PeerConnections {
     /// Does one thing, of which others may come.
     fn act(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         action: PeerAction<u32>,
         more: &mut Vec<PeerAction<u32>>,
     ) {
@@ -239,7 +239,7 @@ impl PeerConnections {
                     let line = LogLine::new(Level::Warn, text)
                         .with("message-type", format!("{:?}", message.kind()))
                         .with("remote-peer-id", to.to_string());
-                    around.orders.push(Order::LogLine(line));
+                    around.orders.push(NodeAction::LogLine(line));
                     self.peers.lost(to, true, more);
                 }
             }
@@ -250,12 +250,12 @@ impl PeerConnections {
                 }
                 around.inputs.push(*input);
             }
-            PeerAction::LogLine(line) => around.orders.push(Order::LogLine(line)),
+            PeerAction::LogLine(line) => around.orders.push(NodeAction::LogLine(line)),
         }
     }
 
     /// Does what the member wants of its peers.
-    pub fn obey(&mut self, around: &mut Around<'_>, output: Output) {
+    pub fn perform_action(&mut self, around: &mut PeerContext<'_>, output: Output) {
         match output {
             Output::Send { to, message } => {
                 self.change(around, |peers, out| peers.send(to, message, out));
@@ -269,7 +269,7 @@ impl PeerConnections {
         }
     }
 
-    fn dial(&mut self, around: &mut Around<'_>, attempt: Attempt, url: &str) {
+    fn dial(&mut self, around: &mut PeerContext<'_>, attempt: Attempt, url: &str) {
         let Some(header) = (around.introduce)(Some(attempt.peer)) else { return };
         let target = peer::stream_target(attempt.stream, header.from);
         let fields = peer::fields(&header);
@@ -281,7 +281,7 @@ impl PeerConnections {
 
     fn post(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u64,
         url: &str,
         message: &RaftMessage,
@@ -308,7 +308,7 @@ impl PeerConnections {
     /// Asks somebody over the peer port.
     fn call(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         id: CallId,
         url: &str,
         call: PeerCall,
@@ -323,7 +323,7 @@ impl PeerConnections {
 
     fn connect(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         url: &str,
         purpose: Purpose,
         (output, database): (Vec<u8>, Option<Outgoing>),
@@ -346,7 +346,8 @@ impl PeerConnections {
         match parsed.as_ref().and_then(Url::host_port) {
             Some((host, port)) => {
                 let (host, port) = (host.to_owned(), port.to_owned());
-                let order = Order::Connect { connection: number, host, port, is_secure, is_unix };
+                let order =
+                    NodeAction::Connect { connection: number, host, port, is_secure, is_unix };
                 around.orders.push(order);
             }
             None => self.lost(around, number, "the address has no host and port"),
@@ -354,7 +355,7 @@ impl PeerConnections {
     }
 
     /// A connection is gone.
-    pub fn lost(&mut self, around: &mut Around<'_>, number: u32, why: &str) {
+    pub fn lost(&mut self, around: &mut PeerContext<'_>, number: u32, why: &str) {
         let Some(connection) = self.forget(around, number) else { return };
         match connection.role {
             Role::Server { upload, .. } => match upload {
@@ -389,7 +390,7 @@ impl PeerConnections {
 
     fn posted(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u64,
         result: Result<(), Option<DialRefusal>>,
     ) {
@@ -400,7 +401,7 @@ impl PeerConnections {
     }
 
     /// A question of this member has its answer.
-    fn answered(&mut self, around: &mut Around<'_>, purpose: Purpose, message: &Message) {
+    fn answered(&mut self, around: &mut PeerContext<'_>, purpose: Purpose, message: &Message) {
         let status = match message.head.start {
             Start::Response { status } => status,
             Start::Request { .. } => 0,
@@ -424,28 +425,28 @@ impl PeerConnections {
     }
 
     /// Takes what was received on a connection.
-    pub fn receive(&mut self, around: &mut Around<'_>, number: u32, input: &mut BytesMut) {
+    pub fn receive(&mut self, around: &mut PeerContext<'_>, number: u32, input: &mut BytesMut) {
         if let Err(error) = self.hear(around, number, input) {
             let line = LogLine::new(Level::Warn, UNREADABLE).with("error", &*error);
-            around.orders.push(Order::LogLine(line));
+            around.orders.push(NodeAction::LogLine(line));
             self.lost(around, number, &error);
         }
     }
 
     fn hear(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u32,
         input: &mut BytesMut,
     ) -> Result<(), String> {
         loop {
-            let is_heard = self.hears(number);
+            let is_heard = self.wants_read(number);
             let Some(connection) = self.connections.get_mut(&number) else { return Ok(()) };
             connection.is_stalling = false;
             match &mut connection.role {
                 Role::Server { .. } if !is_heard => return Ok(()),
                 Role::Server { .. } => {
-                    if !self.hear_question(around, number, input)? {
+                    if !self.read_peer_request(around, number, input)? {
                         return Ok(());
                     }
                 }
@@ -498,7 +499,7 @@ impl PeerConnections {
     }
 
     /// A stream that this member dialed stands.
-    fn stands(&mut self, around: &mut Around<'_>, number: u32, attempt: Attempt) {
+    fn stands(&mut self, around: &mut PeerContext<'_>, number: u32, attempt: Attempt) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let Role::Client { reader, .. } = &mut connection.role else { return };
         let to = (around.introduce)(None).map(|header| header.from).unwrap_or_default();
@@ -513,7 +514,7 @@ impl PeerConnections {
     }
 
     /// Nobody needs a state of the database any more: its transfer ends.
-    pub fn give_up_snapshot(&mut self, around: &mut Around<'_>, pin: PinId) {
+    pub fn give_up_snapshot(&mut self, around: &mut PeerContext<'_>, pin: PinId) {
         self.peers.give_up_snapshot(pin);
         let is_idle = |role: &Role| match role {
             Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),

@@ -10,7 +10,7 @@ use super::*;
 fn numbers_of_connections_begin_again_and_skip_those_in_use() {
     let mut node = Node::new(parse(&[]).unwrap());
     let accept = |node: &mut Node| {
-        [Port::Peers, Port::Clients(Offer::All)].map(|port| node.accept(port, false))
+        [Port::Peers, Port::Clients(PortRole::All)].map(|port| node.accept(port, false))
     };
     assert_eq!(accept(&mut node), [1, ids::CONNECTIONS + 1]);
     (node.last_peer, node.last_client) = (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
@@ -24,7 +24,7 @@ fn no_job_follows_one_that_failed() {
     let starts_job = |node: &mut Node| {
         node.disk.snapshot(SnapshotTask::Purge);
         node.step(now);
-        node.take_orders().iter().any(|order| matches!(order, Order::Log(_)))
+        node.take_actions().iter().any(|order| matches!(order, NodeAction::Log(_)))
     };
     let mut node = Node::new(parse(&[]).unwrap());
     node.opened(Ok(DiskImage::default()), [0; 32], now);

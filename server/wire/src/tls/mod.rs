@@ -29,7 +29,7 @@ pub use self::address::Lookup;
 use self::certificate::{Anybody, Named, common_name};
 pub use self::certificate::{Names, revoked_serials};
 pub use self::strength::{Strength, lacks_ciphers, provider};
-use crate::client::Offer;
+use crate::client::PortRole;
 use crate::node::Port;
 
 /// The names of protocols (RFC 7301).
@@ -68,17 +68,17 @@ impl TimeProvider for Began {
 fn protocols(port: Port) -> &'static [&'static [u8]] {
     match port {
         // Who can do both, such as curl, wants pages and not gRPC.
-        Port::Clients(Offer::All) => &[HTTP, HTTP2],
-        Port::Clients(Offer::Grpc) => &[HTTP2],
-        Port::Clients(Offer::Http | Offer::Metrics) | Port::Peers => &[HTTP],
+        Port::Clients(PortRole::All) => &[HTTP, HTTP2],
+        Port::Clients(PortRole::Grpc) => &[HTTP2],
+        Port::Clients(PortRole::Http | PortRole::Metrics) | Port::Peers => &[HTTP],
     }
 }
 
 /// Whether callers of a port must pass `Session::check_address`.
 pub fn checks_address(flags: &Settings, port: Port) -> bool {
     match port {
-        Port::Peers => !flags.is_on(flags.heir("peer-skip-client-san-verification")),
-        Port::Clients(offer) => offer == Offer::Metrics,
+        Port::Peers => !flags.is_on(flags.effective_flag("peer-skip-client-san-verification")),
+        Port::Clients(offer) => offer == PortRole::Metrics,
     }
 }
 

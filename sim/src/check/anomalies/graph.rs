@@ -14,7 +14,7 @@ const STEPS_MAX: usize = 2_000_000;
 
 /// Why one comes before the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why<'a> {
+pub(super) enum EdgeReason<'a> {
     /// Wrote the version before the other's.
     WriteWrite { key: &'a Blob, first: i64, second: i64 },
     /// Wrote the version that the other read.
@@ -48,14 +48,14 @@ impl Kinds {
     }
 }
 
-impl Why<'_> {
+impl EdgeReason<'_> {
     pub fn kind(&self) -> Kinds {
         match self {
-            Why::WriteWrite { .. } => Kinds::WW,
-            Why::WriteRead { .. } => Kinds::WR,
-            Why::ReadWrite { .. } => Kinds::RW,
-            Why::Process => Kinds::PROCESS,
-            Why::RealTime => Kinds::REAL_TIME,
+            EdgeReason::WriteWrite { .. } => Kinds::WW,
+            EdgeReason::WriteRead { .. } => Kinds::WR,
+            EdgeReason::ReadWrite { .. } => Kinds::RW,
+            EdgeReason::Process => Kinds::PROCESS,
+            EdgeReason::RealTime => Kinds::REAL_TIME,
         }
     }
 }
@@ -63,14 +63,14 @@ impl Why<'_> {
 #[derive(Clone, Copy, Debug)]
 struct Edge<'a> {
     to: usize,
-    why: Why<'a>,
+    why: EdgeReason<'a>,
 }
 
 /// A step of a cycle: from this operation to that of the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Arc<'a> {
     pub from: usize,
-    pub why: Why<'a>,
+    pub why: EdgeReason<'a>,
 }
 
 /// The graph. Nodes below `operations` are operations.
@@ -86,7 +86,7 @@ impl<'a> Graph<'a> {
     }
 
     /// An edge between two operations; none from one to itself.
-    pub fn add(&mut self, from: usize, to: usize, why: Why<'a>) {
+    pub fn add(&mut self, from: usize, to: usize, why: EdgeReason<'a>) {
         if from != to {
             self.edges[from].push(Edge { to, why });
         }
@@ -98,7 +98,7 @@ impl<'a> Graph<'a> {
         moments.sort_unstable();
         moments.dedup();
         let first = self.edges.len();
-        let why = Why::RealTime;
+        let why = EdgeReason::RealTime;
         for place in 0..moments.len() {
             let next = Edge { to: first + place + 1, why };
             self.edges.push(if place + 1 < moments.len() { vec![next] } else { Vec::new() });
@@ -264,7 +264,7 @@ struct Paths<'g, 'a> {
     kinds: Kinds,
     is_within: Vec<bool>,
     /// How a node was reached in which search.
-    reached: Vec<(usize, usize, Why<'a>)>,
+    reached: Vec<(usize, usize, EdgeReason<'a>)>,
     distance: Vec<usize>,
     searches: usize,
     steps: usize,
@@ -277,7 +277,7 @@ impl<'g, 'a> Paths<'g, 'a> {
             graph,
             kinds,
             is_within: marks(nodes, component),
-            reached: vec![(0, 0, Why::Process); nodes],
+            reached: vec![(0, 0, EdgeReason::Process); nodes],
             distance: vec![0; nodes],
             searches: 0,
             steps: 0,

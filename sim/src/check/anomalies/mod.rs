@@ -21,7 +21,7 @@ use std::ops::Bound;
 
 use detsim_reports::record::{Blob, CheckReport, ClientId, History, Operation, Time};
 
-use self::graph::{Arc, Graph, Kinds, Why};
+use self::graph::{Arc, EdgeReason, Graph, Kinds};
 use self::nodes::{Node, Read, nodes, version_name};
 use self::order::Order;
 use self::versions::{Versions, versions};
@@ -29,7 +29,7 @@ use super::Checker;
 use super::describe;
 use super::fate::is_one_cluster;
 use super::report::{Evidence, Report};
-use super::steps::{Mortal, is_recorded};
+use super::steps::{DeletableKeys, is_recorded};
 use crate::model::Span;
 
 const DATA: Kinds = Kinds::WW.and(Kinds::WR);
@@ -72,7 +72,7 @@ pub(super) fn check(history: &History) -> CheckReport {
     }
     let mut violations = Vec::new();
     let mut nodes = nodes(history, &mut violations);
-    let mortal = Mortal::of(history);
+    let mortal = DeletableKeys::of(history);
     let versions = versions(history, &mut nodes, &mortal, &mut violations);
     for violation in violations {
         report.violation(violation);
@@ -153,13 +153,13 @@ struct Dependencies<'n, 'a> {
 impl<'a> Dependencies<'_, 'a> {
     /// Tells of all but real time: who comes before whom, and why. Returns how many reads of absent
     /// keys say nothing.
-    fn each(&self, mut tell: impl FnMut(usize, usize, Why<'a>)) -> usize {
+    fn each(&self, mut tell: impl FnMut(usize, usize, EdgeReason<'a>)) -> usize {
         for (key, of_key) in self.versions {
             let mut before: Option<(i64, usize)> = None;
             for (&second, version) in of_key {
                 let Some(to) = version.writer else { continue };
                 if let Some((first, from)) = before.replace((second, to)) {
-                    tell(from, to, Why::WriteWrite { key, first, second });
+                    tell(from, to, EdgeReason::WriteWrite { key, first, second });
                 }
             }
         }
@@ -182,7 +182,7 @@ impl<'a> Dependencies<'_, 'a> {
                 && node.is_current
                 && self.nodes[before].operation.completed <= *invoked
             {
-                tell(before, place, Why::Process);
+                tell(before, place, EdgeReason::Process);
             }
             if node.is_over {
                 last.insert(*client, place);
@@ -197,16 +197,16 @@ impl<'a> Dependencies<'_, 'a> {
         reader: usize,
         key: &'a Blob,
         version: i64,
-        tell: &mut impl FnMut(usize, usize, Why<'a>),
+        tell: &mut impl FnMut(usize, usize, EdgeReason<'a>),
     ) {
         let Some(of_key) = self.versions.get(key) else { return };
         if let Some(writer) = of_key.get(&version).and_then(|version| version.writer) {
-            tell(writer, reader, Why::WriteRead { key, version });
+            tell(writer, reader, EdgeReason::WriteRead { key, version });
         }
         let later = of_key.range((Bound::Excluded(version), Bound::Unbounded));
         let next = later.filter_map(|(at, version)| Some((*at, version.writer?))).next();
         if let Some((next, writer)) = next {
-            tell(reader, writer, Why::ReadWrite { key, read: version, version: next });
+            tell(reader, writer, EdgeReason::ReadWrite { key, read: version, version: next });
         }
     }
 
@@ -305,25 +305,25 @@ fn report_cycle(nodes: &[Node<'_>], name: &str, cycle: &[Arc<'_>], report: &mut 
         let to = operation(cycle[(at + 1) % cycle.len()].from);
         let (from, to) = (describe::operation(operation(arc.from)), to);
         match arc.why {
-            Why::WriteWrite { key, first, second } => format!(
+            EdgeReason::WriteWrite { key, first, second } => format!(
                 "{from} wrote {key:?} at revision {first}, before op {} wrote it at revision \
                  {second} (ww)",
                 to.id.0
             ),
-            Why::WriteRead { key, version } => format!(
+            EdgeReason::WriteRead { key, version } => format!(
                 "{from} wrote {key:?} at revision {version}, which op {} read (wr)",
                 to.id.0
             ),
-            Why::ReadWrite { key, read, version } => format!(
+            EdgeReason::ReadWrite { key, read, version } => format!(
                 "{from} found {key:?} {}, so that it came before op {} wrote it at revision \
                  {version} (rw)",
                 version_name(read),
                 to.id.0
             ),
-            Why::Process => {
+            EdgeReason::Process => {
                 format!("{from} was over when the same client invoked op {} (process)", to.id.0)
             }
-            Why::RealTime => format!(
+            EdgeReason::RealTime => format!(
                 "{from} returned at {} ns, before op {} was invoked at {} ns (real time)",
                 operation(arc.from).completed.0,
                 to.id.0,

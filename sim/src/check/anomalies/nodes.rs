@@ -124,13 +124,13 @@ impl<'a> Memory<'a> {
             },
             is_historic,
             memory: self,
-            objection: None,
+            mismatch: None,
         };
         if let Fate::Answered(reply) = fate(operation) {
             reader.node.is_over = true;
             reader.take(&taken(&operation.call, reply));
         }
-        if let Some(text) = reader.objection {
+        if let Some(text) = reader.mismatch {
             let explanation = format!("{}: {text}", describe::operation(operation));
             let evidence = Evidence::of(&[operation]);
             violations.push(Violation { rule: "internal", evidence, explanation });
@@ -143,7 +143,7 @@ struct Reader<'m, 'a> {
     node: Node<'a>,
     is_historic: bool,
     memory: &'m mut Memory<'a>,
-    objection: Option<String>,
+    mismatch: Option<String>,
 }
 
 impl<'a> Reader<'_, 'a> {
@@ -209,7 +209,7 @@ impl<'a> Reader<'_, 'a> {
             .iter()
             .find(|(key, own)| own.is_some() && span.holds(key) && !present.contains(*key));
         if let Some((key, _)) = missing {
-            self.objection.get_or_insert(format!("it does not see {key:?}, which it wrote itself"));
+            self.mismatch.get_or_insert(format!("it does not see {key:?}, which it wrote itself"));
         }
         if !self.memory.cleared.is_empty() {
             return;
@@ -228,7 +228,7 @@ impl<'a> Reader<'_, 'a> {
         if !is_own {
             let text =
                 format!("it reads {} after it wrote {:?} itself", describe::key_value(kv), kv.key);
-            self.objection.get_or_insert(text);
+            self.mismatch.get_or_insert(text);
         }
     }
 
@@ -238,7 +238,7 @@ impl<'a> Reader<'_, 'a> {
             None => self.read(key, 0),
             Some(None) => {}
             Some(Some(_)) => {
-                self.objection
+                self.mismatch
                     .get_or_insert(format!("it does not see {key:?}, which it wrote itself"));
             }
         }
@@ -256,7 +256,7 @@ impl<'a> Reader<'_, 'a> {
                     version_name(earlier),
                     version_name(version)
                 );
-                self.objection.get_or_insert(text);
+                self.mismatch.get_or_insert(text);
             }
             Some(_) => {}
         }

@@ -12,7 +12,7 @@ use crate::check::describe;
 use crate::check::fate::{Fate, fate};
 use crate::check::report::{Evidence, Violation};
 use crate::check::steps::{
-    Attempt, Mortal, attempts, compared_version, growing_lists, is_void, list, taken,
+    Attempt, DeletableKeys, attempts, compared_version, growing_lists, is_void, list, taken,
 };
 
 /// A version of a key.
@@ -36,7 +36,7 @@ type Index<'a> = BTreeMap<(&'a Blob, &'a Blob), Vec<(usize, Attempt<'a>)>>;
 pub(super) fn versions<'a>(
     history: &'a History,
     nodes: &mut [Node<'a>],
-    mortal: &Mortal<'_>,
+    mortal: &DeletableKeys<'_>,
     violations: &mut Vec<Violation>,
 ) -> Versions<'a> {
     let (versions, kept) = (Versions::new(), BTreeSet::new());
@@ -71,7 +71,7 @@ pub(super) fn versions<'a>(
 
 struct Table<'a, 'v> {
     history: &'a History,
-    mortal: &'v Mortal<'v>,
+    mortal: &'v DeletableKeys<'v>,
     versions: Versions<'a>,
     /// Keys that a put of unknown outcome may have written once more with the value that they had.
     kept: BTreeSet<&'a Blob>,

@@ -12,9 +12,9 @@
 
 mod growth;
 mod steady;
-mod successions;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ use detsim_reports::record::{Call, CheckReport, History, Internals, Operation, S
 
 use self::growth::additions;
 use self::steady::{Steady, steady};
-use self::successions::successions;
+use self::transfers::successions;
 use super::Checker;
 use super::describe;
-use super::fate::{is_for_want_of_space, is_write};
+use super::fate::{is_no_space_error, is_write};
 use super::replay::takes_space;
 use super::report::{Evidence, Report};
 use crate::model::Model;
@@ -71,7 +71,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
 
 /// Whoever has no space left must be able to read, and to make room.
 fn refused_for_space(history: &History, report: &mut Report) {
-    let is_refused = |it: &&Operation| it.outcome.as_ref().is_some_and(is_for_want_of_space);
+    let is_refused = |it: &&Operation| it.outcome.as_ref().is_some_and(is_no_space_error);
     for operation in history.operations.iter().filter(is_refused) {
         if Model::covers(&operation.call) && !takes_space(&operation.call) {
             let text = format!(

@@ -15,12 +15,12 @@ pub(super) struct Steady {
     pub serves_since: Time,
     pub since: Time,
     pub until: Time,
-    pub reign: Reign,
+    pub leadership: Leadership,
 }
 
 /// Who leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Reign {
+pub(super) struct Leadership {
     pub leader: u64,
     pub term: u64,
 }
@@ -71,13 +71,17 @@ pub(super) fn steady(history: &History, internals: &Internals) -> Vec<Vec<Steady
     for (at, change) in changes(history, internals) {
         let is_new_beginning = now.change(at, &change);
         for (member, open) in open.iter_mut().enumerate() {
-            let reign = now.working_leader(member);
-            if open.map(|spell| spell.reign) == reign && !is_new_beginning {
+            let leadership = now.working_leader(member);
+            if open.map(|spell| spell.leadership) == leadership && !is_new_beginning {
                 continue;
             }
             let serves_since = now.serves[member].unwrap_or(at);
-            let begun =
-                reign.map(|reign| Steady { serves_since, since: at, until: history.ended, reign });
+            let begun = leadership.map(|leadership| Steady {
+                serves_since,
+                since: at,
+                until: history.ended,
+                leadership,
+            });
             let ended = std::mem::replace(open, begun);
             spells[member].extend(ended.map(|spell| Steady { until: at, ..spell }));
         }
@@ -255,7 +259,7 @@ impl<'a> Now<'a> {
     }
 
     /// The leader that a member knows, if it works, and clients reach the member.
-    fn working_leader(&self, member: usize) -> Option<Reign> {
+    fn working_leader(&self, member: usize) -> Option<Leadership> {
         let known = self.raft[member].filter(|state| state.leader != 0)?;
         let RaftState { leader, term, .. } = *known;
         let leads = |state: &&RaftState| {
@@ -268,6 +272,6 @@ impl<'a> Now<'a> {
             && (member == place || self.can_talk(Some(member), Some(place)))
             && self.can_talk(Some(member), None);
         let works = self.followers(place).count() > self.voters[place].len() / 2;
-        (is_served && works).then_some(Reign { leader, term })
+        (is_served && works).then_some(Leadership { leader, term })
     }
 }

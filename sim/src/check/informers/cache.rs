@@ -9,13 +9,13 @@ use crate::check::describe;
 
 /// What is wrong with what arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Objection {
+pub(super) struct CacheViolation {
     pub rule: &'static str,
     pub text: String,
 }
 
-fn objection<T>(rule: &'static str, text: String) -> Result<T, Objection> {
-    Err(Objection { rule, text })
+fn mismatch<T>(rule: &'static str, text: String) -> Result<T, CacheViolation> {
+    Err(CacheViolation { rule, text })
 }
 
 /// The keys of an informer: `key` and `range_end`.
@@ -69,7 +69,7 @@ impl<'a> Listing<'a> {
         kvs: &[KeyValue],
         more: bool,
         operation: &'a Operation,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), CacheViolation> {
         self.operation = operation;
         self.is_complete = !more;
         for kv in kvs {
@@ -79,11 +79,11 @@ impl<'a> Listing<'a> {
                     self.revision,
                     describe::key_value(kv)
                 );
-                return objection("page-from-future", text);
+                return mismatch("page-from-future", text);
             }
             if self.content.keys().next_back().is_some_and(|last| *last >= kv.key) {
                 let text = format!("the pages of a list are not in order: {:?} comes late", kv.key);
-                return objection("pages-out-of-order", text);
+                return mismatch("pages-out-of-order", text);
             }
             self.content.insert(kv.key.clone(), kv.clone());
         }
@@ -117,7 +117,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Takes a message in.
-    pub fn receive(&mut self, message: &WatchMessage) -> Result<(), Objection> {
+    pub fn receive(&mut self, message: &WatchMessage) -> Result<(), CacheViolation> {
         let mut newest = self.known;
         for event in &message.events {
             let revision = event.kv.mod_revision;
@@ -126,7 +126,7 @@ impl<'a> Cache<'a> {
                     "it received the event of {:?} at revision {revision} when it was at {newest}",
                     event.kv.key
                 );
-                return objection("went-back", text);
+                return mismatch("went-back", text);
             }
             newest = revision;
             self.apply(event)?;
@@ -139,14 +139,14 @@ impl<'a> Cache<'a> {
                     "it was told that it is at revision {} when it was at {}",
                     message.revision, self.known
                 );
-                return objection("went-back", text);
+                return mismatch("went-back", text);
             }
             self.known = message.revision;
         }
         Ok(())
     }
 
-    fn apply(&mut self, event: &Event) -> Result<(), Objection> {
+    fn apply(&mut self, event: &Event) -> Result<(), CacheViolation> {
         self.events += 1;
         let kv = &event.kv;
         let cached = self.content.get(&kv.key);
@@ -168,7 +168,7 @@ impl<'a> Cache<'a> {
                 kv.mod_revision,
                 tell(cached)
             );
-            return objection("missed-event", text);
+            return mismatch("missed-event", text);
         }
         if event.prev_kv.is_some() && event.prev_kv.as_ref() != cached {
             let text = format!(
@@ -176,7 +176,7 @@ impl<'a> Cache<'a> {
                 tell(event.prev_kv.as_ref()),
                 tell(cached)
             );
-            return objection("wrong-previous", text);
+            return mismatch("wrong-previous", text);
         }
         if event.is_delete {
             self.content.remove(&kv.key);

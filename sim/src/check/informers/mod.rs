@@ -18,7 +18,7 @@ use detsim_reports::record::{
     Severity, Watch, WatchMessage,
 };
 
-use self::cache::{Cache, Keys, Listing, Objection};
+use self::cache::{Cache, CacheViolation, Keys, Listing};
 use super::Checker;
 use super::describe;
 use super::fate::{Fate, fate, is_one_cluster, is_write};
@@ -128,9 +128,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn object(&mut self, operation: &Operation, objection: Objection) {
-        let text = format!("{}: {}", describe::operation(operation), objection.text);
-        self.report.safety(objection.rule, Evidence::of(&[operation]), text);
+    fn object(&mut self, operation: &Operation, mismatch: CacheViolation) {
+        let text = format!("{}: {}", describe::operation(operation), mismatch.text);
+        self.report.safety(mismatch.rule, Evidence::of(&[operation]), text);
     }
 
     fn page(&mut self, range: &Range, operation: &'a Operation, listing: &mut Option<Listing<'a>>) {
@@ -141,8 +141,8 @@ impl<'a> Judge<'a> {
             *listing = Listing::begin(range, reply.header.revision, operation);
         }
         let added = listing.as_mut().map(|list| list.add(&body.kvs, body.more, operation));
-        if let Some(Err(objection)) = added {
-            self.object(operation, objection);
+        if let Some(Err(mismatch)) = added {
+            self.object(operation, mismatch);
             *listing = None;
         }
     }
@@ -160,7 +160,7 @@ impl<'a> Judge<'a> {
                 "a list is at revision {} after its client's cache was at {}",
                 listing.revision, before.known
             );
-            self.object(listing.operation, Objection { rule: "went-back", text });
+            self.object(listing.operation, CacheViolation { rule: "went-back", text });
         }
         let cache = Cache::of(listing);
         self.compare(&cache).then_some(cache)
@@ -179,8 +179,8 @@ impl<'a> Judge<'a> {
         let messages = self.messages.remove(&operation.id).unwrap_or_default();
         let is_cancelled = messages.iter().any(|message| message.canceled);
         for message in messages {
-            if let Err(objection) = cache.receive(message) {
-                self.object(operation, objection);
+            if let Err(mismatch) = cache.receive(message) {
+                self.object(operation, mismatch);
                 return None;
             }
         }
@@ -214,7 +214,7 @@ impl<'a> Judge<'a> {
         self.tally.compared += 1;
         let Some(difference) = difference(&cache.content, &store) else { return true };
         let text = format!("the cache is wrong at revision {}: {difference}", cache.known);
-        self.object(cache.operation, Objection { rule: "diverged", text });
+        self.object(cache.operation, CacheViolation { rule: "diverged", text });
         false
     }
 

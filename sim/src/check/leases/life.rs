@@ -14,7 +14,7 @@ use crate::model::Refusal;
 
 /// An answer that shows a lease.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sign<'a> {
+pub(super) struct LeaseObservation<'a> {
     pub operation: &'a Operation,
     pub what: &'static str,
     /// It is a key that shows it.
@@ -43,7 +43,7 @@ pub(super) struct Life<'a> {
     /// When those revokes were asked for that may have taken effect.
     pub revokes: Vec<Time>,
     pub ends: Vec<End<'a>>,
-    pub signs: Vec<Sign<'a>>,
+    pub signs: Vec<LeaseObservation<'a>>,
     /// It is the only life of its id.
     pub is_only: bool,
 }
@@ -117,7 +117,7 @@ struct About<'a> {
     doubtful: Vec<&'a Operation>,
     revokes: Vec<&'a Operation>,
     ends: Vec<End<'a>>,
-    signs: Vec<Sign<'a>>,
+    signs: Vec<LeaseObservation<'a>>,
 }
 
 fn life<'a>(
@@ -159,7 +159,11 @@ fn collect(history: &History) -> BTreeMap<i64, About<'_>> {
             Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
                 let what = "was refused because it exists";
-                about.entry(id).or_default().signs.push(Sign { operation, what, is_of_key: false });
+                about.entry(id).or_default().signs.push(LeaseObservation {
+                    operation,
+                    what,
+                    is_of_key: false,
+                });
             }
             _ => {}
         }
@@ -186,7 +190,11 @@ fn renewal<'a>(operation: &'a Operation, about: &mut About<'a>) {
             }),
             _ => {
                 about.renewals.push(operation);
-                about.signs.push(Sign { operation, what: "renewed it", is_of_key: false });
+                about.signs.push(LeaseObservation {
+                    operation,
+                    what: "renewed it",
+                    is_of_key: false,
+                });
             }
         },
         _ => about.doubtful.push(operation),
@@ -199,7 +207,11 @@ fn look<'a>(operation: &'a Operation, about: &mut About<'a>) {
         Body::LeaseTimeToLive { ttl_s: ..0, .. } => {
             about.ends.push(End { operation, what: "says that it is gone", is_definite: false })
         }
-        _ => about.signs.push(Sign { operation, what: "reports its TTL", is_of_key: false }),
+        _ => about.signs.push(LeaseObservation {
+            operation,
+            what: "reports its TTL",
+            is_of_key: false,
+        }),
     }
 }
 
@@ -234,7 +246,8 @@ fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
     let Fate::Answered(reply) = fate(operation) else { return };
     let mut note = |lease: i64| {
         if lease != 0 {
-            let sign = Sign { operation, what: "attached a key to it", is_of_key: false };
+            let sign =
+                LeaseObservation { operation, what: "attached a key to it", is_of_key: false };
             signs.entry(lease).or_default().push(sign);
         }
     };
@@ -260,7 +273,7 @@ fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
     }
     let mut note = |kvs: &[KeyValue]| {
         for kv in kvs.iter().filter(|kv| kv.lease != 0) {
-            let sign = Sign { operation, what: "shows a key of it", is_of_key: true };
+            let sign = LeaseObservation { operation, what: "shows a key of it", is_of_key: true };
             signs.entry(kv.lease).or_default().push(sign);
         }
     };

@@ -25,7 +25,7 @@ use detsim_reports::record::{
 
 use self::clocks::Clocks;
 use self::keys::Keys;
-use self::life::{End, Life, Sign};
+use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use super::Checker;
 use super::describe;
@@ -249,4 +249,4 @@ fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
 }
 
 /// Signs by the lease that they are of.
-type Signs<'a> = BTreeMap<i64, Vec<Sign<'a>>>;
+type Signs<'a> = BTreeMap<i64, Vec<LeaseObservation<'a>>>;

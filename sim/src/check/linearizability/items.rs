@@ -54,7 +54,7 @@ impl Item<'_> {
 
     /// Why the present state contradicts its claim, if it does. `result` is what the model says to
     /// the call.
-    pub fn objection(
+    pub fn mismatch(
         &self,
         model: &Model,
         result: &Result<crate::model::Answer, Refusal>,

@@ -46,25 +46,25 @@ pub(super) fn check(history: &History, internals: Option<&Internals>, steps: u64
     let mut report = Report::new(Checker::Linearizability);
     let mut log = Report::new(Checker::Log);
     uncovered(history, &mut report);
-    let testimony = match internals.map(|internals| witness::verify(history, internals)) {
+    let witness_result = match internals.map(|internals| witness::verify(history, internals)) {
         None => Err("the world shows no internals".to_owned()),
-        Some(testimony) => testimony,
+        Some(witness_result) => witness_result,
     };
-    let timeline = match testimony {
-        Ok(testimony) if testimony.violations.is_empty() => {
-            report.checked(testimony.placed, "operations linearizable by witness of the log");
-            log.checked(testimony.entries, "log entries consistent with every reply");
-            Some(testimony.timeline)
+    let timeline = match witness_result {
+        Ok(witness_result) if witness_result.violations.is_empty() => {
+            report.checked(witness_result.placed, "operations linearizable by witness of the log");
+            log.checked(witness_result.entries, "log entries consistent with every reply");
+            Some(witness_result.timeline)
         }
-        Ok(testimony) => {
-            log.checked(testimony.entries, "log entries checked against replies");
-            for violation in testimony.violations {
+        Ok(witness_result) => {
+            log.checked(witness_result.entries, "log entries checked against replies");
+            for violation in witness_result.violations {
                 log.violation(violation);
             }
             // That something is wrong is known: what a search adds may cost about what the run did.
             let enough = history.operations.len() as u64 * STEPS_PER_OPERATION;
             let steps = steps.min(enough.max(STEPS_MIN));
-            by_search(history, steps, &mut report).or(Some(testimony.timeline))
+            by_search(history, steps, &mut report).or(Some(witness_result.timeline))
         }
         Err(reason) => {
             log.not_checked(format!("the log against the history: {reason}"));
@@ -175,7 +175,7 @@ fn timeline(
         let before = timeline.model.revision();
         let result = timeline.model.apply(&item.call);
         assert!(
-            item.objection(&timeline.model, &result).is_none() && earliest <= item.returned,
+            item.mismatch(&timeline.model, &result).is_none() && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
         let is_answered = matches!(item.claim, Claim::Reply(_));
@@ -212,12 +212,12 @@ fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
     let after =
         last.map_or_else(String::new, |item| format!(", the last being {}", item.describe()));
     Violation {
-        rule: obstacle.objection.rule,
+        rule: obstacle.mismatch.rule,
         evidence: Evidence::of(&operations),
         explanation: format!(
             "no order of the operations explains {what}: {}. The longest order places {} \
              operations before it{after}",
-            obstacle.objection.text, obstacle.placed
+            obstacle.mismatch.text, obstacle.placed
         ),
     }
 }

@@ -12,8 +12,8 @@ use detsim_reports::record::{
 };
 
 use super::items::puts;
-use crate::check::unrecorded::bears_out;
-use crate::check::watch::told_up_to;
+use crate::check::unrecorded::is_consistent_with;
+use crate::check::watch::delivered_up_to;
 use crate::model::{Change, Model, Span};
 
 /// What was seen, by revision and key. `None` for a delete.
@@ -129,11 +129,11 @@ impl Observed {
             of_key.any(|change| match seen {
                 None => change.is_delete,
                 Some(Seen { kv, is_stripped: false }) => {
-                    !change.is_delete && bears_out(&change.kv, kv)
+                    !change.is_delete && is_consistent_with(&change.kv, kv)
                 }
                 Some(Seen { kv, is_stripped: true }) => {
                     let stripped = KeyValue { value: Blob::default(), ..change.kv.clone() };
-                    !change.is_delete && bears_out(&stripped, kv)
+                    !change.is_delete && is_consistent_with(&stripped, kv)
                 }
             })
         })
@@ -180,7 +180,7 @@ impl Observed {
         if message.created && *next == 0 {
             *next = message.revision + 1;
         }
-        let Some(last) = told_up_to(message) else { return };
+        let Some(last) = delivered_up_to(message) else { return };
         if *next > 0 && last >= *next {
             let watched = (watch.key.clone(), watch.range_end.clone());
             self.told.entry(watched).or_default().add(*next, last);

@@ -39,7 +39,7 @@ pub(super) struct Obstacle {
     /// and something seen was still unexplained.
     pub item: Option<usize>,
     /// Why that could not be.
-    pub objection: Disagreement,
+    pub mismatch: Disagreement,
     /// The operation that was placed last, if any.
     pub last: Option<usize>,
 }
@@ -235,7 +235,7 @@ impl<'a> Search<'a> {
     fn try_apply(&mut self, item: usize) -> Option<Disagreement> {
         let item = self.item(item);
         let result = self.model.apply(&item.call);
-        item.objection(&self.model, &result)
+        item.mismatch(&self.model, &result)
     }
 
     /// What can be placed next and changes the state; the best is last.
@@ -376,8 +376,8 @@ impl<'a> Search<'a> {
     /// Places an item that changes the state.
     fn place(&mut self, item: usize) {
         let mark = self.model.mark();
-        let objection = self.try_apply(item);
-        assert!(objection.is_none(), "only what fits is placed");
+        let mismatch = self.try_apply(item);
+        assert!(mismatch.is_none(), "only what fits is placed");
         self.lift(item, mark, true);
     }
 
@@ -433,7 +433,7 @@ impl<'a> Search<'a> {
         };
         let revision = self.model.revision();
         let (low, high) = self.item(item).met;
-        let objection = if high < revision {
+        let mismatch = if high < revision {
             let text = format!("it met revision {high}, but revision {revision} came before it");
             Disagreement { rule: "stale-read", text }
         } else if low > revision {
@@ -445,21 +445,21 @@ impl<'a> Search<'a> {
             Disagreement { rule: "lost-write", text }
         } else {
             let mark = self.model.mark();
-            let objection = self.try_apply(item);
+            let mismatch = self.try_apply(item);
             self.model.take_back(mark);
-            objection.unwrap_or(Disagreement {
+            mismatch.unwrap_or(Disagreement {
                 rule: "wrong-reply",
                 text: "it fits here, but nothing after it does".to_owned(),
             })
         };
-        self.note_obstacle(Some(item), objection);
+        self.note_obstacle(Some(item), mismatch);
     }
 
-    fn note_obstacle(&mut self, item: Option<usize>, objection: Disagreement) {
+    fn note_obstacle(&mut self, item: Option<usize>, mismatch: Disagreement) {
         let placed = self.path.len();
         if self.obstacle.as_ref().is_none_or(|known| known.placed < placed) {
             let last = self.path.last().map(|step| step.item);
-            self.obstacle = Some(Obstacle { placed, item, objection, last });
+            self.obstacle = Some(Obstacle { placed, item, mismatch, last });
         }
     }
 }

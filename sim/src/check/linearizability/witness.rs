@@ -23,7 +23,7 @@ use crate::check::steps::has_changes;
 use crate::model::{Model, Refusal};
 
 /// What came of the claim.
-pub(super) struct Testimony {
+pub(super) struct WitnessResult {
     /// The order that the log claims.
     pub timeline: Timeline,
     /// What contradicts it; nothing, if it is verified.
@@ -35,7 +35,7 @@ pub(super) struct Testimony {
 }
 
 /// Verifies the log's claim. `Err` says why the log cannot serve.
-pub(super) fn verify(history: &History, internals: &Internals) -> Result<Testimony, String> {
+pub(super) fn verify(history: &History, internals: &Internals) -> Result<WitnessResult, String> {
     let entries = usable(history, internals)?;
     let mut pass = Pass::new(history, entries, Replay::new(history, internals));
     pass.link();
@@ -50,7 +50,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Testimo
     if pass.violations.is_empty() {
         pass.timeline.basis = Basis::Witness;
     }
-    Ok(Testimony {
+    Ok(WitnessResult {
         timeline: pass.timeline,
         violations: pass.violations,
         placed: pass.order.len(),
@@ -357,11 +357,11 @@ impl<'a> Pass<'a> {
         if self.open.len() > before {
             self.open.sort_by_key(|(guest, _)| guest.operation.invoked);
         }
-        for (guest, mut objection) in std::mem::take(&mut self.open) {
+        for (guest, mut mismatch) in std::mem::take(&mut self.open) {
             let operation = guest.operation;
             if operation.invoked <= latest.min(self.first_return()) {
-                objection = self.objection(guest);
-                if objection.is_none() {
+                mismatch = self.mismatch(guest);
+                if mismatch.is_none() {
                     self.host(operation, gap);
                     continue;
                 }
@@ -371,7 +371,7 @@ impl<'a> Pass<'a> {
                     self.is_settled[operation.id.0 as usize] = true;
                     self.refused_without_reason(operation, refusal);
                 }
-                _ => self.open.push((guest, objection)),
+                _ => self.open.push((guest, mismatch)),
             }
         }
     }
@@ -394,7 +394,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Why the present state does not fit the outcome, if it does not.
-    fn objection(&self, guest: Guest<'_>) -> Option<Disagreement> {
+    fn mismatch(&self, guest: Guest<'_>) -> Option<Disagreement> {
         let model = &self.timeline.model;
         let call = &guest.operation.call;
         let refusals = model.refusals(call);
@@ -416,19 +416,19 @@ impl<'a> Pass<'a> {
     /// The state leaves a revision with the entry at `place`: reads that claim it and found no gap
     /// are placed last if their content is right, for real time to object to.
     fn close_revision(&mut self, place: usize) {
-        for (guest, objection) in std::mem::take(&mut self.open) {
+        for (guest, mismatch) in std::mem::take(&mut self.open) {
             let Claim::Reply(reply) = guest.claim else {
-                self.open.push((guest, objection));
+                self.open.push((guest, mismatch));
                 continue;
             };
             let call = &guest.operation.call;
-            let objection = objection.or_else(|| {
+            let mismatch = mismatch.or_else(|| {
                 let expected = self.timeline.model.read_at(call, reply.header.revision);
                 disagreement(call, &expected, reply)
             });
-            match objection {
+            match mismatch {
                 None => self.host(guest.operation, place),
-                Some(objection) => self.give_up(guest.operation, &objection),
+                Some(mismatch) => self.give_up(guest.operation, &mismatch),
             }
         }
     }
@@ -442,8 +442,8 @@ impl<'a> Pass<'a> {
 
     /// The log is over.
     fn flush(&mut self) {
-        for (guest, objection) in std::mem::take(&mut self.open) {
-            let found = objection.unwrap_or(Disagreement {
+        for (guest, mismatch) in std::mem::take(&mut self.open) {
+            let found = mismatch.unwrap_or(Disagreement {
                 rule: "real-time-order",
                 text: "it must follow another operation that could not be placed".to_owned(),
             });

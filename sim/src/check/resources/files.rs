@@ -1,7 +1,7 @@
 //! Files that nobody starts from go, but for as many as `--max-snapshots` and `--max-wals` say:
 //! every 30 s by the member's clock, and no segment of the log that a snapshot needs.
 
-use detsim_reports::record::{FileFigures, Measured};
+use detsim_reports::record::{FileStats, ResourceSample};
 
 use super::Process;
 use crate::check::report::Report;
@@ -13,7 +13,7 @@ const LATE_MS: u64 = 1_000;
 impl Process<'_> {
     /// Each purge leaves what it may leave, and one is asked for in time.
     pub(super) fn files(&self, report: &mut Report) {
-        let mut asked: Option<(&Measured, FileFigures)> = None;
+        let mut asked: Option<(&ResourceSample, FileStats)> = None;
         // The newest snapshot that each purge knew of, for those that are not done.
         let mut known: Vec<(u64, u64)> = Vec::new();
         let mut done = None;
@@ -52,7 +52,7 @@ impl Process<'_> {
 }
 
 /// What a purge has left beyond what it may, when it knew of a snapshot.
-fn excess(figures: &Measured, files: FileFigures, snapshot: Option<u64>) -> Option<String> {
+fn excess(figures: &ResourceSample, files: FileStats, snapshot: Option<u64>) -> Option<String> {
     let (snapshots_max, segments_max) = figures.files_max;
     let kinds = [(files.snapshots, "snapshots"), (files.received, "databases of snapshots")];
     for (count, what) in kinds {

@@ -15,7 +15,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_reports::record::{
-    Call, CheckReport, History, Internals, LogFigures, Measured, Operation, Outcome, Severity,
+    Call, CheckReport, History, Internals, LogStats, Operation, Outcome, ResourceSample, Severity,
 };
 
 use super::Checker;
@@ -42,7 +42,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
         report.not_checked("resources: the world shows no internals");
         return report.finish();
     };
-    let mut processes: BTreeMap<(usize, u32), Vec<&Measured>> = BTreeMap::new();
+    let mut processes: BTreeMap<(usize, u32), Vec<&ResourceSample>> = BTreeMap::new();
     for figures in &internals.measured {
         processes.entry((figures.member, figures.incarnation)).or_default().push(figures);
     }
@@ -62,11 +62,11 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
 /// The figures of one process, in order.
 struct Process<'a> {
     history: &'a History,
-    figures: &'a [&'a Measured],
+    figures: &'a [&'a ResourceSample],
 }
 
 impl Process<'_> {
-    fn find(&self, rule: &str, figures: &Measured, what: &str, report: &mut Report) {
+    fn find(&self, rule: &str, figures: &ResourceSample, what: &str, report: &mut Report) {
         let name = describe::member(self.history, figures.member);
         let at = figures.at.0 / 1_000_000;
         let text = format!("at {at} ms {name} {what}");
@@ -76,7 +76,7 @@ impl Process<'_> {
 
     /// The log in memory begins so far behind what the database covers as flags say.
     fn log(&self, report: &mut Report) {
-        let mut since: Option<&LogFigures> = None;
+        let mut since: Option<&LogStats> = None;
         for figures in self.figures {
             let log = &figures.log;
             let was_held = since.is_some_and(|since| since.holds != log.holds);
@@ -178,13 +178,14 @@ impl Process<'_> {
     /// A member that is above its quota acknowledges no put.
     fn quota(&self, report: &mut Report) {
         let is_above =
-            |it: &Measured| it.quota_bytes.is_some_and(|quota| it.database_bytes >= quota);
+            |it: &ResourceSample| it.quota_bytes.is_some_and(|quota| it.database_bytes >= quota);
         let above = self.figures.iter().find(|it| is_above(it));
         let (Some(above), Some(last)) = (above, self.figures.last()) else { return };
         // What is made smaller takes writes again.
         let of_member = || self.history.operations.iter().filter(|it| it.member == above.member);
         let defragmented = of_member().filter(|it| it.call == Call::Defragment);
-        let is_smaller = |pair: &&[&Measured]| pair[1].database_bytes < pair[0].database_bytes;
+        let is_smaller =
+            |pair: &&[&ResourceSample]| pair[1].database_bytes < pair[0].database_bytes;
         let smaller = self.figures.windows(2).filter(is_smaller).map(|pair| pair[0].at);
         let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
         if smaller.is_some_and(|at| at <= above.at) {
@@ -213,7 +214,7 @@ fn has_put(operation: &Operation) -> bool {
 
 /// The index that the database covered when the log was cut last between two figures, if it was for
 /// certain.
-fn cut_behind(before: &LogFigures, now: &LogFigures) -> Option<u64> {
+fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
     let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
     let early = is_looked_at.then(|| before.applied.min(before.covered.unwrap_or(0)));
     let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);

@@ -1,22 +1,22 @@
 //! A member within its bounds, and one beyond each of them.
 
-use detsim_reports::record::{Body, FileFigures, Txn, TxnOp, TxnOpReply, TxnReply};
+use detsim_reports::record::{Body, FileStats, Txn, TxnOp, TxnOpReply, TxnReply};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};
 
 /// A member that has applied so many entries, all of them covered, and keeps fifty.
-fn figures(at: u64, applied: u64) -> Measured {
-    let log = LogFigures {
+fn figures(at: u64, applied: u64) -> ResourceSample {
+    let log = LogStats {
         base: applied.saturating_sub(50),
         last: applied + 2,
         applied,
         covered: Some(applied),
         catchup_entries: 50,
         is_cut_early: true,
-        ..LogFigures::default()
+        ..LogStats::default()
     };
-    Measured {
+    ResourceSample {
         at: us(at),
         cluster: 1,
         log,
@@ -31,18 +31,18 @@ fn figures(at: u64, applied: u64) -> Measured {
         wait_limit_ms: 7_000,
         database_bytes: 99,
         quota_bytes: Some(100),
-        ..Measured::default()
+        ..ResourceSample::default()
     }
 }
 
-fn rules(history: &History, measured: Vec<Measured>) -> Vec<String> {
+fn rules(history: &History, measured: Vec<ResourceSample>) -> Vec<String> {
     let internals = Internals { measured, ..Internals::default() };
     let report = check(history, Some(&internals));
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
-fn logs(measured: impl IntoIterator<Item = (u64, LogFigures)>) -> Vec<String> {
-    let at = |(at, log)| Measured { log, ..figures(at, 0) };
+fn logs(measured: impl IntoIterator<Item = (u64, LogStats)>) -> Vec<String> {
+    let at = |(at, log)| ResourceSample { log, ..figures(at, 0) };
     rules(&Script::new().history, measured.into_iter().map(at).collect())
 }
 
@@ -54,21 +54,21 @@ fn a_member_within_its_bounds_is_not_found() {
 
 #[test]
 fn a_log_that_is_not_cut_behind_what_the_database_covered_is_found() {
-    let kept = |applied| LogFigures { base: 0, ..figures(1, applied).log };
+    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
     assert_eq!(logs([(1, kept(200)), (2, kept(301))]), ["log-kept"]);
     assert_eq!(logs([(1, kept(200)), (2, kept(300))]), [""; 0], "it is looked at every hundred");
     assert_eq!(logs([(1, kept(50)), (2, kept(301))]), [""; 0], "fifty are kept");
-    let uncovered = LogFigures { covered: Some(50), ..kept(200) };
+    let uncovered = LogStats { covered: Some(50), ..kept(200) };
     assert_eq!(logs([(1, uncovered), (2, kept(301))]), [""; 0], "what no database has is kept");
-    let without = |applied| LogFigures { covered: None, ..kept(applied) };
+    let without = |applied| LogStats { covered: None, ..kept(applied) };
     assert_eq!(logs([(1, without(200)), (2, without(9_000))]), [""; 0], "there is no database");
 }
 
 #[test]
 fn a_log_is_kept_for_a_peer_and_not_longer() {
-    let kept = |applied| LogFigures { base: 0, ..figures(1, applied).log };
-    let held = |applied| LogFigures { is_held: true, holds: 1, ..kept(applied) };
-    let after = |applied| LogFigures { holds: 1, ..kept(applied) };
+    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
+    let held = |applied| LogStats { is_held: true, holds: 1, ..kept(applied) };
+    let after = |applied| LogStats { holds: 1, ..kept(applied) };
     assert_eq!(logs([(1, kept(200)), (2, held(500)), (3, held(900))]), [""; 0]);
     assert_eq!(logs([(1, kept(200)), (2, after(500))]), [""; 0], "it was held in between");
     assert_eq!(logs([(1, held(200)), (2, after(500)), (3, after(601))]), ["log-kept"]);
@@ -76,7 +76,7 @@ fn a_log_is_kept_for_a_peer_and_not_longer() {
 
 #[test]
 fn a_log_that_is_cut_with_snapshots_is_held_against_them() {
-    let late = |applied, snapshot, base| LogFigures {
+    let late = |applied, snapshot, base| LogStats {
         base,
         snapshot,
         is_cut_early: false,
@@ -89,15 +89,15 @@ fn a_log_that_is_cut_with_snapshots_is_held_against_them() {
 
 #[test]
 fn figures_of_another_process_are_not_compared() {
-    let kept = |applied| LogFigures { base: 0, ..figures(1, applied).log };
-    let first = Measured { log: kept(200), ..figures(1, 0) };
-    let second = Measured { log: kept(301), incarnation: 1, ..figures(2, 0) };
+    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
+    let first = ResourceSample { log: kept(200), ..figures(1, 0) };
+    let second = ResourceSample { log: kept(301), incarnation: 1, ..figures(2, 0) };
     assert_eq!(rules(&Script::new().history, vec![first, second]), [""; 0]);
 }
 
 #[test]
 fn what_no_client_holds_and_what_no_limit_allows_is_found() {
-    type Change = fn(&mut Measured);
+    type Change = fn(&mut ResourceSample);
     let changes: [(Change, &str); 8] = [
         (|it| it.streams = (3, 2), "streams-kept"),
         (|it| it.watchers = (6, 4), "watchers-kept"),
@@ -116,21 +116,21 @@ fn what_no_client_holds_and_what_no_limit_allows_is_found() {
 }
 
 /// A member that has asked for `asked` purges, and whose last of `done` has left so many.
-fn kept(at: u64, (asked, done): (u64, u64), left: (u64, u64), snapshot: u64) -> Measured {
-    let files = FileFigures {
+fn kept(at: u64, (asked, done): (u64, u64), left: (u64, u64), snapshot: u64) -> ResourceSample {
+    let files = FileStats {
         asked,
         done,
         snapshots: left.0,
         segments: left.1,
         second_begins: 100,
-        ..FileFigures::default()
+        ..FileStats::default()
     };
     let mut measured = figures(at, 0);
-    measured.log = LogFigures { snapshot, ..LogFigures::default() };
-    Measured { clock_ms: at, files: Some(files), files_max: (5, 3), ..measured }
+    measured.log = LogStats { snapshot, ..LogStats::default() };
+    ResourceSample { clock_ms: at, files: Some(files), files_max: (5, 3), ..measured }
 }
 
-fn files(measured: impl IntoIterator<Item = Measured>) -> Vec<String> {
+fn files(measured: impl IntoIterator<Item = ResourceSample>) -> Vec<String> {
     rules(&Script::new().history, measured.into_iter().collect())
 }
 
@@ -138,7 +138,7 @@ fn files(measured: impl IntoIterator<Item = Measured>) -> Vec<String> {
 fn a_purge_leaves_as_many_snapshots_as_are_to_be_kept() {
     assert_eq!(files([kept(1, (1, 1), (5, 0), 0)]), [""; 0]);
     assert_eq!(files([kept(1, (1, 1), (6, 0), 0)]), ["files-kept"]);
-    let all = Measured { files_max: (0, 3), ..kept(1, (1, 1), (6, 0), 0) };
+    let all = ResourceSample { files_max: (0, 3), ..kept(1, (1, 1), (6, 0), 0) };
     assert_eq!(files([all]), [""; 0], "zero keeps all");
     let mut received = kept(1, (1, 1), (0, 0), 0);
     received.files.as_mut().expect("there are files").received = 6;
@@ -166,13 +166,13 @@ fn a_purge_that_is_not_asked_for_in_time_is_found() {
     assert_eq!(files([at(500, 1), at(31_500, 1), at(31_501, 2)]), [""; 0]);
     assert_eq!(files([at(500, 1), at(31_501, 1)]), ["purge-missed"]);
     assert_eq!(files([at(500, 1), at(31_000, 2), at(61_900, 2)]), [""; 0]);
-    let without = Measured { files: None, ..at(90_000, 1) };
+    let without = ResourceSample { files: None, ..at(90_000, 1) };
     assert_eq!(files([at(500, 1), without]), [""; 0], "there is no database");
 }
 
 #[test]
 fn a_put_that_is_acknowledged_above_the_quota_is_found() {
-    let full = |at| Measured { database_bytes: 100, ..figures(at, 0) };
+    let full = |at| ResourceSample { database_bytes: 100, ..figures(at, 0) };
     let measured = || vec![figures(1, 0), full(10), full(30)];
     let mut early = Script::new();
     early.ok(5, 20, put("k", "v"), 2, Body::Put { prev_kv: None });

@@ -9,7 +9,7 @@ use detsim_reports::record::{Blob, Call, ClientId, History, OpId, Operation, Wat
 use crate::check::describe;
 use crate::check::eras::{Owners, begun_at};
 use crate::check::report::{Evidence, Report};
-use crate::check::watch::told_up_to;
+use crate::check::watch::delivered_up_to;
 
 /// Where a client is in the events of some keys.
 struct Place<'a> {
@@ -64,7 +64,7 @@ fn reached(watch: &Watch, messages: &[&WatchMessage]) -> i64 {
     let mut known = watch.start_revision - 1;
     for message in messages {
         let from_now = || message.created && watch.start_revision == 0;
-        let told = told_up_to(message).or_else(|| from_now().then_some(message.revision));
+        let told = delivered_up_to(message).or_else(|| from_now().then_some(message.revision));
         known = known.max(told.unwrap_or(known));
     }
     known

@@ -18,7 +18,7 @@ use super::Checker;
 use super::describe;
 use super::fate::{Fate, fate, is_one_cluster, is_serializable_read};
 use super::report::{Evidence, Report};
-use super::steps::{Mortal, Step, each_attempt, growing_lists, is_whole, list, taken};
+use super::steps::{DeletableKeys, Step, each_attempt, growing_lists, is_whole, list, taken};
 use crate::model::Span;
 
 /// A key, or an element of the list that it holds.
@@ -105,7 +105,7 @@ struct Subjects<'a>(BTreeMap<&'a Blob, bool>);
 
 impl<'a> Subjects<'a> {
     fn of(history: &'a History) -> Subjects<'a> {
-        let mortal = Mortal::of(history);
+        let mortal = DeletableKeys::of(history);
         let mut keys: BTreeSet<&Blob> = BTreeSet::new();
         for operation in &history.operations {
             each_attempt(&operation.call, &mut |attempt| {

@@ -6,10 +6,10 @@
 //! timeline that linearizability found; without one, only what messages say of each other is
 //! checked.
 
-mod insisting;
+mod require_leader;
+mod state;
 #[cfg(test)]
 mod tests;
-mod viewer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,8 +19,8 @@ use detsim_reports::record::{
     Severity, Time, Watch, WatchMessage, Watched,
 };
 
-use self::insisting::Leaders;
-use self::viewer::Viewer;
+use self::require_leader::Leaders;
+use self::state::WatchState;
 use super::Checker;
 use super::describe;
 use super::linearizability::Timeline;
@@ -49,7 +49,7 @@ pub(super) fn check(
     for operation in &history.operations {
         let Call::Watch(watch) = &operation.call else { continue };
         let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
-        let mut viewer = Viewer::new(history, operation, watch, timeline, &mut report);
+        let mut viewer = WatchState::new(history, operation, watch, timeline, &mut report);
         for watched in received {
             viewer.receive(watched);
         }
@@ -147,7 +147,7 @@ impl Acknowledged {
 
 /// Up to which revision a message says that all was told, if it says so. Of a revision that comes
 /// in fragments, more may follow.
-pub(super) fn told_up_to(message: &WatchMessage) -> Option<i64> {
+pub(super) fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
     match message.events.last() {
         Some(event) => Some(event.kv.mod_revision - i64::from(message.fragment)),
         None => message.progress.then_some(message.revision),

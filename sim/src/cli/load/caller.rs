@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use detcd_wire::grpc::{Channel, Ending, Fields, Told};
+use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields};
 
 /// What a server may send at once: more than it will.
 const WINDOW_BYTES: u32 = (1 << 31) - 1;
@@ -44,7 +44,7 @@ impl Caller {
     }
 
     /// Takes what has arrived, once there is something. A call that failed is an error.
-    pub fn receive(&mut self) -> io::Result<Vec<Told>> {
+    pub fn receive(&mut self) -> io::Result<Vec<ChannelEvent>> {
         let size = self.socket.read(&mut self.buffer)?;
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));
@@ -53,14 +53,14 @@ impl Caller {
         self.channel.receive(&self.buffer[..size], &mut all).map_err(io::Error::other)?;
         for told in &all {
             match told {
-                Told::Message { stream, bytes, .. } => self.channel.took(*stream, *bytes),
-                Told::Ended { ending: Ending::Failed(text), .. } => {
+                ChannelEvent::Message { stream, bytes, .. } => self.channel.took(*stream, *bytes),
+                ChannelEvent::Ended { ending: Ending::Failed(text), .. } => {
                     return Err(io::Error::other(text.clone()));
                 }
-                Told::Ended { ending: Ending::Unheard, .. } | Told::Leaving => {
+                ChannelEvent::Ended { ending: Ending::Unheard, .. } | ChannelEvent::Leaving => {
                     return Err(io::Error::other("the server accepts no further calls"));
                 }
-                Told::Ended { ending: Ending::Done, .. } | Told::Ready => {}
+                ChannelEvent::Ended { ending: Ending::Done, .. } | ChannelEvent::Ready => {}
             }
         }
         Ok(all)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
-use detcd_wire::grpc::{Told, framed};
+use detcd_wire::grpc::{ChannelEvent, framed};
 use prost::Message as _;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -25,7 +25,7 @@ pub const KEYS: u64 = 100_000;
 
 /// What clients ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum RequestKind {
     /// Writes.
     Put,
     /// Writes, each of which lasts until so many watchers have seen it.
@@ -38,18 +38,18 @@ pub enum Ask {
     GetSerializable,
 }
 
-impl Ask {
+impl RequestKind {
     /// The method and the message of the nth call.
     fn request(self, number: u64) -> (&'static str, Bytes) {
         // A large prime leads through all keys in no order.
         let key = format!("key{:012}", number * 7_919 % KEYS).into();
         match self {
-            Ask::Put | Ask::PutWatched(_) => {
+            RequestKind::Put | RequestKind::PutWatched(_) => {
                 let put = pb::PutRequest { key, value: VALUE.into(), ..Default::default() };
                 ("/etcdserverpb.KV/Put", framed(&put))
             }
-            Ask::Get | Ask::GetAtLeader | Ask::GetSerializable => {
-                let serializable = self == Ask::GetSerializable;
+            RequestKind::Get | RequestKind::GetAtLeader | RequestKind::GetSerializable => {
+                let serializable = self == RequestKind::GetSerializable;
                 let range = pb::RangeRequest { key, serializable, ..Default::default() };
                 ("/etcdserverpb.KV/Range", framed(&range))
             }
@@ -71,7 +71,7 @@ pub enum Pace {
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     pub clients: usize,
-    pub ask: Ask,
+    pub ask: RequestKind,
     pub pace: Pace,
     /// No call begins after this time, or after so many.
     pub time: Duration,
@@ -98,7 +98,7 @@ pub struct Clients {
 impl Clients {
     /// Clients and watchers share at most so many connections, which go to the members in turn.
     pub fn connect(load: Load, addresses: &[String], connections: usize) -> io::Result<Clients> {
-        let watchers = if let Ask::PutWatched(watchers) = load.ask { watchers } else { 0 };
+        let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
         let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it));
         let mut places = (0..connections).cycle();
@@ -165,18 +165,18 @@ impl Clients {
         for place in wait(&self.callers, until)? {
             for told in self.callers[place].receive()? {
                 match told {
-                    Told::Message { stream, .. } if self.waiting.contains_key(&(place, stream)) => {
-                    }
-                    Told::Message { stream, message, .. } => {
+                    ChannelEvent::Message { stream, .. }
+                        if self.waiting.contains_key(&(place, stream)) => {}
+                    ChannelEvent::Message { stream, message, .. } => {
                         let events = pb::WatchResponse::decode(message)?.events.len();
                         *self.events.entry((place, stream)).or_default() += events;
                     }
-                    Told::Ended { stream, .. } => {
+                    ChannelEvent::Ended { stream, .. } => {
                         let due = self.waiting.remove(&(place, stream));
                         let due = due.ok_or_else(|| io::Error::other("a watch has ended"))?;
                         self.answered.push_back((place, due));
                     }
-                    Told::Ready | Told::Leaving => {}
+                    ChannelEvent::Ready | ChannelEvent::Leaving => {}
                 }
             }
         }

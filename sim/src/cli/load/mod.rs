@@ -13,12 +13,12 @@ use detcd::shell::usage::{cpu_time, resident_bytes, thread_cpu_time};
 use detsim_reports::record::MemberName;
 use detsim_reports::servers::{self as report, Report, Round};
 
-use self::drive::{Ask, Clients, KEYS, Load, Pace, VALUE};
+use self::drive::{Clients, KEYS, Load, Pace, RequestKind, VALUE};
 use super::folder::{Folder, write};
 use super::library::shown;
 use super::worlds::named;
 use super::{Usage, time};
-use crate::world::process::{Leave, Links, ProcessWorld};
+use crate::world::process::{Links, ProcessWorld, Retention};
 use crate::world::{Launch, World};
 
 /// How long a cluster may take until it has a leader.
@@ -73,16 +73,17 @@ impl Servers {
     /// same time, so that only the first load leaves all with the same data: reads follow it.
     fn loads(&self) -> Vec<(String, Load)> {
         let (time, pace) = (self.time, Pace::Closed);
-        let usual = Load { clients: WRITERS, ask: Ask::Put, pace, time, calls_max: u64::MAX };
+        let usual =
+            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX };
         let fill = Load { time: Duration::MAX, calls_max: KEYS, ..usual };
         let mut loads = vec![(format!("put, {KEYS} new keys of {} B", VALUE.len()), fill)];
         let clients = || self.clients.iter().copied().map(usize::from);
         for (name, ask) in [
-            ("get", Ask::Get),
-            ("get, at the leader", Ask::GetAtLeader),
-            ("get, serializable", Ask::GetSerializable),
-            ("put", Ask::Put),
-            (&format!("put, seen by {WATCHERS} watchers"), Ask::PutWatched(WATCHERS)),
+            ("get", RequestKind::Get),
+            ("get, at the leader", RequestKind::GetAtLeader),
+            ("get, serializable", RequestKind::GetSerializable),
+            ("put", RequestKind::Put),
+            (&format!("put, seen by {WATCHERS} watchers"), RequestKind::PutWatched(WATCHERS)),
         ] {
             loads
                 .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
@@ -103,7 +104,7 @@ impl Cluster {
     fn start(program: &Path, members: u8) -> Result<Cluster, String> {
         let told = |error: crate::world::WorldError| error.to_string();
         let mut world =
-            ProcessWorld::new(&[program], Links::Direct, Leave::Nothing).map_err(told)?;
+            ProcessWorld::new(&[program], Links::Direct, Retention::Nothing).map_err(told)?;
         for place in 1..=members {
             world.add_member(&MemberName(format!("n{place}"))).map_err(told)?;
         }
@@ -139,7 +140,7 @@ impl Cluster {
     /// Puts it to a load.
     fn measure(&mut self, load: Load, connections: usize) -> std::io::Result<Round> {
         let addresses = match load.ask {
-            Ask::GetAtLeader => {
+            RequestKind::GetAtLeader => {
                 let leader = self.world.status(0).leader;
                 let place = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
                 &self.addresses[place..=place]

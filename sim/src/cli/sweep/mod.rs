@@ -14,7 +14,7 @@ use clap::Args;
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::summary;
-use detsim_reports::sweep::swarm::{self as report, Aim, Aims, Swept};
+use detsim_reports::sweep::swarm::{self as report, CoverageGoal, CoverageGoals, SeedResult};
 
 use self::state::{Head, State};
 use super::campaign::simulate;
@@ -22,11 +22,11 @@ use super::determinism::fresh;
 use super::folder::{self, Folder, write_junit};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, shown};
-use super::output::{Look, with_complaint};
+use super::output::{ColourArgs, with_complaint};
 use super::progress::{self, Goal, rough};
 use super::seeds::Seeds;
 use super::shard::Shard;
-use super::shrink::Afterwards;
+use super::shrink::AutoShrinkArgs;
 use super::{Usage, pool, time};
 use crate::language::Script;
 use crate::language::value::{Kind, Value, show_duration, show_percent};
@@ -81,7 +81,7 @@ pub struct Sweep {
     #[arg(long, conflicts_with = "json")]
     print: bool,
     #[command(flatten)]
-    afterwards: Afterwards,
+    afterwards: AutoShrinkArgs,
     #[command(flatten)]
     pub report: Report,
 }
@@ -93,7 +93,7 @@ pub struct Report {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    look: Look,
+    look: ColourArgs,
     /// Where everything goes: an empty folder. When not said, a new one below `reports/out/sweep`
     /// in the project, and `detsim-out/sweep` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -130,7 +130,7 @@ pub const TITLE: &str = "detsim sweep";
 
 /// What decides how a seed is run.
 #[derive(Clone, Copy, Debug)]
-struct Habits {
+struct SweepOptions {
     faults: Duration,
     /// Seeds of ten thousand that run twice.
     check_per_10k: u32,
@@ -142,23 +142,27 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
         print!("{}", swarm::draw(seed, command.faults).script);
         return Ok(0);
     }
-    let (keeper, interrupt) = carry_out(command)?;
-    let worst = report::worst(&keeper.runs);
-    let code = keeper.conclude(&command.report, (TITLE, ""), worst.exit_code());
-    if interrupt.has_come() {
+    let (recorder, interrupt) = execute(command)?;
+    let worst = report::worst(&recorder.runs);
+    let code = recorder.conclude(&command.report, (TITLE, ""), worst.exit_code());
+    if interrupt.is_requested() {
         eprintln!("interrupted: not all seeds were run; `--resume` goes on");
     }
     Ok(interrupt.code(code))
 }
 
 /// Runs the seeds, and makes small what failed.
-pub fn carry_out(command: &Sweep) -> Result<(Keeper, Interrupt), Usage> {
+pub fn execute(command: &Sweep) -> Result<(SweepRecorder, Interrupt), Usage> {
     if let Some(seeds) = command.seeds.filter(|seeds| command.shard.count(*seeds) == Some(0)) {
         return Err(Usage(format!("part {} of the seeds {seeds} has none", command.shard)));
     }
-    let habits = Habits { faults: command.faults, check_per_10k: command.check_determinism };
-    let head =
-        Head::new(show_duration(habits.faults), show_percent(habits.check_per_10k), command.shard);
+    let sweep_options =
+        SweepOptions { faults: command.faults, check_per_10k: command.check_determinism };
+    let head = Head::new(
+        show_duration(sweep_options.faults),
+        show_percent(sweep_options.check_per_10k),
+        command.shard,
+    );
     let (folder, (state, runs)) = match command.resume {
         true => {
             let folder = Folder::resume(command.report.out.as_deref(), "sweep")?;
@@ -172,31 +176,32 @@ pub fn carry_out(command: &Sweep) -> Result<(Keeper, Interrupt), Usage> {
         }
     };
     let interrupt = Interrupt::catch()?;
-    let mut keeper = Keeper { state, folder, runs, complaint: None, gaps: Vec::new() };
-    keeper.run(command, &habits, &interrupt);
-    let is_finished = !interrupt.has_come();
+    let mut recorder = SweepRecorder { state, folder, runs, complaint: None, gaps: Vec::new() };
+    recorder.run(command, &sweep_options, &interrupt);
+    let is_finished = !interrupt.is_requested();
     if !command.report.json {
-        let runs = keeper.runs.iter_mut().map(|run| &mut run.outline).collect();
-        command.afterwards.shrink(runs, &keeper.folder, pool::threads(command.jobs), &interrupt);
+        let runs = recorder.runs.iter_mut().map(|run| &mut run.outline).collect();
+        command.afterwards.shrink(runs, &recorder.folder, pool::threads(command.jobs), &interrupt);
     }
     // Whoever merges is to know what was made small.
-    let mut small = keeper.runs.iter().filter(|run| run.outline.small.is_some());
-    let kept = small.try_for_each(|run| keeper.state.add(run));
-    if let Err(error) = kept.and_then(|()| if is_finished { keeper.state.finish() } else { Ok(()) })
+    let mut small = recorder.runs.iter().filter(|run| run.outline.small.is_some());
+    let kept = small.try_for_each(|run| recorder.state.add(run));
+    if let Err(error) =
+        kept.and_then(|()| if is_finished { recorder.state.finish() } else { Ok(()) })
     {
-        keeper.complaint = Some(format!("{}: {error}", shown(keeper.state.path())));
+        recorder.complaint = Some(format!("{}: {error}", shown(recorder.state.path())));
     }
-    Ok((keeper, interrupt))
+    Ok((recorder, interrupt))
 }
 
 /// Draws and runs one seed. The record is there if somebody has to look at it.
-fn sweep_seed(seed: u64, habits: &Habits, program: &str) -> (Swept, RunRecord) {
-    let drawn = swarm::draw(seed, habits.faults);
+fn sweep_seed(seed: u64, sweep_options: &SweepOptions, program: &str) -> (SeedResult, RunRecord) {
+    let drawn = swarm::draw(seed, sweep_options.faults);
     let script = drawn.script.to_string();
     let scenario = loaded(drawn.script);
     let mut record = simulate(&scenario, seed);
     let mut stream = Streams::new(seed).stream("check-determinism");
-    let repeated = stream.chance_per_10k(habits.check_per_10k);
+    let repeated = stream.chance_per_10k(sweep_options.check_per_10k);
     if repeated {
         compare(&mut record, &scenario);
     }
@@ -204,7 +209,7 @@ fn sweep_seed(seed: u64, habits: &Habits, program: &str) -> (Swept, RunRecord) {
     outline.command = format!("{program} replay {NAME} --seed {seed}");
     let goals = goals::reached(&record).into_iter().map(str::to_owned).collect();
     let requests = requests::reached(&record);
-    (Swept { outline, features: drawn.features, goals, requests, repeated, script }, record)
+    (SeedResult { outline, features: drawn.features, goals, requests, repeated, script }, record)
 }
 
 /// A drawn scenario.
@@ -253,22 +258,22 @@ fn again(scenario: &Loaded, seed: u64) -> Result<String, String> {
 }
 
 /// Keeps what a sweep leaves behind.
-pub struct Keeper {
+pub struct SweepRecorder {
     state: State,
     /// Where its files are.
     pub folder: Folder,
     /// The seeds that are done.
-    pub runs: Vec<Swept>,
+    pub runs: Vec<SeedResult>,
     complaint: Option<String>,
     /// What is missing of the sweeps that were merged.
     gaps: Vec<String>,
 }
 
-impl Keeper {
+impl SweepRecorder {
     /// What several sweeps did of the same kind, each seed once, in a folder of its own.
-    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<Keeper, Usage> {
+    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
         let (state, runs, gaps) = State::merge(folders, &folder)?;
-        Ok(Keeper { state, folder, runs, complaint: None, gaps })
+        Ok(SweepRecorder { state, folder, runs, complaint: None, gaps })
     }
 
     /// What is missing, as a run that the harness could not do.
@@ -281,7 +286,7 @@ impl Keeper {
         })
     }
 
-    fn run(&mut self, command: &Sweep, habits: &Habits, interrupt: &Interrupt) {
+    fn run(&mut self, command: &Sweep, sweep_options: &SweepOptions, interrupt: &Interrupt) {
         let seeds = command.seeds.unwrap_or(Seeds { first: 1, last: None });
         let budget = match (command.budget, seeds.last) {
             (None, None) => Some(BUDGET),
@@ -300,7 +305,7 @@ impl Keeper {
         eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
         let program = super::output::program();
         let work = |seed| {
-            let (swept, record) = sweep_seed(seed, habits, &program);
+            let (swept, record) = sweep_seed(seed, sweep_options, &program);
             let wanted = swept.outline.has_failed() || command.report.json;
             (swept, wanted.then(|| Box::new(record)))
         };
@@ -313,7 +318,7 @@ impl Keeper {
     }
 
     /// A seed is done.
-    fn finished(&mut self, mut swept: Swept, record: Option<&RunRecord>, command: &Sweep) {
+    fn finished(&mut self, mut swept: SeedResult, record: Option<&RunRecord>, command: &Sweep) {
         if let (true, Some(record)) = (swept.outline.has_failed(), record)
             && let Err(error) = self.keep(&mut swept, record, command.faults)
         {
@@ -334,7 +339,7 @@ impl Keeper {
     /// Keeps a run that failed, and the scenario that it drew.
     fn keep(
         &mut self,
-        swept: &mut Swept,
+        swept: &mut SeedResult,
         record: &RunRecord,
         faults: Duration,
     ) -> std::io::Result<()> {
@@ -351,11 +356,12 @@ impl Keeper {
     /// Says what came of it, on a page with this title and more sections; the exit code, which is
     /// another than it was to be only where reports or parts are missing.
     pub fn conclude(mut self, command: &Report, (title, last): (&str, &str), code: u8) -> u8 {
-        let goals = goals::GOALS.iter().map(|it| Aim { name: it.name, meaning: it.meaning });
-        let aims = Aims { goals: goals.collect(), asked: requests::table() };
+        let goals =
+            goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+        let coverage = CoverageGoals { goals: goals.collect(), asked: requests::table() };
         let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
         let page = self.folder.path().join("index.html");
-        let json = report::json(&self.runs, &aims);
+        let json = report::json(&self.runs, &coverage);
         let (mut title, mut code, mut cases) = (title.to_owned(), code, outlines.clone());
         if let Some(gap) = self.gap() {
             eprintln!("{}", gap.explanation);
@@ -363,7 +369,7 @@ impl Keeper {
             code = if code == 0 { gap.verdict.exit_code() } else { code };
             cases.push(gap);
         }
-        let written = folder::write(&page, report::page(&title, &self.runs, &aims, last))
+        let written = folder::write(&page, report::page(&title, &self.runs, &coverage, last))
             .and_then(|()| folder::write(&self.folder.path().join("sweep.json"), &json))
             .and_then(|()| command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &cases)));
         if let Err(error) = written {
@@ -375,7 +381,7 @@ impl Keeper {
             return code;
         }
         print!("{}", summary::table(&outlines, command.look.colours()));
-        print!("{}", report::summary(&self.runs, &aims));
+        print!("{}", report::summary(&self.runs, &coverage));
         let failures = summary::failures(&outlines, &shown(self.folder.path()));
         match failures.is_empty() {
             true => println!("\n{}", shown(&page)),

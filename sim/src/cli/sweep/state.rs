@@ -7,7 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use detsim_reports::sweep::swarm::Swept;
+use detsim_reports::sweep::swarm::SeedResult;
 use serde::{Deserialize, Serialize};
 
 use super::super::folder::Folder;
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// Goes on where a sweep of the same kind ended; tells what it has done.
-    pub fn resume(folder: &Path, head: &Head) -> Result<(State, Vec<Swept>), Usage> {
+    pub fn resume(folder: &Path, head: &Head) -> Result<(State, Vec<SeedResult>), Usage> {
         let path = folder.join(NAME);
         let Done { head: then, runs: done, end, .. } =
             read(&path).map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
@@ -102,10 +102,10 @@ impl State {
     pub fn merge(
         folders: &[PathBuf],
         into: &Folder,
-    ) -> Result<(State, Vec<Swept>, Vec<String>), Usage> {
+    ) -> Result<(State, Vec<SeedResult>, Vec<String>), Usage> {
         let (mut parts, mut gaps) = (Vec::new(), Vec::new());
         let mut head: Option<Head> = None;
-        let mut runs: BTreeMap<u64, Swept> = BTreeMap::new();
+        let mut runs: BTreeMap<u64, SeedResult> = BTreeMap::new();
         for folder in folders {
             let path = folder.join(NAME);
             if !path.is_file() {
@@ -125,7 +125,7 @@ impl State {
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
         let mut state = State::begin(into, &head)?;
-        let runs: Vec<Swept> = runs.into_values().collect();
+        let runs: Vec<SeedResult> = runs.into_values().collect();
         for run in &runs {
             state.add(run).map_err(|error| broken(&state.path, &error))?;
         }
@@ -142,7 +142,7 @@ impl State {
     }
 
     /// A seed is done.
-    pub fn add(&mut self, swept: &Swept) -> io::Result<()> {
+    pub fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
         self.file.write_all(line(swept)?.as_bytes())
     }
 
@@ -155,7 +155,7 @@ impl State {
 /// What a sweep's file holds.
 struct Done {
     head: Head,
-    runs: Vec<Swept>,
+    runs: Vec<SeedResult>,
     /// Where the last whole line about a seed ends.
     end: usize,
     is_finished: bool,
@@ -170,7 +170,7 @@ fn read(path: &Path) -> Result<Done, Usage> {
     let (mut runs, mut end) = (BTreeMap::new(), first.len());
     for line in lines {
         // A line that is torn ends what can be relied on.
-        let Ok(swept) = serde_json::from_str::<Swept>(line) else { break };
+        let Ok(swept) = serde_json::from_str::<SeedResult>(line) else { break };
         runs.insert(swept.outline.seed, swept);
         end += line.len();
     }
@@ -198,7 +198,7 @@ mod tests {
         Head::new("60s".to_owned(), "0%".to_owned(), Shard::ALL)
     }
 
-    fn swept(seed: u64) -> Swept {
+    fn swept(seed: u64) -> SeedResult {
         super::super::sweep_seed(seed, &super::super::tests::brief(), "detsim").0
     }
 

@@ -3,8 +3,8 @@
 use super::*;
 
 /// Runs that are over soon.
-pub fn brief() -> Habits {
-    Habits { faults: Duration::from_secs(1), check_per_10k: 0 }
+pub fn brief() -> SweepOptions {
+    SweepOptions { faults: Duration::from_secs(1), check_per_10k: 0 }
 }
 
 fn command(arguments: &[&str]) -> Sweep {
@@ -42,11 +42,11 @@ fn a_sweep_that_is_resumed_does_what_is_left_and_comes_to_the_same() {
         let text = std::fs::read_to_string(out.join("sweep.jsonl")).expect("it is there");
         let text = text.strip_suffix("{\"finished\":true}\n").expect("it came to its end");
         let lines = text.lines().skip(1).map(|line| {
-            let mut swept: Swept = serde_json::from_str(line).expect("a whole line");
+            let mut swept: SeedResult = serde_json::from_str(line).expect("a whole line");
             swept.outline.cpu_ns = 0;
             swept
         });
-        lines.collect::<Vec<Swept>>()
+        lines.collect::<Vec<SeedResult>>()
     };
     let (parts, whole) = (folder("parts"), folder("whole"));
     let first = sweep_into(&parts, "1..2", &[]).unwrap();
@@ -56,8 +56,11 @@ fn a_sweep_that_is_resumed_does_what_is_left_and_comes_to_the_same() {
     assert_eq!(resumed[..2], kept);
     assert_eq!(sweep_into(&whole, "1..4", &[]).unwrap(), both);
     assert!(first == 0 || both > 0);
-    let page =
-        |swept: &Swept| Outline { page: None, command: String::new(), ..swept.outline.clone() };
+    let page = |swept: &SeedResult| Outline {
+        page: None,
+        command: String::new(),
+        ..swept.outline.clone()
+    };
     let at_once: Vec<Outline> = lines(&whole).iter().map(page).collect();
     assert_eq!(resumed.iter().map(page).collect::<Vec<Outline>>(), at_once);
     let refused = sweep_into(&parts, "1..4", &["--resume", "--check-determinism"]).unwrap_err();

@@ -43,11 +43,11 @@ pub(super) struct Done {
     /// When that was, in nanoseconds.
     pub times: (u64, u64),
     pub asked: Edn,
-    pub told: Told,
+    pub told: Completion,
 }
 
 /// How an operation ended.
-pub(super) enum Told {
+pub(super) enum Completion {
     Ok(Edn),
     Fail,
     Info,
@@ -94,9 +94,9 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
             continue;
         }
         let told = match event.kind.as_str() {
-            "ok" => Told::Ok(event.value.clone()),
-            "fail" => Told::Fail,
-            _ => Told::Info,
+            "ok" => Completion::Ok(event.value.clone()),
+            "fail" => Completion::Fail,
+            _ => Completion::Info,
         };
         let begun = match open.remove(&process) {
             Some(begun) if begun.event.function != event.function => {
@@ -113,17 +113,18 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
         done.push(begun.end(process, told, (at, time)));
     }
     // What never ended may have taken effect.
-    let left =
-        open.into_iter().map(|(process, begun)| begun.end(process, Told::Info, (0, u64::MAX)));
+    let left = open
+        .into_iter()
+        .map(|(process, begun)| begun.end(process, Completion::Info, (0, u64::MAX)));
     done.extend(left);
     done.sort_by_key(|done| done.invoked);
     Ok(done)
 }
 
 impl Open {
-    fn end(self, process: u32, told: Told, (at, time): (u64, u64)) -> Done {
+    fn end(self, process: u32, told: Completion, (at, time): (u64, u64)) -> Done {
         let Event { line, function, key, value, .. } = self.event;
-        let is_over = !matches!(told, Told::Info);
+        let is_over = !matches!(told, Completion::Info);
         Done {
             process,
             function,

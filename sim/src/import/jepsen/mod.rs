@@ -21,7 +21,7 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use self::events::{Done, Event, Process, Told};
+use self::events::{Completion, Done, Event, Process};
 use super::edn::{Edn, Reader};
 use super::{ImportError, Imported, Part};
 use crate::objects::{End, Operation};
@@ -137,9 +137,9 @@ impl Done {
             returned: self.returned,
             times: self.times,
             end: match self.told {
-                Told::Ok(_) => End::Done,
-                Told::Fail => End::Failed,
-                Told::Info => End::Unknown,
+                Completion::Ok(_) => End::Done,
+                Completion::Fail => End::Failed,
+                Completion::Info => End::Unknown,
             },
         }
     }
@@ -147,7 +147,7 @@ impl Done {
     /// What it says of its value: what it was told if it was answered, else what it asked.
     fn value(&self) -> &Edn {
         match &self.told {
-            Told::Ok(value) => value,
+            Completion::Ok(value) => value,
             _ => &self.asked,
         }
     }

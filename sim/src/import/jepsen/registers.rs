@@ -6,7 +6,7 @@
 use super::super::by_key;
 use super::super::edn::Edn;
 use super::{Done, Part, Wrong};
-use crate::objects::{Access, Deeds, Touch};
+use crate::objects::{Access, CellAccess, Effects};
 
 /// What registers hold before they are written.
 const EMPTY: &str = "nil";
@@ -20,10 +20,10 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
         let (key, value) = keyed(done, done.value()).map_err(|what| (done.line, what))?;
         let (version, access) = access(&done.function, &value).map_err(|what| (done.line, what))?;
         let text = format!("{} {value}", done.function);
-        Ok((key.clone(), done.operation(text), vec![Touch { key, access, version }]))
+        Ok((key.clone(), done.operation(text), vec![CellAccess { key, access, version }]))
     });
     Ok(by_key(touches.collect::<Result<_, Wrong>>()?, |touches| {
-        Deeds::States(EMPTY.to_owned(), touches)
+        Effects::States(EMPTY.to_owned(), touches)
     }))
 }
 
@@ -42,10 +42,10 @@ pub(super) fn texts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
             _ => Access::Append(content(&done.asked)),
         };
         let text = format!("{} {}", done.function, done.value());
-        Ok((key.clone(), done.operation(text), vec![Touch { key, access, version: None }]))
+        Ok((key.clone(), done.operation(text), vec![CellAccess { key, access, version: None }]))
     });
     Ok(by_key(touches.collect::<Result<_, Wrong>>()?, |touches| {
-        Deeds::States(String::new(), touches)
+        Effects::States(String::new(), touches)
     }))
 }
 

@@ -2,8 +2,8 @@
 
 use super::super::by_key;
 use super::super::edn::Edn;
-use super::{Done, Part, Told, Wrong};
-use crate::objects::{Deeds, Growth, Shape};
+use super::{Completion, Done, Part, Wrong};
+use crate::objects::{Effects, Growth, Shape};
 
 /// The only set of a history without keys.
 const SET: &str = "set";
@@ -21,7 +21,7 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
         };
         let growth = match done.function.as_str() {
             "add" => vec![Growth::Add(set.clone(), value.to_string())],
-            "read" if !matches!(done.told, Told::Ok(_)) => Vec::new(),
+            "read" if !matches!(done.told, Completion::Ok(_)) => Vec::new(),
             "read" => vec![Growth::Read(set.clone(), elements(value).map_err(wrong)?)],
             other => return Err(wrong(format!("`:{other}` is not a set operation"))),
         };
@@ -29,7 +29,7 @@ pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
         Ok((set, done.operation(text), growth))
     });
     Ok(by_key(growths.collect::<Result<_, Wrong>>()?, |growths| {
-        Deeds::Growing(Shape::Sets, growths)
+        Effects::Growing(Shape::Sets, growths)
     }))
 }
 

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use super::super::Evidence;
 use super::super::edn::Edn;
-use super::{Done, Part, Told, Wrong};
-use crate::objects::{Access, Deeds, Growth, History, Shape, Touch};
+use super::{Completion, Done, Part, Wrong};
+use crate::objects::{Access, CellAccess, Effects, Growth, History, Shape};
 
 /// What a register holds before it is written.
 const EMPTY: &str = "nil";
@@ -60,7 +60,7 @@ pub(super) fn part(done: &[Done]) -> Result<Option<Part>, Wrong> {
             appends += usize::from(step.kind == Kind::Append);
             writes += usize::from(step.kind == Kind::Write);
             if step.kind == Kind::Append
-                && !matches!(done.told, Told::Fail)
+                && !matches!(done.told, Completion::Fail)
                 && !elements.insert((step.key.to_string(), step.value.to_string()))
             {
                 let what = format!("{} is appended to {} twice", step.value, step.key);
@@ -74,20 +74,20 @@ pub(super) fn part(done: &[Done]) -> Result<Option<Part>, Wrong> {
         return Err((done[0].line, what.to_owned()));
     }
     let lines = done.iter().zip(&all);
-    let deeds = match writes {
+    let effects = match writes {
         // Reads of lists alone show lists.
         0 if appends > 0 || shows_lists(&all) => {
             let growths =
                 lines.map(|(done, steps)| steps.iter().map(|step| growth(done, step)).collect());
-            Deeds::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
+            Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
         }
-        _ => Deeds::States(
+        _ => Effects::States(
             EMPTY.to_owned(),
             all.iter().map(|it| it.iter().map(touch).collect()).collect(),
         ),
     };
     let operations = done.iter().map(|done| done.operation(done.value().to_string())).collect();
-    let evidence = Evidence::Told(History { operations, deeds });
+    let evidence = Evidence::Told(History { operations, effects });
     Ok(Some(Part { of: String::new(), evidence }))
 }
 
@@ -99,7 +99,7 @@ fn shows_lists(all: &[Vec<Step<'_>>]) -> bool {
 fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
     let wrong = |what: String| (done.line, what);
     let asked = read(&done.asked).map_err(wrong)?;
-    let Told::Ok(told) = &done.told else { return Ok(asked) };
+    let Completion::Ok(told) = &done.told else { return Ok(asked) };
     let told = read(told).map_err(wrong)?;
     let is_same =
         |(asked, told): (&Step<'_>, &Step<'_>)| (asked.kind, asked.key) == (told.kind, told.key);
@@ -139,8 +139,8 @@ fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
     })
 }
 
-fn touch(step: &Step<'_>) -> Touch {
+fn touch(step: &Step<'_>) -> CellAccess {
     let value = step.value.to_string();
     let access = if step.kind == Kind::Read { Access::Read(value) } else { Access::Write(value) };
-    Touch { key: step.key.to_string(), access, version: None }
+    CellAccess { key: step.key.to_string(), access, version: None }
 }

@@ -5,7 +5,7 @@ use super::super::value::{Kind, Parameter, Value, meant, parameter, words};
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
 use crate::disk::{Harm, Missing, OperationTime};
-use crate::fault::{ClockFault, DiskFault, MessageClass, Occasion, Side, Trap};
+use crate::fault::{ClockFault, CrashTrigger, DiskFault, MessageClass, Side, Trap};
 
 /// The words that begin an action.
 pub const WORDS: [&str; 16] = [
@@ -93,17 +93,17 @@ pub const DISK_FAULTS: [(&str, DiskFault); 27] = [
 ];
 
 /// What a process does that it can be killed at, by their words.
-pub const OCCASIONS: [(&str, Occasion); 10] = [
-    ("write", Occasion::Write),
-    ("sync", Occasion::Sync),
-    ("name", Occasion::Name),
-    ("disk", Occasion::Disk),
-    ("message", Occasion::Send(MessageClass::All)),
-    ("heartbeats", Occasion::Send(MessageClass::Heartbeats)),
-    ("appends", Occasion::Send(MessageClass::Appends)),
-    ("votes", Occasion::Send(MessageClass::Votes)),
-    ("read-index", Occasion::Send(MessageClass::ReadIndex)),
-    ("snapshots", Occasion::Send(MessageClass::Snapshots)),
+pub const OCCASIONS: [(&str, CrashTrigger); 10] = [
+    ("write", CrashTrigger::Write),
+    ("sync", CrashTrigger::Sync),
+    ("name", CrashTrigger::Name),
+    ("disk", CrashTrigger::Disk),
+    ("message", CrashTrigger::Send(MessageClass::All)),
+    ("heartbeats", CrashTrigger::Send(MessageClass::Heartbeats)),
+    ("appends", CrashTrigger::Send(MessageClass::Appends)),
+    ("votes", CrashTrigger::Send(MessageClass::Votes)),
+    ("read-index", CrashTrigger::Send(MessageClass::ReadIndex)),
+    ("snapshots", CrashTrigger::Send(MessageClass::Snapshots)),
 ];
 
 /// The words of `OCCASIONS`.

@@ -20,7 +20,7 @@ use super::flags;
 use super::lexer::{self, TokenKind};
 use super::statements::{WORDS, elsewhere};
 use super::value::{Entry, Kind, Parameter, meant, words};
-use crate::seed::Chance;
+use crate::seed::RandomSource;
 use cursor::{Cursor, Parsed};
 
 /// Words that may follow a member's name, and so cannot be one.
@@ -483,7 +483,7 @@ const WITHIN: Parameter =
 /// Kinds of chance.
 const OF: Parameter = Parameter {
     name: "of",
-    kind: Kind::Words(&words(&Chance::ALL)),
+    kind: Kind::Words(&words(&RandomSource::ALL)),
     default: "",
     meaning: "the sources of randomness to reseed",
 };
@@ -493,7 +493,8 @@ fn branch(cursor: &mut Cursor) -> Parsed<Branch> {
     cursor.must_take("draw")?;
     let number = number(cursor)?;
     let settings = cursor.settings(&[OF])?;
-    let of = settings.words("of").iter().filter_map(|word| meant(&Chance::ALL, word)).collect();
+    let of =
+        settings.words("of").iter().filter_map(|word| meant(&RandomSource::ALL, word)).collect();
     Ok(Branch { at, number, of })
 }
 

@@ -51,8 +51,8 @@ fn operations(rng: &mut Stream, count: usize) -> Vec<Operation> {
 /// Compares both on many histories, of which some must be good and some bad.
 fn agree(
     name: &str,
-    draw: impl Fn(&mut Stream, &[Operation]) -> Deeds,
-    step: impl Fn(&Deeds, &[Operation], &mut Contents, usize) -> bool,
+    draw: impl Fn(&mut Stream, &[Operation]) -> Effects,
+    step: impl Fn(&Effects, &[Operation], &mut Contents, usize) -> bool,
 ) {
     let mut kept = 0;
     const SEEDS: u64 = 4_000;
@@ -60,10 +60,10 @@ fn agree(
         let mut rng = Streams::new(seed).stream(name);
         let count = rng.within(2..=7) as usize;
         let operations = operations(&mut rng, count);
-        let deeds = draw(&mut rng, &operations);
-        let in_order = |held: &mut Contents, place| step(&deeds, &operations, held, place);
+        let effects = draw(&mut rng, &operations);
+        let in_order = |held: &mut Contents, place| step(&effects, &operations, held, place);
         let expected = has_order(&operations, &in_order, &Contents::new(), 0);
-        let history = History { operations: operations.clone(), deeds: deeds.clone() };
+        let history = History { operations: operations.clone(), effects: effects.clone() };
         let judgement = judge(&history, 1_000_000);
         assert_eq!(
             judgement == Judgement::Kept,
@@ -75,8 +75,8 @@ fn agree(
     assert!(kept > SEEDS / 20 && kept < SEEDS * 19 / 20, "{name}: {kept} of {SEEDS} are good");
 }
 
-fn touch(deeds: &Deeds, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
-    let Deeds::States(initial, touches) = deeds else { panic!("they are of registers") };
+fn touch(effects: &Effects, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
+    let Effects::States(initial, touches) = effects else { panic!("they are of registers") };
     let is_told = operations[place].end == End::Done;
     touches[place].iter().all(|touch| {
         let held = held.entry(touch.key.clone()).or_insert_with(|| vec![initial.clone()]);
@@ -111,8 +111,8 @@ fn value(rng: &mut Stream) -> String {
     ["a", "b", "c"][rng.below(3) as usize].to_owned()
 }
 
-fn on(key: &str, access: Access) -> Touch {
-    Touch { key: key.to_owned(), access, version: None }
+fn on(key: &str, access: Access) -> CellAccess {
+    CellAccess { key: key.to_owned(), access, version: None }
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn registers_are_judged_as_by_trying_every_order() {
             _ => Access::Swap(value(rng), value(rng)),
         };
         let touches = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
-        Deeds::States("a".to_owned(), touches)
+        Effects::States("a".to_owned(), touches)
     };
     agree("registers", draw, touch);
 }
@@ -143,10 +143,10 @@ fn versions_are_judged_as_by_trying_every_order() {
                 Access::Write(_) => rng.within(1..=2),
                 _ => rng.below(3),
             });
-            vec![Touch { key: "x".to_owned(), access, version }]
+            vec![CellAccess { key: "x".to_owned(), access, version }]
         };
         let touches = operations.iter().map(touch).collect();
-        Deeds::States("a".to_owned(), touches)
+        Effects::States("a".to_owned(), touches)
     };
     agree("versions", draw, touch);
 }
@@ -160,7 +160,7 @@ fn texts_are_judged_as_by_trying_every_order() {
             _ => Access::Append(value(rng)),
         };
         let touches = operations.iter().map(access).map(|access| vec![on("x", access)]).collect();
-        Deeds::States(String::new(), touches)
+        Effects::States(String::new(), touches)
     };
     agree("texts", draw, touch);
 }
@@ -174,13 +174,13 @@ fn transactions_of_registers_are_judged_as_by_trying_every_order() {
             on(key, if is_read { Access::Read(value(rng)) } else { Access::Write(value(rng)) })
         };
         let steps = |_: &Operation| (0..rng.within(1..=3)).map(|_| step(rng)).collect();
-        Deeds::States("a".to_owned(), operations.iter().map(steps).collect())
+        Effects::States("a".to_owned(), operations.iter().map(steps).collect())
     };
     agree("transactions", draw, touch);
 }
 
-fn grow(deeds: &Deeds, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
-    let Deeds::Growing(shape, growths) = deeds else { panic!("they grow") };
+fn grow(effects: &Effects, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
+    let Effects::Growing(shape, growths) = effects else { panic!("they grow") };
     growths[place].iter().all(|growth| match growth {
         Growth::Add(key, element) => {
             let held = held.entry(key.clone()).or_default();
@@ -217,7 +217,7 @@ fn lists_are_judged_as_by_trying_every_order() {
             Growth::Read(key, found)
         };
         let steps = |_: &Operation| (0..rng.within(1..=2)).map(|_| step(rng)).collect();
-        Deeds::Growing(Shape::Lists, operations.iter().map(steps).collect())
+        Effects::Growing(Shape::Lists, operations.iter().map(steps).collect())
     };
     agree("lists", draw, grow);
 }
@@ -235,7 +235,7 @@ fn sets_are_judged_as_by_trying_every_order() {
                 }
             }]
         };
-        Deeds::Growing(Shape::Sets, operations.iter().map(step).collect())
+        Effects::Growing(Shape::Sets, operations.iter().map(step).collect())
     };
     agree("sets", draw, grow);
 }

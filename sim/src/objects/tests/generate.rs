@@ -2,7 +2,7 @@
 //! some moment of its interval. One in twenty is never answered, and takes effect late or not at
 //! all.
 
-use crate::objects::{Access, Deeds, End, History, Operation, Touch};
+use crate::objects::{Access, CellAccess, Effects, End, History, Operation};
 use crate::seed::{Draw, Stream, Streams};
 
 const CLIENTS: u64 = 10;
@@ -66,9 +66,9 @@ pub fn register(seed: u64, count: usize, values: Option<u64>) -> History {
             }
         };
     }
-    let touch = |access| vec![Touch { key: "register".to_owned(), access, version: None }];
+    let touch = |access| vec![CellAccess { key: "register".to_owned(), access, version: None }];
     let touches = register.accesses.into_iter().map(touch).collect();
-    History { operations: register.operations, deeds: Deeds::States("nil".to_owned(), touches) }
+    History { operations: register.operations, effects: Effects::States("nil".to_owned(), touches) }
 }
 
 impl Register {
@@ -120,7 +120,7 @@ impl Register {
 
 /// Near the end, a read finds what another one found long before.
 pub fn read_from_the_past(history: &mut History) {
-    let Deeds::States(_, touches) = &mut history.deeds else { panic!("it is of a register") };
+    let Effects::States(_, touches) = &mut history.effects else { panic!("it is of a register") };
     let is_read = |place: &usize| {
         matches!(touches[*place][0].access, Access::Read(_))
             && history.operations[*place].end == End::Done

@@ -10,7 +10,7 @@ use detsim_reports::record::{
 
 /// A member led in a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reign {
+pub struct Leadership {
     /// Its place.
     pub member: usize,
     /// The term.
@@ -21,7 +21,7 @@ pub struct Reign {
     pub until: Time,
 }
 
-impl Reign {
+impl Leadership {
     /// Whether it thought so at this time.
     pub fn holds(&self, at: Time) -> bool {
         self.from <= at && at < self.until
@@ -33,7 +33,7 @@ pub struct Evidence<'a> {
     /// The record.
     pub run: &'a RunRecord,
     /// In the order of their beginnings.
-    pub reigns: Vec<Reign>,
+    pub leaderships: Vec<Leadership>,
     /// Who stood for election, by cluster and term.
     pub candidates: BTreeMap<(u64, u64), BTreeSet<u64>>,
     won: BTreeSet<(u64, u64)>,
@@ -58,7 +58,7 @@ impl<'a> Evidence<'a> {
         let faults = |kind| lasting.iter().filter(|it| it.fault.kind == kind).copied().collect();
         Evidence {
             run,
-            reigns: reigns(run),
+            leaderships: leaderships(run),
             candidates,
             won: leads.map(|state| (state.cluster, state.term)).collect(),
             cuts: faults(FaultKind::Cut),
@@ -153,9 +153,9 @@ fn pairs<T>(all: &[T], whose: fn(&T) -> usize) -> impl Iterator<Item = (&T, &T)>
     all.iter().filter_map(move |item| Some((last.insert(whose(item), item)?, item)))
 }
 
-fn reigns(run: &RunRecord) -> Vec<Reign> {
-    let mut open: BTreeMap<usize, Reign> = BTreeMap::new();
-    let mut reigns = Vec::new();
+fn leaderships(run: &RunRecord) -> Vec<Leadership> {
+    let mut open: BTreeMap<usize, Leadership> = BTreeMap::new();
+    let mut leaderships = Vec::new();
     for state in &run.internals.raft {
         let leads = state.role == RaftRole::Leader;
         let goes_on = open.get(&state.member).is_some_and(|it| leads && it.term == state.term);
@@ -163,22 +163,23 @@ fn reigns(run: &RunRecord) -> Vec<Reign> {
             continue;
         }
         if let Some(ended) = open.remove(&state.member) {
-            reigns.push(Reign { until: state.at, ..ended });
+            leaderships.push(Leadership { until: state.at, ..ended });
         }
         if leads {
             let (member, term) = (state.member, state.term);
-            open.insert(member, Reign { member, term, from: state.at, until: Time::NEVER });
+            open.insert(member, Leadership { member, term, from: state.at, until: Time::NEVER });
         }
     }
     // A process that ended led no longer, though no state says so.
-    reigns.extend(open.into_values());
+    leaderships.extend(open.into_values());
     let ends: Vec<(Time, usize)> = downs(run).collect();
-    for reign in &mut reigns {
-        let down = ends.iter().find(|(at, member)| *member == reign.member && *at > reign.from);
-        reign.until = down.map_or(reign.until, |(at, _)| reign.until.min(*at));
+    for leadership in &mut leaderships {
+        let down =
+            ends.iter().find(|(at, member)| *member == leadership.member && *at > leadership.from);
+        leadership.until = down.map_or(leadership.until, |(at, _)| leadership.until.min(*at));
     }
-    reigns.sort_by_key(|reign| (reign.from, reign.term));
-    reigns
+    leaderships.sort_by_key(|leadership| (leadership.from, leadership.term));
+    leaderships
 }
 
 /// When which member's process ended.

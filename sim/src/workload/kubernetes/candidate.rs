@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Call, KeyValue, Outcome, Time};
 
-use super::requests::{self, Wrote};
-use crate::workload::author::Author;
+use super::requests::{self, WriteOutcome};
+use crate::workload::generator::ValueGenerator;
 
 /// How long a record is good for.
 const GOOD_FOR: Duration = Duration::from_secs(3);
@@ -17,7 +17,7 @@ pub(super) const EVERY: (Duration, Duration) =
 
 /// A slot that wants to lead.
 pub(super) struct Candidate {
-    author: Author,
+    generator: ValueGenerator,
     record: Blob,
     /// What it wrote last.
     own: Option<Blob>,
@@ -31,7 +31,7 @@ impl Candidate {
     /// One of those who share the record of this prefix.
     pub fn new(prefix: &str, slot: usize) -> Candidate {
         Candidate {
-            author: Author::new(prefix, slot),
+            generator: ValueGenerator::new(prefix, slot),
             record: Blob::text(&format!("{prefix}leases/manager")),
             own: None,
             writes: None,
@@ -59,7 +59,7 @@ impl Candidate {
     }
 
     fn next_value(&mut self) -> Blob {
-        let value = self.author.value(0);
+        let value = self.generator.value(0);
         self.writes = Some(value.clone());
         value
     }
@@ -68,13 +68,13 @@ impl Candidate {
     pub fn completed(&mut self, outcome: &Outcome, now: Time) {
         let found = match self.writes.take() {
             Some(value) => match requests::wrote(outcome) {
-                Wrote::Done(mod_revision) => {
+                WriteOutcome::Done(mod_revision) => {
                     self.own = Some(value.clone());
                     Some(Some(KeyValue { value, mod_revision, ..KeyValue::default() }))
                 }
-                Wrote::Conflict(found, _) => found.map(Some),
+                WriteOutcome::Conflict(found, _) => found.map(Some),
                 // It may have been written, so that what is there must be read.
-                Wrote::Lost => {
+                WriteOutcome::Lost => {
                     (self.own, self.seen) = (Some(value), None);
                     None
                 }

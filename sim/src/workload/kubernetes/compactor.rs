@@ -3,7 +3,7 @@
 
 use detsim_reports::record::{Blob, Call, Outcome};
 
-use super::requests::{self, Wrote};
+use super::requests::{self, WriteOutcome};
 
 /// A slot that compacts.
 #[derive(Debug)]
@@ -38,16 +38,16 @@ impl Compactor {
             return false;
         }
         match requests::wrote(outcome) {
-            Wrote::Done(revision) => {
+            WriteOutcome::Done(revision) => {
                 self.version += 1;
                 self.due = Some(self.seen).filter(|seen| *seen > 0);
                 self.seen = revision;
             }
-            Wrote::Conflict(found, revision) => {
+            WriteOutcome::Conflict(found, revision) => {
                 self.version = found.map_or(0, |kv| kv.version);
                 self.seen = revision;
             }
-            Wrote::Lost => {}
+            WriteOutcome::Lost => {}
         }
         self.due.is_some()
     }

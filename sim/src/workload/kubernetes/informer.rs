@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Body, Call, Outcome, Watch, WatchMessage};
 
-use super::Habits;
+use super::KubernetesConfig;
 use super::requests;
 use crate::model::Refusal;
 use crate::seed::{Draw, Stream};
-use crate::workload::author::prefix_end;
+use crate::workload::generator::prefix_end;
 
 /// How often it asks for progress, where it does.
 const PROGRESS_MS: u64 = 300;
@@ -54,11 +54,11 @@ impl Informer {
     }
 
     /// What it asks for next.
-    pub fn call(&mut self, habits: &Habits, stream: &mut Stream) -> Call {
+    pub fn call(&mut self, config: &KubernetesConfig, stream: &mut Stream) -> Call {
         match &self.stage {
             Stage::List(after) => {
                 let after = after.as_ref().map(|(last, revision)| (last, *revision));
-                let limit = if self.lists_whole { 0 } else { habits.page };
+                let limit = if self.lists_whole { 0 } else { config.page };
                 requests::page(&self.resource, limit, after)
             }
             Stage::Watch(revision) => {
@@ -130,13 +130,18 @@ mod tests {
 
     #[test]
     fn a_list_that_was_compacted_between_its_pages_is_asked_for_in_one_piece() {
-        let habits =
-            Habits { prefix: "/".to_owned(), resources: 1, objects: 9, page: 2, ttl_s: (1, 1) };
+        let config = KubernetesConfig {
+            prefix: "/".to_owned(),
+            resources: 1,
+            objects: 9,
+            page: 2,
+            ttl_s: (1, 1),
+        };
         let mut stream = crate::seed::Streams::new(1).stream("informer");
         let mut informer = Informer::new("/r0/");
         informer.stage = Stage::List(Some((Blob::text("/r0/3"), 7)));
         let limits = |informer: &mut Informer, stream: &mut Stream| {
-            let Call::Range(range) = informer.call(&habits, stream) else { panic!("it lists") };
+            let Call::Range(range) = informer.call(&config, stream) else { panic!("it lists") };
             (range.limit, range.revision)
         };
         assert_eq!(limits(&mut informer, &mut stream), (2, 7));

@@ -106,7 +106,7 @@ pub const ENTRY: Entry = Entry {
 
 /// What all have in common.
 #[derive(Clone, Debug)]
-struct Habits {
+struct KubernetesConfig {
     prefix: String,
     resources: u64,
     objects: u64,
@@ -114,7 +114,7 @@ struct Habits {
     ttl_s: (u64, u64),
 }
 
-impl Habits {
+impl KubernetesConfig {
     /// The prefix of a resource's objects.
     fn resource(&self, number: u64) -> String {
         format!("{}r{number}/", self.prefix)
@@ -123,7 +123,7 @@ impl Habits {
 
 /// The workload. Slots are the writers, then the informers, the compactors and the candidates.
 pub struct Kubernetes {
-    habits: Habits,
+    config: KubernetesConfig,
     pace: Pace,
     open: (Duration, Duration),
     compact: (Duration, Duration),
@@ -148,7 +148,7 @@ impl Kubernetes {
         let span = |name| settings.span(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let ttl = span("ttl");
-        let habits = Habits {
+        let config = KubernetesConfig {
             prefix: prefix.to_owned(),
             resources: number("resources").max(1),
             objects: number("objects"),
@@ -156,7 +156,7 @@ impl Kubernetes {
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
         };
         let writers = number("writers") as usize;
-        let informer = |place| Informer::new(&habits.resource(place % habits.resources));
+        let informer = |place| Informer::new(&config.resource(place % config.resources));
         Kubernetes {
             pace: Pace::new(number("rate"), writers),
             open: span("open"),
@@ -167,7 +167,7 @@ impl Kubernetes {
             candidates: (0..number("candidates") as usize)
                 .map(|place| Candidate::new(prefix, writers + place))
                 .collect(),
-            habits,
+            config,
         }
     }
 
@@ -211,9 +211,9 @@ impl Workload for Kubernetes {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let (habits, open, now) = (self.habits.clone(), self.open, clients.now());
+        let (config, open, now) = (self.config.clone(), self.open, clients.now());
         let call = match self.role(slot) {
-            Role::Writer(writer) => writer.call(&habits, now, clients.stream(slot)),
+            Role::Writer(writer) => writer.call(&config, now, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(),
             Role::Candidate(candidate) => candidate.call(now),
             Role::Informer(informer) if informer.is_open() => {
@@ -221,7 +221,7 @@ impl Workload for Kubernetes {
                 return;
             }
             Role::Informer(informer) => {
-                let call = informer.call(&habits, clients.stream(slot));
+                let call = informer.call(&config, clients.stream(slot));
                 if informer.is_open() {
                     wake_within(slot, open, clients);
                 }

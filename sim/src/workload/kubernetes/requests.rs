@@ -6,7 +6,7 @@ use detsim_reports::record::{
     TxnOp, TxnOpReply,
 };
 
-use crate::workload::author::prefix_end;
+use crate::workload::generator::prefix_end;
 
 /// One object, linearizable.
 pub(super) fn get(key: &Blob) -> Range {
@@ -64,7 +64,7 @@ fn txn(target: Target, key: &Blob, success: TxnOp, failure: Vec<TxnOp>) -> Call 
 
 /// How a conditional write ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wrote {
+pub(super) enum WriteOutcome {
     /// It was done, at this revision.
     Done(i64),
     /// The condition did not hold, and this is what is there, if the request asked.
@@ -74,19 +74,19 @@ pub(super) enum Wrote {
 }
 
 /// Reads how it ended.
-pub(super) fn wrote(outcome: &Outcome) -> Wrote {
-    let Outcome::Ok(reply) = outcome else { return Wrote::Lost };
+pub(super) fn wrote(outcome: &Outcome) -> WriteOutcome {
+    let Outcome::Ok(reply) = outcome else { return WriteOutcome::Lost };
     let revision = reply.header.revision;
     match &reply.body {
-        Body::Txn(txn) if txn.succeeded => Wrote::Done(revision),
-        Body::Txn(txn) => Wrote::Conflict(
+        Body::Txn(txn) if txn.succeeded => WriteOutcome::Done(revision),
+        Body::Txn(txn) => WriteOutcome::Conflict(
             txn.responses.first().and_then(|response| match response {
                 TxnOpReply::Range { reply, .. } => reply.kvs.first().cloned(),
                 _ => None,
             }),
             revision,
         ),
-        _ => Wrote::Lost,
+        _ => WriteOutcome::Lost,
     }
 }
 

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Body, Call, Outcome, Time, TxnOp};
 
-use super::Habits;
-use super::requests::{self, Wrote};
+use super::KubernetesConfig;
+use super::requests::{self, WriteOutcome};
 use crate::model::Refusal;
 use crate::seed::{Draw, Stream};
-use crate::workload::author::Author;
+use crate::workload::generator::ValueGenerator;
 
 /// A lease takes new events for this share of its time, as long as it has room.
 const REUSED_FOR: u64 = 20;
@@ -47,7 +47,7 @@ struct EventLease {
 
 /// A slot that writes.
 pub(super) struct Writer {
-    author: Author,
+    generator: ValueGenerator,
     /// The modification revision of objects as they were seen last.
     known: BTreeMap<Blob, i64>,
     /// The object that the operation under way concerns.
@@ -63,7 +63,7 @@ impl Writer {
     /// One that knows nothing.
     pub fn new(prefix: &str, slot: usize) -> Writer {
         Writer {
-            author: Author::new(prefix, slot),
+            generator: ValueGenerator::new(prefix, slot),
             known: BTreeMap::new(),
             object: None,
             unsure: None,
@@ -74,9 +74,9 @@ impl Writer {
     }
 
     /// What it does next.
-    pub fn call(&mut self, habits: &Habits, now: Time, stream: &mut Stream) -> Call {
-        let resource = habits.resource(stream.below(habits.resources));
-        let number = stream.below(habits.objects.max(1));
+    pub fn call(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
+        let resource = config.resource(stream.below(config.resources));
+        let number = stream.below(config.objects.max(1));
         let object = Blob::text(&format!("{resource}o{number}"));
         if let Some(unsure) = self.unsure.take() {
             let call = Call::Range(requests::get(&unsure));
@@ -88,10 +88,10 @@ impl Writer {
         let known = self.known.get(&object).copied();
         match (stream.weigh(&ACTS), known) {
             (Act::Create, _) | (Act::Update | Act::Delete, None) => {
-                requests::create(&object, self.author.value(0), 0)
+                requests::create(&object, self.generator.value(0), 0)
             }
             (Act::Update, Some(revision)) => {
-                requests::update(&object, self.author.value(0), revision)
+                requests::update(&object, self.generator.value(0), revision)
             }
             (Act::Delete, Some(revision)) => requests::delete(&object, revision),
             (Act::Get, _) => Call::Range(requests::get(&object)),
@@ -109,12 +109,12 @@ impl Writer {
                     ..requests::all(&resource)
                 })
             }
-            (Act::Event, _) => self.event(habits, now, stream),
+            (Act::Event, _) => self.event(config, now, stream),
         }
     }
 
     /// An event, or first a lease to put it on.
-    fn event(&mut self, habits: &Habits, now: Time, stream: &mut Stream) -> Call {
+    fn event(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
         self.object = None;
         let is_open = |lease: &EventLease| lease.until > now && lease.events < EVENTS_PER_LEASE;
         match self.lease.as_mut().filter(|lease| is_open(lease)) {
@@ -122,11 +122,11 @@ impl Writer {
                 lease.events += 1;
                 let lease = lease.id;
                 self.events += 1;
-                let name = format!("{}events/{}-{}", habits.prefix, self.slot, self.events);
-                requests::create(&Blob::text(&name), self.author.value(0), lease)
+                let name = format!("{}events/{}-{}", config.prefix, self.slot, self.events);
+                requests::create(&Blob::text(&name), self.generator.value(0), lease)
             }
             None => {
-                let ttl_s = stream.within(habits.ttl_s.0..=habits.ttl_s.1);
+                let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1);
                 Call::LeaseGrant { id: 0, ttl_s: ttl_s as i64 }
             }
         }
@@ -154,11 +154,11 @@ impl Writer {
         let deletes = matches!(call, Call::Txn(txn)
             if matches!(txn.success.first(), Some(TxnOp::DeleteRange(_))));
         match requests::wrote(outcome) {
-            Wrote::Done(_) if deletes => self.learn(object, None),
-            Wrote::Done(revision) => self.learn(object, Some(revision)),
-            Wrote::Conflict(..) if creates => self.unsure = Some(object),
-            Wrote::Conflict(found, _) => self.learn(object, found.map(|kv| kv.mod_revision)),
-            Wrote::Lost => {
+            WriteOutcome::Done(_) if deletes => self.learn(object, None),
+            WriteOutcome::Done(revision) => self.learn(object, Some(revision)),
+            WriteOutcome::Conflict(..) if creates => self.unsure = Some(object),
+            WriteOutcome::Conflict(found, _) => self.learn(object, found.map(|kv| kv.mod_revision)),
+            WriteOutcome::Lost => {
                 self.known.remove(&object);
                 self.unsure = Some(object);
             }

@@ -15,7 +15,7 @@ use detsim_reports::record::{Blob, Body, Call, DeleteRange, Operation, Outcome, 
 use detsim_reports::record::{Txn, TxnOp};
 
 use self::life::{Act, Pause, Step};
-use super::author::Author;
+use super::generator::ValueGenerator;
 use super::pool::Pool;
 use super::{Clients, Workload, is_refusal, is_repeatable, whom};
 use crate::language::value::{Entry, Kind, Parameter, Settings};
@@ -77,7 +77,7 @@ const BRINK: Duration = Duration::from_millis(500);
 const LATE: Duration = Duration::from_secs(4);
 
 /// The workload.
-pub struct Leasing {
+pub struct LeaseWorkload {
     ttl_s: (u64, u64),
     renewals: u64,
     pause: (Duration, Duration),
@@ -92,7 +92,7 @@ pub(super) struct Held {
 }
 
 struct Slot {
-    author: Author,
+    generator: ValueGenerator,
     keys: Pool,
     /// What is left of the life.
     steps: VecDeque<Step>,
@@ -105,14 +105,14 @@ struct Slot {
     repeats: u32,
 }
 
-impl Leasing {
+impl LeaseWorkload {
     /// From settings that are complete.
-    pub fn new(settings: &Settings) -> Leasing {
+    pub fn new(settings: &Settings) -> LeaseWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let span = |name| settings.span(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let slot = |slot| Slot {
-            author: Author::new(prefix, slot),
+            generator: ValueGenerator::new(prefix, slot),
             keys: Pool::new(&format!("{prefix}{slot}-"), number("keys")),
             steps: VecDeque::new(),
             after: VecDeque::new(),
@@ -122,7 +122,7 @@ impl Leasing {
             repeats: 0,
         };
         let ttl = span("ttl");
-        Leasing {
+        LeaseWorkload {
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
             renewals: number("renewals"),
             pause: span("pause"),
@@ -163,13 +163,13 @@ impl Leasing {
         let state = &mut self.slots[slot];
         let own = state.held.map_or(0, |held| held.id);
         let mut put = |key: &Blob, lease: i64| {
-            let value = state.author.value(0);
+            let value = state.generator.value(0);
             Put { key: key.clone(), value, lease, ..Put::default() }
         };
         match act {
             Act::Grant { ttl_s, is_automatic: true } => Call::LeaseGrant { id: 0, ttl_s: *ttl_s },
             Act::Grant { ttl_s, .. } | Act::GrantSecond { ttl_s } => {
-                let id = state.author.lease();
+                let id = state.generator.lease();
                 let id = if stream.below(10) == 0 { -id } else { id };
                 Call::LeaseGrant { id, ttl_s: *ttl_s }
             }
@@ -257,7 +257,7 @@ pub(super) fn is_missing(outcome: &Outcome) -> bool {
         if Refusal::from_text(text) == Some(Refusal::LeaseNotFound))
 }
 
-impl Workload for Leasing {
+impl Workload for LeaseWorkload {
     fn slots(&self) -> usize {
         self.slots.len()
     }

@@ -25,7 +25,7 @@ impl Avoid {
     }
 
     /// The call without what is to be avoided.
-    pub(super) fn cleanse(self, mut call: Call) -> Call {
+    pub(super) fn sanitize(self, mut call: Call) -> Call {
         match &mut call {
             Call::Range(range) => self.range(range, false),
             Call::Txn(txn) => {

@@ -5,9 +5,9 @@
 
 use detsim_reports::record::{Call, Range};
 
-use super::sight::Sight;
+use super::observed::Observed;
 use crate::seed::{Draw, Stream};
-use crate::workload::author::Author;
+use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 
 /// A kind of operation.
@@ -94,9 +94,9 @@ pub(super) struct Draft<'a> {
     /// The keys.
     pub pool: &'a Pool,
     /// What the slot has seen.
-    pub sight: &'a Sight,
+    pub observed: &'a Observed,
     /// What it writes with.
-    pub author: &'a mut Author,
+    pub generator: &'a mut ValueGenerator,
     /// Leases that somebody holds.
     pub leases: &'a [i64],
     /// The least length of a value.

@@ -23,25 +23,25 @@ impl Draft<'_> {
             3 => Call::Put(Put { ignore_value: true, ..self.plain_put() }),
             4 => Call::Put(Put { ignore_lease: true, lease: 1, ..self.plain_put() }),
             5 => self.absent(),
-            6 => Call::Put(Put { lease: self.author.lease(), ..self.plain_put() }),
+            6 => Call::Put(Put { lease: self.generator.lease(), ..self.plain_put() }),
             7 => self.twice(),
             8 => self.put_and_deleted(),
             9 => self.too_many(),
             10 => self.empty_key_in_txn(),
             11 => self.unknown_lease_in_txn(),
-            12 => Call::LeaseGrant { id: self.author.lease(), ttl_s: TTL_TOO_LARGE_S },
+            12 => Call::LeaseGrant { id: self.generator.lease(), ttl_s: TTL_TOO_LARGE_S },
             13 => match self.held() {
                 Some(id) => Call::LeaseGrant { id, ttl_s: TTL_S.0 as i64 },
-                None => Call::LeaseRevoke { id: self.author.lease() },
+                None => Call::LeaseRevoke { id: self.generator.lease() },
             },
-            14 => Call::LeaseRevoke { id: self.author.lease() },
-            _ => Call::Compact { revision: self.sight.newest() + 100_000, physical: false },
+            14 => Call::LeaseRevoke { id: self.generator.lease() },
+            _ => Call::Compact { revision: self.observed.newest() + 100_000, physical: false },
         }
     }
 
     /// Keeps what a key has that never exists.
     fn absent(&mut self) -> Call {
-        let key = self.pool.stranger();
+        let key = self.pool.absent_key();
         let keeps_value = self.stream.below(2) == 0;
         let value = if keeps_value { Blob::default() } else { self.value() };
         let (ignore_value, ignore_lease) = (keeps_value, !keeps_value);
@@ -87,7 +87,7 @@ impl Draft<'_> {
 
     /// Refused only if its branch is taken.
     fn unknown_lease_in_txn(&mut self) -> Call {
-        let put = Put { lease: self.author.lease(), ..self.plain_put() };
+        let put = Put { lease: self.generator.lease(), ..self.plain_put() };
         let ops = vec![TxnOp::Put(self.plain_put()), TxnOp::Put(put)];
         self.in_a_branch(ops)
     }

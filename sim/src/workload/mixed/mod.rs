@@ -8,8 +8,8 @@
 mod avoid;
 mod draft;
 mod invalid;
+mod observed;
 mod reads;
-mod sight;
 #[cfg(test)]
 mod tests;
 mod txns;
@@ -21,8 +21,8 @@ use detsim_reports::record::{
 
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
-use self::sight::Sight;
-use super::author::Author;
+use self::observed::Observed;
+use super::generator::ValueGenerator;
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, is_refusal, is_repeatable, whom};
 use crate::language::value::{Entry, Kind, Parameter, Settings};
@@ -128,8 +128,8 @@ pub struct Mixed {
 }
 
 struct Slot {
-    author: Author,
-    sight: Sight,
+    generator: ValueGenerator,
+    observed: Observed,
     /// The key to swap, after the read that is under way.
     swap: Option<Blob>,
     /// The outcome of its last write is unknown.
@@ -146,8 +146,8 @@ impl Mixed {
         let prefix = settings.text("prefix").expect("every parameter is set");
         let clients = number("clients") as usize;
         let slot = |slot| Slot {
-            author: Author::new(prefix, slot),
-            sight: Sight::default(),
+            generator: ValueGenerator::new(prefix, slot),
+            observed: Observed::default(),
             swap: None,
             has_doubts: false,
             again: None,
@@ -174,15 +174,15 @@ impl Mixed {
 
     /// What the slot does now.
     fn next(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
-        let Slot { author, sight, swap, has_doubts, again, .. } = &mut self.slots[slot];
+        let Slot { generator, observed, swap, has_doubts, again, .. } = &mut self.slots[slot];
         if let Some(call) = again.take() {
             return call;
         }
         let mut draft = Draft {
             stream: clients.stream(slot),
             pool: &self.pool,
-            sight,
-            author,
+            observed,
+            generator,
             leases: &self.leases,
             value_bytes: self.value_bytes,
         };
@@ -193,7 +193,7 @@ impl Mixed {
             return Call::Range(draft.overview());
         }
         let mut call = match draft.next(&self.shares) {
-            Next::Call(call) => self.avoid.cleanse(call),
+            Next::Call(call) => self.avoid.sanitize(call),
             Next::SwapAfter(range) => {
                 *swap = Some(range.key.clone());
                 Call::Range(range)
@@ -266,7 +266,7 @@ impl Workload for Mixed {
         self.faceless -= usize::from(is_faceless(call));
         self.note_leases(call, outcome);
         let state = &mut self.slots[slot];
-        state.sight.learn(call, outcome);
+        state.observed.learn(call, outcome);
         let is_ok = matches!(outcome, Outcome::Ok(_));
         if !is_ok {
             state.swap = None;

@@ -30,7 +30,7 @@ impl Draft<'_> {
     /// One key or several as they were.
     pub(super) fn historic(&mut self) -> Range {
         let mut range = if self.stream.below(2) == 0 { self.get() } else { self.list() };
-        range.revision = self.sight.past(self.stream);
+        range.revision = self.observed.past(self.stream);
         range.serializable = self.stream.below(3) == 0;
         range
     }
@@ -45,7 +45,7 @@ impl Draft<'_> {
     pub(super) fn inner_range(&mut self) -> Range {
         let mut range = if self.stream.below(2) == 0 { self.get() } else { self.list() };
         if self.stream.below(8) == 0 {
-            range.revision = self.sight.past(self.stream);
+            range.revision = self.observed.past(self.stream);
         }
         range
     }
@@ -64,7 +64,7 @@ impl Draft<'_> {
         range.keys_only = self.stream.below(6) == 0;
         range.count_only = self.stream.below(10) == 0;
         if self.stream.below(5) == 0 {
-            let bound = self.sight.recent(self.stream);
+            let bound = self.observed.recent(self.stream);
             let bounded = match self.stream.below(4) {
                 0 => &mut range.min_mod_revision,
                 1 => &mut range.max_mod_revision,
@@ -73,8 +73,8 @@ impl Draft<'_> {
             };
             *bounded = bound;
             if self.stream.below(4) == 0 {
-                range.min_mod_revision = self.sight.recent(self.stream);
-                range.max_mod_revision = self.sight.newest();
+                range.min_mod_revision = self.observed.recent(self.stream);
+                range.max_mod_revision = self.observed.newest();
             }
         }
     }

@@ -167,8 +167,8 @@ impl Draft<'_> {
         }
         let (key, range_end) = self.pool.span(self.stream);
         let (operator, target) = match self.stream.below(6) {
-            0 => (Operator::Less, Target::Mod(self.sight.recent(self.stream) + 5)),
-            1 => (Operator::Greater, Target::Create(self.sight.recent(self.stream) - 40)),
+            0 => (Operator::Less, Target::Mod(self.observed.recent(self.stream) + 5)),
+            1 => (Operator::Greater, Target::Create(self.observed.recent(self.stream) - 40)),
             2 => (Operator::Greater, Target::Version(0)),
             3 => (Operator::Equal, Target::Lease(0)),
             4 => (Operator::NotEqual, Target::Lease(self.held_or_none())),
@@ -180,7 +180,7 @@ impl Draft<'_> {
     /// Compares a key with what was seen of it.
     fn as_seen(&mut self, key: Blob) -> Compare {
         let absent = KeyValue::default();
-        let kv = self.sight.get(&key).unwrap_or(&absent);
+        let kv = self.observed.get(&key).unwrap_or(&absent);
         let target = match self.stream.below(8) {
             0..3 => Target::Mod(kv.mod_revision),
             3 | 4 => Target::Version(kv.version),

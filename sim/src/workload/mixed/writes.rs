@@ -61,11 +61,11 @@ impl Draft<'_> {
 
     /// Compacts somewhat behind what was seen; sometimes at it, again, or too early.
     pub(super) fn compact(&mut self) -> Call {
-        let newest = self.sight.newest();
+        let newest = self.observed.newest();
         let revision = match self.stream.below(100) {
             0..80 => newest - 10 - self.stream.below(90) as i64,
             80..86 => newest,
-            86..94 => self.sight.compacted(),
+            86..94 => self.observed.compacted(),
             _ => newest + 3 + self.stream.below(10) as i64,
         };
         Call::Compact { revision: revision.max(0), physical: self.stream.below(4) == 0 }
@@ -77,7 +77,7 @@ impl Draft<'_> {
             return self.revoke();
         }
         let ttl_s = self.stream.within(TTL_S.0..=TTL_S.1) as i64;
-        Call::LeaseGrant { id: self.author.lease(), ttl_s }
+        Call::LeaseGrant { id: self.generator.lease(), ttl_s }
     }
 
     /// Revokes a lease, or grants one if there is none.
@@ -113,19 +113,19 @@ impl Draft<'_> {
         let held = self.held();
         match held {
             Some(id) if self.stream.below(10) != 0 => id,
-            _ => self.author.lease(),
+            _ => self.generator.lease(),
         }
     }
 
     /// A key that was seen, or any.
     pub(super) fn known_key(&mut self) -> Blob {
-        match self.sight.key(self.stream) {
+        match self.observed.key(self.stream) {
             Some(key) => key.clone(),
             None => self.pool.key(self.stream),
         }
     }
 
     pub(super) fn value(&mut self) -> Blob {
-        self.author.value(self.value_bytes)
+        self.generator.value(self.value_bytes)
     }
 }

@@ -10,7 +10,7 @@ mod tests;
 
 use detsim_reports::record::{Blob, Call, Operation, Outcome, Put, Range, Txn, TxnOp};
 
-use super::author::prefix_end;
+use super::generator::prefix_end;
 use super::seen::{Seen, get};
 use super::{Clients, Pace, Workload, whom};
 use crate::language::value::{Entry, Kind, Parameter, Settings};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use detsim_reports::record::{Operation, Outcome, WatchMessage};
 
 use self::compactor::Compactor;
-use self::watcher::{Habits, Watcher};
+use self::watcher::{Watcher, WatcherConfig};
 use self::writer::Writer;
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, wake_within, whom};
@@ -125,12 +125,12 @@ const BETWEEN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
 /// The workload. Slots are the writers, then the watchers, then the compactor.
-pub struct Watching {
+pub struct WatchWorkload {
     pool: Pool,
     pace: Pace,
     writers: Vec<Writer>,
     watchers: Vec<Watcher>,
-    habits: Habits,
+    config: WatcherConfig,
     compactor: Option<Compactor>,
 }
 
@@ -141,19 +141,19 @@ enum Role<'a> {
     Compactor(&'a mut Compactor),
 }
 
-impl Watching {
+impl WatchWorkload {
     /// From settings that are complete.
-    pub fn new(settings: &Settings) -> Watching {
+    pub fn new(settings: &Settings) -> WatchWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
         let writers = number("writers") as usize;
         let large = number("large") as usize;
         let pool = Pool::new(prefix, number("keys")).chosen(settings);
-        Watching {
+        WatchWorkload {
             pace: Pace::new(number("rate"), writers),
             writers: (0..writers).map(|slot| Writer::new(prefix, slot, large)).collect(),
             watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
-            habits: Habits {
+            config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),
                 slow: number("slow"),
                 whole_percent: number("whole") / 100,
@@ -161,7 +161,7 @@ impl Watching {
                 shared_per_10k: number("shared") as u32,
                 slow_shared_per_10k: number("slow-shared") as u32,
                 slow_beside_per_10k: number("slow-beside") as u32,
-                insist_per_10k: number("insist") as u32,
+                require_leader_per_10k: number("insist") as u32,
                 avoids_previous: settings.words("avoid").iter().any(|word| word == "previous"),
             },
             compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
@@ -180,7 +180,7 @@ impl Watching {
     }
 }
 
-impl Workload for Watching {
+impl Workload for WatchWorkload {
     fn slots(&self) -> usize {
         self.writers.len() + self.watchers.len() + usize::from(self.compactor.is_some())
     }
@@ -196,7 +196,7 @@ impl Workload for Watching {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let (pool, habits) = (self.pool.clone(), self.habits);
+        let (pool, config) = (self.pool.clone(), self.config);
         let call = match self.role(slot) {
             Role::Writer(writer) => writer.call(&pool, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(clients.stream(slot)),
@@ -205,9 +205,9 @@ impl Workload for Watching {
                 return;
             }
             Role::Watcher(watcher) => {
-                let call = watcher.call(&pool, &habits, clients.stream(slot));
+                let call = watcher.call(&pool, &config, clients.stream(slot));
                 let long = if clients.stream(slot).below(8) == 0 { 4 } else { 1 };
-                wake_within(slot, (habits.open.0 * long, habits.open.1 * long), clients);
+                wake_within(slot, (config.open.0 * long, config.open.1 * long), clients);
                 call
             }
         };

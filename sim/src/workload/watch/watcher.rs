@@ -22,7 +22,7 @@ const SLOW_STREAM: u32 = SHARED_STREAMS as u32 + 1;
 
 /// What all watchers have in common.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Habits {
+pub(super) struct WatcherConfig {
     /// How long a watch is open.
     pub open: (Duration, Duration),
     /// Bytes per second of a slow one.
@@ -38,7 +38,7 @@ pub(super) struct Habits {
     /// How many of the other slow ones share a stream with those that are not.
     pub slow_beside_per_10k: u32,
     /// How many insist on a leader.
-    pub insist_per_10k: u32,
+    pub require_leader_per_10k: u32,
     /// None asks for previous pairs.
     pub avoids_previous: bool,
 }
@@ -92,8 +92,8 @@ impl Watcher {
     }
 
     /// The next watch.
-    pub fn call(&mut self, pool: &Pool, habits: &Habits, stream: &mut Stream) -> Call {
-        let watch = self.next(pool, habits, stream);
+    pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
+        let watch = self.next(pool, config, stream);
         self.is_open = true;
         self.delivered = Some(watch.start_revision - 1).filter(|before| *before >= 0);
         self.last = watch.clone();
@@ -125,22 +125,22 @@ impl Watcher {
         }
     }
 
-    fn next(&mut self, pool: &Pool, habits: &Habits, stream: &mut Stream) -> Watch {
+    fn next(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
         if let Some(start_revision) = self.compacted.take() {
             return Watch { start_revision, ..self.last.clone() };
         }
         if std::mem::take(&mut self.is_broken) {
             return self.resumed();
         }
-        self.is_invalid = stream.chance_per_10k(habits.invalid_per_10k);
+        self.is_invalid = stream.chance_per_10k(config.invalid_per_10k);
         if self.is_invalid {
-            let shared = stream.chance_per_10k(habits.shared_per_10k);
+            let shared = stream.chance_per_10k(config.shared_per_10k);
             let number = stream.within(1..=SHARED_STREAMS) as u32;
             // In the company of right ones it must harm nobody.
             return Watch { stream: if shared { number } else { 0 }, ..invalid(pool, stream) };
         }
         let newest = self.newest.max(1);
-        let start_revision = match stream.weigh(&starts(habits.whole_percent)) {
+        let start_revision = match stream.weigh(&starts(config.whole_percent)) {
             Start::Resumed if self.delivered.is_some() => return self.resumed(),
             Start::Resumed | Start::Now => 0,
             Start::Around => {
@@ -149,7 +149,7 @@ impl Watcher {
             }
             Start::Beginning => 1,
         };
-        Watch { start_revision, ..dressed(pool, habits, stream) }
+        Watch { start_revision, ..dressed(pool, config, stream) }
     }
 
     fn resumed(&self) -> Watch {
@@ -159,7 +159,7 @@ impl Watcher {
 }
 
 /// A watch with options, from no revision in particular.
-fn dressed(pool: &Pool, habits: &Habits, stream: &mut Stream) -> Watch {
+fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
     let (key, range_end) = match stream.below(10) {
         0..3 => (pool.key(stream), Blob::default()),
         3 => (Blob::text("\0"), Blob::text("\0")),
@@ -171,13 +171,13 @@ fn dressed(pool: &Pool, habits: &Habits, stream: &mut Stream) -> Watch {
     let (no_put, no_delete) = (one_in(12), one_in(12));
     let (asks, is_slow) = (one_in(2), one_in(6));
     let request_progress_ms = if asks { stream.within(50..=500) } else { 0 };
-    let drain_bytes_per_s = if is_slow { habits.slow } else { 0 };
-    let require_leader = stream.chance_per_10k(habits.insist_per_10k);
+    let drain_bytes_per_s = if is_slow { config.slow } else { 0 };
+    let require_leader = stream.chance_per_10k(config.require_leader_per_10k);
     // Who takes its time holds up others on the same stream.
     let stream = match is_slow {
-        true if stream.chance_per_10k(habits.slow_shared_per_10k) => SLOW_STREAM,
-        true if stream.chance_per_10k(habits.slow_beside_per_10k) => MIXED_STREAM,
-        false if stream.chance_per_10k(habits.shared_per_10k) => {
+        true if stream.chance_per_10k(config.slow_shared_per_10k) => SLOW_STREAM,
+        true if stream.chance_per_10k(config.slow_beside_per_10k) => MIXED_STREAM,
+        false if stream.chance_per_10k(config.shared_per_10k) => {
             stream.within(1..=SHARED_STREAMS) as u32
         }
         _ => 0,
@@ -189,7 +189,7 @@ fn dressed(pool: &Pool, habits: &Habits, stream: &mut Stream) -> Watch {
         progress_notify,
         no_put,
         no_delete,
-        prev_kv: prev_kv && !habits.avoids_previous,
+        prev_kv: prev_kv && !config.avoids_previous,
         fragment,
         request_progress_ms,
         drain_bytes_per_s,

@@ -4,7 +4,7 @@
 use detsim_reports::record::{Blob, Call, DeleteRange, Put, Txn, TxnOp};
 
 use crate::seed::{Draw, Stream};
-use crate::workload::author::Author;
+use crate::workload::generator::ValueGenerator;
 use crate::workload::pool::Pool;
 
 /// Keys that a transaction changes at most.
@@ -29,14 +29,14 @@ const KINDS: [(u64, Kind); 5] = [
 
 /// A slot that writes.
 pub(super) struct Writer {
-    author: Author,
+    generator: ValueGenerator,
     large: usize,
 }
 
 impl Writer {
     /// Some of its values have up to `large` bytes.
     pub fn new(prefix: &str, slot: usize, large: usize) -> Writer {
-        Writer { author: Author::new(prefix, slot), large }
+        Writer { generator: ValueGenerator::new(prefix, slot), large }
     }
 
     /// What it writes next. Nothing of it is ever refused.
@@ -58,7 +58,7 @@ impl Writer {
             0 => stream.within(self.large as u64 / 2..=self.large as u64) as usize,
             _ => 0,
         };
-        Put { key, value: self.author.value(bytes), ..Put::default() }
+        Put { key, value: self.generator.value(bytes), ..Put::default() }
     }
 
     /// Each key is drawn as often as it is, and taken once, for a transaction may not put it twice.

@@ -60,7 +60,7 @@ fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSett
 impl LoopWorld {
     /// A piece of a snapshot arrives: its client takes it, and makes room for more.
     pub(super) fn snapshot_piece(&mut self, op: OpId, piece: SnapshotResponse, bytes: u64) {
-        let enough = self.told_from();
+        let enough = self.window_update_threshold();
         let Some(pending) = self.clients.get(op) else { return };
         let Some(snapshot) = &mut pending.snapshot else { return };
         snapshot.pieces.push(piece);
@@ -125,7 +125,7 @@ impl LoopWorld {
     }
 
     /// What is told of a snapshot that was saved.
-    pub(super) fn look_at_backup(
+    pub(super) fn inspect_backup(
         &self,
         name: &str,
     ) -> Result<Result<BackupStatus, Exit>, WorldError> {
@@ -141,7 +141,7 @@ impl LoopWorld {
     }
 
     /// Damages a snapshot that was saved.
-    pub(super) fn spoil_backup(
+    pub(super) fn damage_backup(
         &mut self,
         name: &str,
         damage: BackupDamage,

@@ -189,7 +189,7 @@ impl LoopWorld {
             Packet::Cancel(_)
             | Packet::StreamMessage(..)
             | Packet::Window(..)
-            | Packet::StreamClose(_) => self.client_says(place, packet),
+            | Packet::StreamClose(_) => self.client_sends(place, packet),
             Packet::Reply(..)
             | Packet::Item(..)
             | Packet::StreamEnd(..)

@@ -303,7 +303,7 @@ impl Clients {
     }
 
     /// What a member hears of an operation for which nobody waits any more, and under which name.
-    pub fn farewell(&self, op: OpId) -> Option<(OpId, Packet)> {
+    pub fn close_notice(&self, op: OpId) -> Option<(OpId, Packet)> {
         let pending = self.pending.get(&op)?;
         let packet = match (pending.kind, &pending.watch) {
             (Kind::Unary, _) => Packet::Cancel(op),
@@ -323,11 +323,11 @@ impl Clients {
 
     /// What a member hears of each connection that clients have to it when that ends, under the
     /// connection's name.
-    pub fn farewells(&self, member: usize) -> Vec<(OpId, Packet)> {
+    pub fn close_notices(&self, member: usize) -> Vec<(OpId, Packet)> {
         let streams = self.streams.iter().filter(|(_, stream)| stream.member == member);
         let streams = streams.map(|(name, _)| (*name, Packet::StreamClose(*name)));
         let alone = self.select(member, |pending| pending.watch.is_none());
-        streams.chain(alone.into_iter().filter_map(|op| self.farewell(op))).collect()
+        streams.chain(alone.into_iter().filter_map(|op| self.close_notice(op))).collect()
     }
 
     /// The member's ends of all connections to it are gone, and no client is told.
@@ -341,12 +341,12 @@ impl Clients {
     }
 
     /// A member is not told that its clients are gone, until it sends them something.
-    pub fn leave_unsaid(&mut self, farewells: Vec<(OpId, Packet)>) {
+    pub fn defer_close_notices(&mut self, farewells: Vec<(OpId, Packet)>) {
         self.unsaid.extend(farewells);
     }
 
     /// What a member hears when it sends something on a connection that nobody has any more.
-    pub fn take_unsaid(&mut self, name: OpId) -> Option<Packet> {
+    pub fn take_close_notices(&mut self, name: OpId) -> Option<Packet> {
         self.unsaid.remove(&name)
     }
 
@@ -397,7 +397,7 @@ impl Clients {
     }
 
     /// What travels between a member and clients arrives at `by` at the latest.
-    pub fn hasten(&mut self, from: End, to: End, by: u64) {
+    pub fn expedite(&mut self, from: End, to: End, by: u64) {
         let ((End::Member(member), _) | (_, End::Member(member))) = (from, to) else { return };
         if ![from, to].contains(&End::Clients) {
             return;

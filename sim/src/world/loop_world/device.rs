@@ -20,11 +20,11 @@ use detcd::report::LogLine;
 use detcd::storage::backend::{Engine, Failure, Layout, LogStore};
 use detcd::storage::database::SnapshotTask;
 use detcd::storage::wal::WalSettings;
-use detsim_reports::record::{FileFigures, MemberName};
+use detsim_reports::record::{FileStats, MemberName};
 use rand_chacha::rand_core::RngCore;
 
 use crate::disk::{DiskTimes, Fault, Lines, OperationKind, VirtualDisk};
-use crate::fault::{DiskFault, Occasion, Side, Trap};
+use crate::fault::{CrashTrigger, DiskFault, Side, Trap};
 use crate::seed::{Stream, Streams};
 use crate::world::effect_counts::{EffectCounts, FaultEffect};
 
@@ -91,7 +91,7 @@ pub struct Device {
     /// Where disk operations are written down, and as whose.
     told: Option<(usize, Lines)>,
     /// What the last purge of this process has left.
-    files: FileFigures,
+    files: FileStats,
     /// The newest snapshot at that time.
     newest: u64,
     /// What faults have done, other than to the disk that is there now.
@@ -126,7 +126,7 @@ impl Device {
             told_side: None,
             remembered: None,
             told: None,
-            files: FileFigures::default(),
+            files: FileStats::default(),
             newest: 0,
             effect_counts: EffectCounts::default(),
             past: 0,
@@ -161,7 +161,7 @@ impl Device {
     }
 
     /// What the last purge has left, if there is a database.
-    pub fn files(&self) -> Option<FileFigures> {
+    pub fn files(&self) -> Option<FileStats> {
         self.database.is_some().then_some(self.files)
     }
 
@@ -201,7 +201,7 @@ impl Device {
         lines: &mut Vec<LogLine>,
     ) -> Result<Opened, OpenError> {
         self.begin_anew(now);
-        self.files = FileFigures::default();
+        self.files = FileStats::default();
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         (self.dir, self.snap_dir) = (wal_dir, snap_dir);
         let damage = self.damage();
@@ -355,14 +355,14 @@ impl Device {
 
     /// What faults have done until now.
     pub fn effect_counts(&self) -> EffectCounts {
-        let suffered = self.disk.suffered();
+        let fault_counts = self.disk.fault_counts();
         let mut effect_counts = self.effect_counts;
         for (deed, many) in [
-            (FaultEffect::OperationSlowed, suffered.slowed),
-            (FaultEffect::OperationRefused, suffered.refused),
-            (FaultEffect::OperationFailed, suffered.failed),
-            (FaultEffect::SyncFaked, suffered.faked),
-            (FaultEffect::WriteLost, suffered.lost),
+            (FaultEffect::OperationSlowed, fault_counts.slowed),
+            (FaultEffect::OperationRefused, fault_counts.refused),
+            (FaultEffect::OperationFailed, fault_counts.failed),
+            (FaultEffect::SyncFaked, fault_counts.faked),
+            (FaultEffect::WriteLost, fault_counts.lost),
         ] {
             effect_counts.add_many(deed, many as i64);
         }
@@ -438,13 +438,13 @@ impl Device {
     pub fn await_occasion(&mut self, trap: Option<Trap>) {
         let awaited = trap.and_then(|trap| {
             let kinds: &[OperationKind] = match trap.occasion {
-                Occasion::Write => &[OperationKind::Write],
-                Occasion::Sync => &[OperationKind::Sync],
-                Occasion::Name => &[OperationKind::Metadata],
-                Occasion::Disk => {
+                CrashTrigger::Write => &[OperationKind::Write],
+                CrashTrigger::Sync => &[OperationKind::Sync],
+                CrashTrigger::Name => &[OperationKind::Metadata],
+                CrashTrigger::Disk => {
                     &[OperationKind::Write, OperationKind::Sync, OperationKind::Metadata]
                 }
-                Occasion::Send(_) => return None,
+                CrashTrigger::Send(_) => return None,
             };
             Some((kinds, trap.count))
         });

@@ -69,7 +69,7 @@ impl LoopWorld {
             Some((member, lane)) if member == place && !lane.is_severed => lane.down,
             // Nobody waits for it.
             _ => {
-                if let Some(farewell) = self.clients.take_unsaid(name) {
+                if let Some(farewell) = self.clients.take_close_notices(name) {
                     self.transmit(End::Clients, End::Member(place), FRAME_BYTES, 0, farewell);
                 }
                 return;
@@ -131,7 +131,7 @@ impl LoopWorld {
     }
 
     /// A client says something more about an operation.
-    pub(super) fn client_says(&mut self, place: usize, packet: Packet) {
+    pub(super) fn client_sends(&mut self, place: usize, packet: Packet) {
         if !self.process(place).is_ready {
             return;
         }
@@ -292,7 +292,7 @@ impl LoopWorld {
 
     /// The member hears, if it can, that nobody waits for an operation any more.
     fn take_leave(&mut self, op: OpId) {
-        if let Some((name, farewell)) = self.clients.farewell(op) {
+        if let Some((name, farewell)) = self.clients.close_notice(op) {
             self.send_up(name, FRAME_BYTES, farewell);
         }
     }
@@ -347,7 +347,7 @@ impl LoopWorld {
     }
 
     /// How much clients take before they say so. Where bytes travel, the connection decides that.
-    pub(super) fn told_from(&self) -> u64 {
+    pub(super) fn window_update_threshold(&self) -> u64 {
         match self.options.wire {
             Wire::Messages => self.options.client_window_bytes / 4,
             Wire::Bytes => 1,
@@ -357,7 +357,7 @@ impl LoopWorld {
     /// A client takes a message of a stream of watches.
     fn take_item(&mut self, name: OpId, item: StreamItem, bytes: u64) {
         let StreamItem::Watch(response) = item else { return };
-        let enough = self.told_from();
+        let enough = self.window_update_threshold();
         let Some(stream) = self.clients.stream(name) else { return };
         stream.unacknowledged_bytes += bytes;
         let told = if stream.unacknowledged_bytes >= enough {
@@ -451,8 +451,8 @@ impl LoopWorld {
     /// when it sends something. Tells how many operations that ends.
     pub(super) fn clients_vanish(&mut self, place: usize) -> usize {
         self.clients.break_streams(place);
-        let farewells = self.clients.farewells(place);
-        self.clients.leave_unsaid(farewells);
+        let farewells = self.clients.close_notices(place);
+        self.clients.defer_close_notices(farewells);
         self.sockets.vanish(place);
         let all = self.clients.select(place, |_| true);
         for &op in &all {
@@ -466,7 +466,7 @@ impl LoopWorld {
     /// The same, and clients are not told: they find out when they send something, or have waited
     /// long enough. Tells how many connections there were.
     pub(super) fn clients_severed(&mut self, place: usize) -> usize {
-        let farewells = self.clients.farewells(place);
+        let farewells = self.clients.close_notices(place);
         let many = farewells.len();
         if self.sockets.are_used() {
             for number in self.sockets.to(place) {

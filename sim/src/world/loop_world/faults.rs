@@ -43,17 +43,17 @@ impl LoopWorld {
             Event::Arrives { from: left, to: reaches, .. } => (*left, *reaches) == (from, to),
             _ => false,
         };
-        self.queue.hasten(by, travels);
+        self.queue.expedite(by, travels);
         if let (End::Member(from), End::Member(to)) = (from, to) {
             let test = |conn: &Conn| conn.server.place == from && conn.dialer.place == to;
             for name in self.connections.select(test) {
                 let conn = self.connections.get_mut(name).expect("it was found");
                 conn.last_arrival = conn.last_arrival.min(by);
             }
-            self.tcp.hasten(from, to, by);
+            self.tcp.expedite(from, to, by);
         }
-        self.clients.hasten(from, to, by);
-        self.sockets.hasten(from, to, by);
+        self.clients.expedite(from, to, by);
+        self.sockets.expedite(from, to, by);
     }
 
     fn cut(&mut self, from: End, to: End, class: MessageClass) {
@@ -180,7 +180,7 @@ impl LoopWorld {
             self.hosts[place].device.forget_due();
             self.disk_busy(place, at);
         }
-        self.let_free(place);
+        self.schedule_processor(place);
         Ok(())
     }
 

@@ -68,7 +68,7 @@ impl LoopWorld {
             host.waiting.push_back(event);
         } else if host.busy_until > self.now || !host.waiting.is_empty() {
             host.waiting.push_back(event);
-            self.let_free(place);
+            self.schedule_processor(place);
         } else {
             self.happen(event);
         }
@@ -98,9 +98,9 @@ impl LoopWorld {
             Event::Connect { from, url, started, purpose } => {
                 self.connect(from, url, started, purpose);
             }
-            Event::Knock { at, caller, address, started } => {
+            Event::ConnectAttempt { at, caller, address, started } => {
                 if self.runs(at) {
-                    self.knock(at, caller, address, started);
+                    self.try_connect(at, caller, address, started);
                 }
             }
             Event::GiveUp { from, what } => {
@@ -118,7 +118,7 @@ impl LoopWorld {
     }
 
     /// The processor of a host takes what waits for it, once it can.
-    pub(super) fn let_free(&mut self, place: usize) {
+    pub(super) fn schedule_processor(&mut self, place: usize) {
         let host = &mut self.hosts[place];
         if !host.will_be_free {
             host.will_be_free = true;
@@ -141,7 +141,7 @@ impl LoopWorld {
             self.happen(event);
         }
         if !self.hosts[place].waiting.is_empty() {
-            self.let_free(place);
+            self.schedule_processor(place);
         }
     }
 
@@ -225,7 +225,7 @@ impl LoopWorld {
             | Output::PeerAnswer { .. }
                 if self.peers_write() =>
             {
-                self.speak(place, output);
+                self.send_to_peers(place, output);
             }
             Output::Peers(change) => {
                 let at = self.hosts[place].process_ref(place).expect("it was stepped");
@@ -395,7 +395,7 @@ impl LoopWorld {
         if before.is_some_and(|before| before.applied / SAMPLED < view.applied / SAMPLED) {
             self.observer.sample(seen, &**machine);
         }
-        if self.observer.has_news() {
+        if self.observer.has_new_divergence() {
             self.sample_all();
         }
     }
@@ -412,7 +412,7 @@ impl LoopWorld {
     }
 
     /// What was recorded, with the states of running members as they are now.
-    pub(super) fn seen_from_inside(&mut self) -> Internals {
+    pub(super) fn collect_internals(&mut self) -> Internals {
         self.sample_all();
         let mut internals = self.observer.hand_over(self.now);
         internals.identities.resize(self.hosts.len(), 0);
@@ -466,7 +466,7 @@ fn taker(event: &Event) -> Option<usize> {
         }
         Event::DiskDone(at)
         | Event::Tell(at, _)
-        | Event::Knock { at, .. }
+        | Event::ConnectAttempt { at, .. }
         | Event::StreamBroke { at, .. } => Some(at.place),
         Event::Connect { from, .. } | Event::GiveUp { from, .. } => Some(from.place),
         Event::Arrives { to: End::Clients, .. }

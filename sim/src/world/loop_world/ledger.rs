@@ -224,11 +224,11 @@ impl Ledger {
                 self.record(seen, found);
             }
         }
-        if self.at(seen.member).log.untold.is_empty() {
+        if self.at(seen.member).log.unreported.is_empty() {
             return;
         }
         let commit = before.map_or(0, |before| before.commit);
-        for written in std::mem::take(&mut self.at(seen.member).log.untold) {
+        for written in std::mem::take(&mut self.at(seen.member).log.unreported) {
             let leads = |term: u64| view.role == Role::Leader && view.term == term;
             let event = match written {
                 Written::Run { first, term, before } => RaftEvent::Run { first, term, before },
@@ -273,7 +273,7 @@ impl Ledger {
 
 /// A log that follows a snapshot, against what the disk had vouched for of the log before.
 fn resumed(old: &WatchedLog, log: &WatchedLog, snapshot: u64) -> RaftEvent {
-    let (promised, promised_term) = old.vouched();
+    let (promised, promised_term) = old.last_durable();
     let found_term = match promised <= snapshot {
         true => promised_term,
         false => log.staged().term(promised),

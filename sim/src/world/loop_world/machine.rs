@@ -3,14 +3,14 @@
 use detcd::config::Config;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Outputs, PeerHeader};
-use detcd::member::{DiskImage, Figures, RaftView};
+use detcd::member::{DiskImage, MemberStats, RaftView};
 use detcd::storage::log::LogEntry;
 use detcd::time::{Monotonic, Now};
 use detsim_reports::record::{AlarmEntry, KeyValue, MemberEntry};
 
 /// What a program finds when it starts.
 #[derive(Debug)]
-pub struct Beginning {
+pub struct BootState {
     /// Its settings.
     pub config: Config,
     /// Its entropy.
@@ -24,7 +24,7 @@ pub struct Beginning {
 /// Starts processes.
 pub trait Program: std::fmt::Debug {
     /// Starts one. Its first outputs may ask for anything that a step may ask for.
-    fn start(&self, beginning: Beginning, out: &mut Outputs) -> Box<dyn Machine>;
+    fn start(&self, beginning: BootState, out: &mut Outputs) -> Box<dyn Machine>;
 }
 
 /// A running state machine, with what may be seen of it from inside.
@@ -50,7 +50,7 @@ pub trait Machine {
     /// Its replicated state, in full.
     fn contents(&self) -> Option<Contents>;
     /// What it keeps in memory, in figures.
-    fn figures(&self, now: Monotonic) -> Option<Figures>;
+    fn stats(&self, now: Monotonic) -> Option<MemberStats>;
     /// What it says of itself to a peer that it dials, or posts to.
     fn peer_header(&self, to: Option<MemberId>) -> Option<PeerHeader>;
 }

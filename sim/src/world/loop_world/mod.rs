@@ -74,10 +74,10 @@ use super::effect_counts::{EffectCounts, Subject};
 use super::{BackupStatus, Exit, Launch, MemberStatus, Restore, World, WorldError, WorldEvent};
 use crate::disk::DiskTimes;
 use crate::fault::{BackupDamage, ClockFault, DiskFault, LinkQuality, NetworkFault, Trap};
-use crate::seed::{Chance, Stream, Streams};
+use crate::seed::{RandomSource, Stream, Streams};
 
 pub use self::faults::near;
-pub use self::machine::{Beginning, Contents, Machine, Program};
+pub use self::machine::{BootState, Contents, Machine, Program};
 pub use self::observer::IMPORTED_INDEX;
 pub use self::trace::{TraceHasher, first_difference};
 
@@ -427,20 +427,20 @@ impl World for LoopWorld {
     }
 
     fn backup_status(&mut self, backup: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        self.look_at_backup(backup)
+        self.inspect_backup(backup)
     }
 
     fn spoil(&mut self, backup: &str, damage: BackupDamage) -> Result<(), WorldError> {
-        self.spoil_backup(backup, damage)
+        self.damage_backup(backup, damage)
     }
 
     fn enter(&mut self, member: usize, era: usize) {
         self.observer.enter(member, era);
     }
 
-    fn branch(&mut self, number: u64, kinds: &[Chance]) {
+    fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
         self.streams.branch(number, kinds);
-        if kinds.contains(&Chance::Clocks) {
+        if kinds.contains(&RandomSource::Clocks) {
             self.reseed_members();
         }
     }
@@ -501,6 +501,6 @@ impl World for LoopWorld {
     }
 
     fn internals(&mut self) -> Internals {
-        self.seen_from_inside()
+        self.collect_internals()
     }
 }

@@ -27,7 +27,7 @@ const HELD_MAX: usize = 4096;
 
 /// What becomes of a message that enters a link.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Passage {
+pub enum LinkOutcome {
     /// It arrives, perhaps more than once.
     Arrives {
         /// When.
@@ -105,13 +105,13 @@ impl Link {
         self.draws.with_tail(latency, self.quality.tail_per_10k)
     }
 
-    fn passage(&mut self, now: u64, bytes: u64, may_repeat: bool) -> Passage {
+    fn passage(&mut self, now: u64, bytes: u64, may_repeat: bool) -> LinkOutcome {
         let latency = self.latency();
         if self.is_plain {
             if latency > self.usual_ns {
                 self.effect_counts.add(FaultEffect::MessageSlowed);
             }
-            return Passage::Arrives { at: now + latency, again: None, overtakes: false };
+            return LinkOutcome::Arrives { at: now + latency, again: None, overtakes: false };
         }
         let mut at = now + latency;
         if self.quality.bandwidth > 0 {
@@ -125,14 +125,14 @@ impl Link {
             losses += 1;
             self.effect_counts.add(FaultEffect::MessageRepeated);
             if losses == LOSSES_MAX {
-                return Passage::Resets;
+                return LinkOutcome::Resets;
             }
         }
         if at - now > self.usual_ns {
             self.effect_counts.add(FaultEffect::MessageSlowed);
         }
         if !may_repeat {
-            return Passage::Arrives { at, again: None, overtakes: false };
+            return LinkOutcome::Arrives { at, again: None, overtakes: false };
         }
         let overtakes = self.draws.chance_per_10k(self.quality.reorder_per_10k);
         if overtakes {
@@ -144,7 +144,7 @@ impl Link {
             self.effect_counts.add(FaultEffect::MessageDoubled);
         }
         let again = repeats.then(|| at + self.latency());
-        Passage::Arrives { at, again, overtakes }
+        LinkOutcome::Arrives { at, again, overtakes }
     }
 }
 
@@ -235,19 +235,19 @@ impl Network {
         bytes: u64,
         class: Option<MessageClass>,
         may_repeat: bool,
-    ) -> Passage {
+    ) -> LinkOutcome {
         if !self.is_open(from, to) {
             self.link(from, to).effect_counts.add(FaultEffect::MessageHeld);
-            return Passage::Waits;
+            return LinkOutcome::Waits;
         }
-        if self.swallows((from, to), class) {
-            return Passage::Vanishes;
+        if self.drops_class((from, to), class) {
+            return LinkOutcome::Vanishes;
         }
         self.link(from, to).passage(now, bytes, may_repeat)
     }
 
     /// Whether messages of a class are lost on a link that carries others.
-    pub fn swallows(&mut self, (from, to): (End, End), class: Option<MessageClass>) -> bool {
+    pub fn drops_class(&mut self, (from, to): (End, End), class: Option<MessageClass>) -> bool {
         let link = self.link(from, to);
         let is_lost = class.is_some_and(|class| link.cuts & bit(class) != 0);
         if is_lost {
@@ -267,7 +267,7 @@ impl Network {
     }
 
     /// Nobody answers a knock, where what is cut is the reason.
-    pub fn note_unheard(&mut self, from: End, to: End) {
+    pub fn note_dropped_connect(&mut self, from: End, to: End) {
         for (from, to) in [(from, to), (to, from)] {
             if !self.is_open(from, to) {
                 self.note(from, to, FaultEffect::ConnectUnanswered, 1);

@@ -14,8 +14,8 @@ use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detcd::time::Monotonic;
 use detsim_reports::record::{
-    Applied, Call, Command, Committed, FileFigures, Imported, Internals, LogFigures, Measured,
-    MembershipChange, OpId, RaftRole, RaftState, Ready, Repair, Sample, Time, VoteSent,
+    Applied, Call, Command, Committed, FileStats, Imported, Internals, LogStats, MembershipChange,
+    OpId, RaftRole, RaftState, Ready, Repair, ResourceSample, Sample, Time, VoteSent,
 };
 
 use super::host::{Process, Stage};
@@ -68,7 +68,7 @@ pub struct Observer {
     /// Processes that were seen to differ from another, by place and incarnation.
     differing: BTreeSet<(usize, u32)>,
     /// One of them was just seen to.
-    is_news: bool,
+    is_regression: bool,
     /// Logs, disks, configurations and reads.
     pub ledger: Ledger,
 }
@@ -186,14 +186,14 @@ impl Observer {
             digests.resize(place + 1, None);
         }
         if *digests[place].get_or_insert(digest) != digest {
-            self.is_news |= self.differing.insert((seen.member, seen.incarnation));
+            self.is_regression |= self.differing.insert((seen.member, seen.incarnation));
         }
     }
 
     /// Whether a member was seen to differ from another since this was asked last: then the states
     /// of all are worth keeping.
-    pub fn has_news(&mut self) -> bool {
-        std::mem::take(&mut self.is_news)
+    pub fn has_new_divergence(&mut self) -> bool {
+        std::mem::take(&mut self.is_regression)
     }
 
     /// Records the entries up to `index` that no member applied before, as far as the log has them.
@@ -315,45 +315,45 @@ impl Observer {
         &mut self,
         seen: Seen,
         process: &Process,
-        (files, syncs): (Option<FileFigures>, u64),
+        (files, syncs): (Option<FileStats>, u64),
         now: Monotonic,
     ) {
         let Stage::Running(machine) = &process.stage else { return };
-        let Some(figures) = machine.figures(now) else { return };
+        let Some(stats) = machine.stats(now) else { return };
         let counted = process.meter.reading();
-        self.internals.measured.push(Measured {
+        self.internals.measured.push(ResourceSample {
             at: Time(seen.at),
             cluster: seen.identity.1.0,
             member: seen.member,
             incarnation: seen.incarnation,
-            log: LogFigures {
-                base: figures.log_base,
-                last: figures.log_last,
-                applied: figures.applied,
-                covered: figures.covered,
-                snapshot: figures.snapshot,
-                holds: figures.holds,
-                is_held: figures.is_log_held,
+            log: LogStats {
+                base: stats.log_base,
+                last: stats.log_last,
+                applied: stats.applied,
+                covered: stats.covered,
+                snapshot: stats.snapshot,
+                holds: stats.holds,
+                is_held: stats.is_log_held,
                 catchup_entries: process.catchup_entries,
                 is_cut_early: process.cuts_early,
             },
-            streams: (figures.streams, counted.streams),
-            watchers: (figures.watchers, counted.watchers),
-            queued_answers: figures.queued_answers,
+            streams: (stats.streams, counted.streams),
+            watchers: (stats.watchers, counted.watchers),
+            queued_answers: stats.queued_answers,
             without_room: counted.without_room,
             taken_behind: counted.taken_behind,
-            appends_in_flight: figures.appends_in_flight,
-            requests: (figures.requests, counted.requests),
-            leases: (figures.leases, figures.lease_looks),
+            appends_in_flight: stats.appends_in_flight,
+            requests: (stats.requests, counted.requests),
+            leases: (stats.leases, stats.lease_timer_count),
             clock_ms: now.as_nanos() / 1_000_000,
             files,
             files_max: process.files_max,
             sent: counted.sent,
             syncs,
-            longest_wait_ms: figures.longest_wait.as_millis() as u64,
+            longest_wait_ms: stats.longest_wait.as_millis() as u64,
             wait_limit_ms: process.request_timeout.as_millis() as u64,
-            database_bytes: figures.database_bytes,
-            quota_bytes: figures.quota_bytes,
+            database_bytes: stats.database_bytes,
+            quota_bytes: stats.quota_bytes,
         });
     }
 

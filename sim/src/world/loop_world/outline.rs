@@ -197,7 +197,7 @@ pub struct WatchedLog {
     /// Term and index last acknowledged.
     pub acknowledged: (u64, u64),
     /// What is still to be told.
-    pub untold: Vec<Written>,
+    pub unreported: Vec<Written>,
 }
 
 impl WatchedLog {
@@ -231,7 +231,7 @@ impl WatchedLog {
         let before = before.unwrap_or_else(|| Outline::bare(mark));
         let (same, last) = (self.staged.common(&before), self.staged.last);
         if same < last {
-            self.untold.push(Written::Replaced { first: same + 1, last, term: mark.term });
+            self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
         }
         let mut kept = self.staged.runs.iter().zip(&before.runs);
         let known = kept.position(|(one, two)| one != two);
@@ -251,7 +251,7 @@ impl WatchedLog {
             let last = self.staged.last;
             if piece.first <= last {
                 let (first, term) = (piece.first, piece.term);
-                self.untold.push(Written::Replaced { first, last, term });
+                self.unreported.push(Written::Replaced { first, last, term });
             }
             self.staged.truncate(piece.first);
             let (runs, changes) = (self.staged.runs.len(), self.staged.changes.len());
@@ -261,7 +261,7 @@ impl WatchedLog {
                 let index = self.staged.changes[at];
                 let before = if at == 0 { 0 } else { self.staged.changes[at - 1] };
                 let (term, applied) = (self.staged.term(index), self.applied);
-                self.untold.push(Written::Change { index, term, before, applied });
+                self.unreported.push(Written::Change { index, term, before, applied });
             }
         }
         self.pending.push_back(piece);
@@ -271,7 +271,7 @@ impl WatchedLog {
         for at in from..self.staged.runs.len() {
             let (first, term) = self.staged.runs[at];
             let before = if at == 0 { 0 } else { self.staged.runs[at - 1].1 };
-            self.untold.push(Written::Run { first, term, before });
+            self.unreported.push(Written::Run { first, term, before });
         }
     }
 
@@ -300,7 +300,7 @@ impl WatchedLog {
     }
 
     /// Index and term of the last entry that the disk vouches for and nothing later replaces.
-    pub fn vouched(&self) -> (u64, u64) {
+    pub fn last_durable(&self) -> (u64, u64) {
         let index = self.durable();
         (index, self.durable.term(index))
     }
@@ -350,11 +350,11 @@ mod tests {
         let mut log = WatchedLog::default();
         log.write(LogNumber(1), &save(&[(1, 1), (2, 1), (3, 2), (4, 2)], None));
         log.durable_up_to(LogNumber(1));
-        log.untold.clear();
+        log.unreported.clear();
         log.write(LogNumber(2), &save(&[(3, 3), (4, 3)], None));
         assert_eq!(log.durable(), 2);
         assert_eq!(
-            log.untold,
+            log.unreported,
             [
                 Written::Replaced { first: 3, last: 4, term: 3 },
                 Written::Run { first: 3, term: 3, before: 1 },

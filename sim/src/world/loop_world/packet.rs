@@ -246,7 +246,7 @@ pub enum Event {
         purpose: Purpose,
     },
     /// The same, where bytes travel.
-    Knock {
+    ConnectAttempt {
         /// Who.
         at: ProcessRef,
         /// By which socket.

@@ -6,13 +6,13 @@ use detcd::driver::peers::READ_TIMEOUT_NS;
 use detcd::id::MemberId;
 use detcd::member::io::{Input, Output};
 use detcd::message::RaftMessage;
-use detcd_wire::node::{Around, Order, PeerConnections, UNREADABLE};
+use detcd_wire::node::{NodeAction, PeerConnections, PeerContext, UNREADABLE};
 
 use super::host::{Host, Stage};
 use super::network::{class_of, retransmission};
 use super::packet::{Event, Packet, ProcessRef};
 use super::tcp::{Segment, SocketRef};
-use super::transport::knock_again;
+use super::transport::next_connect_retry;
 use super::{LoopWorld, Wire};
 use crate::fault::{End, Side};
 
@@ -20,7 +20,7 @@ use crate::fault::{End, Side};
 #[derive(Default)]
 struct News {
     inputs: Vec<Input>,
-    orders: Vec<Order>,
+    orders: Vec<NodeAction>,
 }
 
 impl LoopWorld {
@@ -34,7 +34,7 @@ impl LoopWorld {
         &mut self,
         at: ProcessRef,
         news: &mut News,
-        act: impl FnOnce(&mut PeerConnections, &mut Around<'_>),
+        act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
     ) {
         if !self.runs(at) {
             return;
@@ -47,23 +47,23 @@ impl LoopWorld {
         let introduce = &|to| machine.peer_header(to);
         let (now, last, disk) = (clocks.at(self.now), &mut side.last, device.queue());
         let News { inputs, orders } = news;
-        act(&mut side.connections, &mut Around { introduce, now, last, disk, inputs, orders });
+        act(&mut side.connections, &mut PeerContext { introduce, now, last, disk, inputs, orders });
     }
 
     /// Tells a process's connections something, and does what comes of it.
     pub(super) fn with_peers(
         &mut self,
         at: ProcessRef,
-        act: impl FnOnce(&mut PeerConnections, &mut Around<'_>),
+        act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
     ) {
         let mut news = News::default();
         self.hand(at, &mut news, act);
         while self.runs(at) {
             for input in std::mem::take(&mut news.inputs) {
-                self.tell_of_peers(at, Box::new(input));
+                self.deliver_peer_input(at, Box::new(input));
             }
             for order in std::mem::take(&mut news.orders) {
-                self.obey(at, order);
+                self.perform_action(at, order);
             }
             let mut touched = Default::default();
             self.hand(at, &mut news, |peers, _| touched = std::mem::take(&mut peers.touched));
@@ -82,30 +82,30 @@ impl LoopWorld {
         }
     }
 
-    fn obey(&mut self, at: ProcessRef, order: Order) {
+    fn perform_action(&mut self, at: ProcessRef, order: NodeAction) {
         match order {
-            Order::Connect { connection, host, port, .. } => {
+            NodeAction::Connect { connection, host, port, .. } => {
                 let caller = self.tcp.call(at, connection);
                 let (address, started) =
                     (format!("{host}:{port}"), self.leaves(End::Member(at.place)));
-                self.queue.push(started, Event::Knock { at, caller, address, started });
+                self.queue.push(started, Event::ConnectAttempt { at, caller, address, started });
             }
-            Order::Close(number) => {
+            NodeAction::Close(number) => {
                 if let Some(name) = self.tcp.find(at, number) {
                     self.hang_up(name, Segment::End);
                 }
             }
-            Order::LogLine(line) if line.message == UNREADABLE => {
+            NodeAction::LogLine(line) if line.message == UNREADABLE => {
                 // Nobody else is here: what one member writes, another must be able to read.
                 self.panicked(at.place, format!("{line:?}"));
             }
-            Order::LogLine(line) => self.hosts[at.place].log(self.now, line),
+            NodeAction::LogLine(line) => self.hosts[at.place].log(self.now, line),
             other => unreachable!("{other:?} is not for connections"),
         }
     }
 
     /// Tries to make a connection.
-    pub(super) fn knock(
+    pub(super) fn try_connect(
         &mut self,
         at: ProcessRef,
         caller: SocketRef,
@@ -124,9 +124,9 @@ impl LoopWorld {
         };
         let there = End::Member(place);
         if !self.network.can_connect(here, there) || !self.hosts[place].is_powered {
-            self.network.note_unheard(here, there);
-            let next = knock_again(started, self.now);
-            return self.queue.push(next, Event::Knock { at, caller, address, started });
+            self.network.note_dropped_connect(here, there);
+            let next = next_connect_retry(started, self.now);
+            return self.queue.push(next, Event::ConnectAttempt { at, caller, address, started });
         }
         let round_trip = self.network.latency(here, there) + self.network.latency(there, here);
         let answered = self.now + round_trip;
@@ -173,10 +173,10 @@ impl LoopWorld {
         let before = received.len();
         let mut is_heard = false;
         self.hand(at, news, |peers, around| {
-            if before > 0 && peers.hears(number) {
+            if before > 0 && peers.wants_read(number) {
                 peers.receive(around, number, &mut received);
             }
-            is_heard = peers.hears(number);
+            is_heard = peers.wants_read(number);
             if is_heard && is_ended && received.is_empty() {
                 peers.lost(around, number, "EOF");
             }
@@ -303,7 +303,7 @@ impl LoopWorld {
 
     /// A machine has power again, and refuses what is sent once more on connections that it had.
     pub(super) fn refuse_what_waited(&mut self, place: usize) {
-        for name in self.tcp.believed_in(place) {
+        for name in self.tcp.half_open_at(place) {
             let Some(socket) = self.tcp.end(name) else { continue };
             let again = retransmission(socket.last_arrival, self.now);
             let Some(peer) = self.tcp.socket(name.peer()) else { continue };
@@ -320,12 +320,12 @@ impl LoopWorld {
         let there = process.and_then(|process| self.place_of(process, to));
         let class = class_of(message.kind());
         there.is_some_and(|there| {
-            self.network.swallows((End::Member(place), End::Member(there)), class)
+            self.network.drops_class((End::Member(place), End::Member(there)), class)
         })
     }
 
     /// The disk has done something for a member or for its peers.
-    pub(super) fn disk_did_for_peers(&mut self, at: ProcessRef, event: DiskEvent) {
+    pub(super) fn peer_disk_event(&mut self, at: ProcessRef, event: DiskEvent) {
         if let DiskEvent::Send { to, message, .. } = &event {
             let fired = self.count_message(at.place, message);
             if fired == Some(Side::Before) {
@@ -340,11 +340,11 @@ impl LoopWorld {
                 self.process(at.place).fires_trap = Some(*to);
             }
         }
-        self.with_peers(at, |peers, around| peers.disk_did(around, event));
+        self.with_peers(at, |peers, around| peers.on_disk_event(around, event));
     }
 
     /// What a member wants of its peers.
-    pub(super) fn speak(&mut self, place: usize, output: Output) {
+    pub(super) fn send_to_peers(&mut self, place: usize, output: Output) {
         let Some(at) = self.hosts[place].process_ref(place) else { return };
         let compat = self.process(place).compat;
         if let Output::Send { to, message } = &output
@@ -354,7 +354,7 @@ impl LoopWorld {
         }
         self.with_peers(at, |peers, around| match output {
             Output::PeerAnswer { id, result } => peers.told(id, &result, compat),
-            output => peers.obey(around, output),
+            output => peers.perform_action(around, output),
         });
     }
 }

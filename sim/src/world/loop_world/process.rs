@@ -13,12 +13,12 @@ use detcd_wire::client;
 
 use super::LoopWorld;
 use super::host::{Process, Stage};
-use super::machine::Beginning;
+use super::machine::BootState;
 use super::network::class_of;
 use super::packet::{Event, Packet, ProcessRef};
 use super::panic;
 use super::tcp::PeerSide;
-use crate::fault::{MessageClass, Occasion, Side, Trap};
+use crate::fault::{CrashTrigger, MessageClass, Side, Trap};
 use crate::language::flags::SERVER;
 use crate::world::{Exit, Launch, WorldError, WorldEvent};
 
@@ -165,7 +165,7 @@ impl LoopWorld {
             let database = disk.database.as_ref().map(|image| (index(image), damage));
             self.observer.ledger.started(at.place, disk.log.as_ref(), database);
         }
-        let beginning = Beginning { config, entropy, disk, now: host.clocks.at(self.now) };
+        let beginning = BootState { config, entropy, disk, now: host.clocks.at(self.now) };
         let (program, outputs) = (&self.program, &mut self.outputs);
         match panic::guard(|| program.start(beginning, outputs)) {
             Ok(machine) => process.stage = Stage::Running(machine),
@@ -174,7 +174,7 @@ impl LoopWorld {
         // What booting costs is not the next step's.
         self.outputs.take_spent();
         self.after_step(at.place);
-        self.let_free(at.place);
+        self.schedule_processor(at.place);
     }
 
     /// Members draw from the branch that the run is on.
@@ -204,7 +204,7 @@ impl LoopWorld {
         }
         self.leave_clients(place);
         self.process(place).stage = Stage::Ending(exit);
-        self.hosts[place].device.queue().wind_up();
+        self.hosts[place].device.queue().begin_shutdown();
         // That the disk is done may wait for a member that takes nothing any more.
         let at = self.hosts[place].process_ref(place).expect("it runs");
         self.hosts[place].device.forget_due();
@@ -294,7 +294,7 @@ impl LoopWorld {
         let class = class_of(message.kind());
         let is_meant = |wanted: MessageClass| wanted == MessageClass::All || class == Some(wanted);
         match &mut self.hosts[place].trap {
-            Some(Trap { side, occasion: Occasion::Send(wanted), count, .. })
+            Some(Trap { side, occasion: CrashTrigger::Send(wanted), count, .. })
                 if *count > 0 && is_meant(*wanted) =>
             {
                 *count -= 1;
@@ -310,7 +310,7 @@ impl LoopWorld {
         if fired != Some(Side::Before) {
             self.process(place).meter.sent();
             match self.peers_write() {
-                true => self.speak(place, Output::Send { to, message }),
+                true => self.send_to_peers(place, Output::Send { to, message }),
                 false => self.send(place, to, message),
             }
         }

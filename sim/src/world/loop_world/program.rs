@@ -4,7 +4,7 @@ use bytes::Bytes;
 use detcd::config::{Config, flags};
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Outputs, PeerHeader};
-use detcd::member::{Figures, Member, RaftView};
+use detcd::member::{Member, MemberStats, RaftView};
 use detcd::membership::MemberInfo;
 use detcd::proto::etcdserverpb as pb;
 use detcd::report::LogLine;
@@ -12,7 +12,7 @@ use detcd::storage::log::LogEntry;
 use detcd::time::{Monotonic, Now};
 use detsim_reports::record::MemberEntry;
 
-use super::machine::{Beginning, Contents, Machine, Program};
+use super::machine::{BootState, Contents, Machine, Program};
 use crate::world::Exit;
 use crate::world::convert;
 
@@ -29,8 +29,8 @@ pub fn parse(given: &[(String, String)]) -> Result<Config, (Exit, Vec<LogLine>)>
 pub struct Detcd;
 
 impl Program for Detcd {
-    fn start(&self, beginning: Beginning, out: &mut Outputs) -> Box<dyn Machine> {
-        let Beginning { config, entropy, disk, now } = beginning;
+    fn start(&self, beginning: BootState, out: &mut Outputs) -> Box<dyn Machine> {
+        let BootState { config, entropy, disk, now } = beginning;
         Box::new(Member::start(config, entropy, disk, now, out))
     }
 }
@@ -86,8 +86,8 @@ impl Machine for Member {
         })
     }
 
-    fn figures(&self, now: Monotonic) -> Option<Figures> {
-        Member::figures(self, now)
+    fn stats(&self, now: Monotonic) -> Option<MemberStats> {
+        Member::stats(self, now)
     }
 
     fn peer_header(&self, to: Option<MemberId>) -> Option<PeerHeader> {

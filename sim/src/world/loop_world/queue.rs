@@ -68,7 +68,7 @@ impl<E> Queue<E> {
 
     /// Events for which a test holds happen at `by` at the latest, in the order in which they were
     /// scheduled where that makes them meet. Looks at every event.
-    pub fn hasten(&mut self, by: u64, test: impl Fn(&E) -> bool) {
+    pub fn expedite(&mut self, by: u64, test: impl Fn(&E) -> bool) {
         assert!(by >= self.now, "events are hastened to {by} at {}", self.now);
         let slots = &self.slots;
         let hastened = self.keys.drain().map(|Reverse(key)| {
@@ -112,7 +112,7 @@ mod tests {
         for (at, name) in [(9, "late"), (7, "later"), (8, "other"), (2, "early")] {
             queue.push(at, name);
         }
-        queue.hasten(5, |name| *name != "other");
+        queue.expedite(5, |name| *name != "other");
         let mut seen = Vec::new();
         while let Some(event) = queue.pop_until(u64::MAX) {
             seen.push(event);

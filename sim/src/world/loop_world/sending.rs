@@ -15,7 +15,7 @@ use detcd::storage::database::PinId;
 use super::LoopWorld;
 use super::calls::Bounce;
 use super::connection::ConnRef;
-use super::network::{self, Held, Passage};
+use super::network::{self, Held, LinkOutcome};
 use super::packet::{CarriedDatabase, Event, Packet, ProcessRef, Purpose};
 use crate::fault::End;
 
@@ -47,17 +47,17 @@ impl LoopWorld {
             _ => None,
         };
         match self.network.passage((from, to), leaves, bytes, class, false) {
-            Passage::Arrives { at, .. } => {
+            LinkOutcome::Arrives { at, .. } => {
                 let at = at.max(not_before);
                 self.queue.push(at, Event::Arrives { from, to, packet });
                 Some(at)
             }
-            Passage::Waits if self.network.can_hold(from, to) => {
+            LinkOutcome::Waits if self.network.can_hold(from, to) => {
                 self.network.hold(from, to, Held { sent: leaves, packet });
                 None
             }
-            Passage::Vanishes => None,
-            Passage::Waits | Passage::Resets => {
+            LinkOutcome::Vanishes => None,
+            LinkOutcome::Waits | LinkOutcome::Resets => {
                 self.bounce(to, from, packet, Bounce::Reset);
                 None
             }
@@ -95,7 +95,7 @@ impl LoopWorld {
                 }
                 PeerAction::Write { to, stream, message } => self.send_on(at, to, stream, message),
                 PeerAction::Close(stream) => self.close_from(at, stream),
-                PeerAction::Tell(input) => self.tell_of_peers(at, input),
+                PeerAction::Tell(input) => self.deliver_peer_input(at, input),
                 PeerAction::LogLine(line) => self.hosts[at.place].log(self.now, line),
             }
         }
@@ -147,7 +147,7 @@ impl LoopWorld {
         // etcd's transport owes to raft.
         let may_repeat = message.kind() != MessageType::MsgProp;
         match self.network.passage(ends, leaves, bytes, class, may_repeat) {
-            Passage::Arrives { at, again, overtakes } => {
+            LinkOutcome::Arrives { at, again, overtakes } => {
                 let at = if overtakes { at } else { at.max(not_before) };
                 if let Some(conn) = self.connections.get_mut(name)
                     && !overtakes
@@ -164,13 +164,13 @@ impl LoopWorld {
                 }
                 self.queue.push(at, arrives(message));
             }
-            Passage::Vanishes => {}
-            Passage::Waits if self.network.can_hold(ends.0, ends.1) => {
+            LinkOutcome::Vanishes => {}
+            LinkOutcome::Waits if self.network.can_hold(ends.0, ends.1) => {
                 let packet = Packet::Raft { conn: name, message };
                 self.network.hold(ends.0, ends.1, Held { sent: leaves, packet });
             }
-            Passage::Waits => self.peers(sender, |peers, out| peers.lost(to, true, out)),
-            Passage::Resets => self.break_stream(name),
+            LinkOutcome::Waits => self.peers(sender, |peers, out| peers.lost(to, true, out)),
+            LinkOutcome::Resets => self.break_stream(name),
         }
     }
 
@@ -189,7 +189,7 @@ impl LoopWorld {
     }
 
     /// A member hears something of its peers. Its process is killed if it waits for that.
-    pub(super) fn tell_of_peers(&mut self, at: ProcessRef, input: Box<Input>) {
+    pub(super) fn deliver_peer_input(&mut self, at: ProcessRef, input: Box<Input>) {
         let snapshot_for = match &*input {
             Input::SnapshotStatus { peer, .. } => Some(*peer),
             _ => None,

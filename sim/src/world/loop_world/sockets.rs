@@ -12,8 +12,8 @@ use bytes::{Bytes, BytesMut};
 use detcd::api::{ApiError, CallError, Response};
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, StreamKind};
-use detcd_wire::client::{ClientConnection, Offer};
-use detcd_wire::grpc::{self, Channel, Ending, Told};
+use detcd_wire::client::{ClientConnection, PortRole};
+use detcd_wire::grpc::{self, Channel, ChannelEvent, Ending};
 use detcd_wire::ids;
 use detsim_reports::record::OpId;
 use prost::DecodeError;
@@ -153,7 +153,7 @@ impl Sockets {
     }
 
     /// What travels between a member and clients arrives at `by` at the latest.
-    pub fn hasten(&mut self, from: End, to: End, by: u64) {
+    pub fn expedite(&mut self, from: End, to: End, by: u64) {
         for socket in self.all.values_mut() {
             let there = End::Member(socket.member);
             match (from, to) {
@@ -280,7 +280,7 @@ impl LoopWorld {
             }
             begun => begun,
         };
-        channel.say(stream, &bytes, method.is_asked_once);
+        channel.say(stream, &bytes, method.has_single_request);
     }
 
     /// What clients have written leaves them.
@@ -348,7 +348,7 @@ impl LoopWorld {
         if *by == at {
             let credentials = &self.credentials;
             wire.get_or_insert_with(|| {
-                let mut wire = ClientConnection::new(number, settings, Offer::All, false);
+                let mut wire = ClientConnection::new(number, settings, PortRole::All, false);
                 if let Credentials::Certificate(name) = credentials {
                     wire.certified(name.clone());
                 }
@@ -509,10 +509,10 @@ impl LoopWorld {
         self.send_written(number);
     }
 
-    fn told(&mut self, number: u32, told: Told) -> Result<(), DecodeError> {
+    fn told(&mut self, number: u32, told: ChannelEvent) -> Result<(), DecodeError> {
         let Some(socket) = self.sockets.all.get_mut(&number) else { return Ok(()) };
         let packet = match told {
-            Told::Ready => {
+            ChannelEvent::Ready => {
                 for packet in std::mem::take(&mut socket.early) {
                     let Some(op) = packet.op() else { continue };
                     let name = self.clients.watch(op).map_or(op, |watch| watch.stream);
@@ -520,11 +520,12 @@ impl LoopWorld {
                 }
                 return Ok(());
             }
-            Told::Leaving => {
+            ChannelEvent::Leaving => {
                 socket.is_leaving = true;
                 return Ok(());
             }
-            Told::Message { stream, message, bytes } => match socket.calls.get_mut(&stream) {
+            ChannelEvent::Message { stream, message, bytes } => match socket.calls.get_mut(&stream)
+            {
                 Some(Awaited::Answer { message: answer, .. }) => {
                     *answer = Some(message);
                     return Ok(());
@@ -535,7 +536,7 @@ impl LoopWorld {
                 }
                 None => return Ok(()),
             },
-            Told::Ended { stream, ending } => {
+            ChannelEvent::Ended { stream, ending } => {
                 let Some(call) = socket.calls.remove(&stream) else { return Ok(()) };
                 self.sockets.places.remove(&call.name());
                 match (call, ending) {

@@ -220,14 +220,14 @@ impl Tcp {
     }
 
     /// What is gone at a place, while its peers wait for what they sent there to be taken.
-    pub fn believed_in(&self, place: usize) -> Vec<SocketRef> {
+    pub fn half_open_at(&self, place: usize) -> Vec<SocketRef> {
         self.select(|socket, _| {
             socket.at.place == place && socket.holder == Holder::Nobody && socket.unread > 0
         })
     }
 
     /// What travels from one place to another arrives at `by` at the latest.
-    pub fn hasten(&mut self, from: usize, to: usize, by: u64) {
+    pub fn expedite(&mut self, from: usize, to: usize, by: u64) {
         for name in self.select(|socket, peer| socket.at.place == to && peer == Some(from)) {
             if let Some(socket) = self.end(name) {
                 socket.last_arrival = socket.last_arrival.min(by);

@@ -23,7 +23,7 @@ const KNOCK_AGAIN_NS: u64 = 1_000_000_000;
 const SMALL_BYTES: u64 = 300;
 
 /// When somebody who began to knock at `started` does so again, after `now`.
-pub fn knock_again(started: u64, now: u64) -> u64 {
+pub fn next_connect_retry(started: u64, now: u64) -> u64 {
     started + 2 * (now - started) + KNOCK_AGAIN_NS
 }
 
@@ -55,7 +55,7 @@ impl LoopWorld {
             world.network.latency(here, there) + world.network.latency(there, here)
         };
         if !self.network.can_connect(here, there) || !self.hosts[place].is_powered {
-            self.network.note_unheard(here, there);
+            self.network.note_dropped_connect(here, there);
             return self.retry_connect(from, url, started, purpose);
         }
         let after_handshake = self.now + round_trip(self);
@@ -96,7 +96,7 @@ impl LoopWorld {
 
     /// Nothing answers at the address: knocks again, as long as there is patience.
     fn retry_connect(&mut self, from: ProcessRef, url: String, started: u64, purpose: Purpose) {
-        let next = knock_again(started, self.now);
+        let next = next_connect_retry(started, self.now);
         let clocks = &self.hosts[from.place].clocks;
         let patience = match &self.hosts[from.place].process {
             Some(process) => clocks.stretch(process.dial_timeout),

@@ -61,7 +61,7 @@ impl LoopWorld {
         }
         for event in done.drain(..) {
             if self.runs(at) {
-                self.disk_did(at, event);
+                self.on_disk_event(at, event);
             }
         }
         self.done = done;
@@ -69,10 +69,10 @@ impl LoopWorld {
         self.end_when_idle(at.place);
     }
 
-    fn disk_did(&mut self, at: ProcessRef, event: DiskEvent) {
+    fn on_disk_event(&mut self, at: ProcessRef, event: DiskEvent) {
         match event {
             event if self.peers_write() && !matches!(event, DiskEvent::Tell(_)) => {
-                self.disk_did_for_peers(at, event);
+                self.peer_disk_event(at, event);
             }
             DiskEvent::Tell(input) => {
                 if let Input::DatabaseDurable(receipt) = &input

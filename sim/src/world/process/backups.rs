@@ -26,7 +26,7 @@ pub fn tools(program: &Path) -> Result<(PathBuf, PathBuf), WorldError> {
 }
 
 /// The last words of a tool that failed.
-fn last_words(stderr: &[u8]) -> String {
+fn exit_reason(stderr: &[u8]) -> String {
     let said = String::from_utf8_lossy(stderr);
     let mut errors = said.lines().filter_map(|line| line.strip_prefix("Error: "));
     match errors.next_back() {
@@ -46,7 +46,7 @@ fn run(command: &mut Command) -> Result<Output, WorldError> {
 
 /// How a tool ended that failed.
 fn exit(output: &Output) -> Exit {
-    Exit { code: output.status.code().unwrap_or(-1), reason: last_words(&output.stderr) }
+    Exit { code: output.status.code().unwrap_or(-1), reason: exit_reason(&output.stderr) }
 }
 
 /// Saves a snapshot of the member at `endpoint` into a file, once it is there whole. Others may be
@@ -63,7 +63,7 @@ pub fn save(ctl: &Path, endpoint: &str, (file, op): (&Path, OpId), timeout: Dura
         .output();
     match ran {
         Ok(output) if output.status.success() => {}
-        Ok(output) => return Outcome::Fail(last_words(&output.stderr)),
+        Ok(output) => return Outcome::Fail(exit_reason(&output.stderr)),
         Err(error) => return Outcome::Fail(error.to_string()),
     }
     let kept = std::fs::rename(&arriving, file).and_then(|()| std::fs::read(file));
@@ -88,7 +88,7 @@ impl ProcessWorld {
     }
 
     /// What the tool tells of a snapshot that was saved.
-    pub(super) fn look_at_file(
+    pub(super) fn inspect_file(
         &self,
         name: &str,
     ) -> Result<Result<BackupStatus, Exit>, WorldError> {
@@ -110,7 +110,11 @@ impl ProcessWorld {
         }))
     }
 
-    pub(super) fn spoil_file(&self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
+    pub(super) fn damage_backup_file(
+        &self,
+        name: &str,
+        damage: BackupDamage,
+    ) -> Result<(), WorldError> {
         let file = self.backup_file(name);
         let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
         let mut bytes = std::fs::read(&file).map_err(harness)?;

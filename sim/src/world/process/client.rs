@@ -41,7 +41,7 @@ pub fn refusal(endpoint: &str) -> Option<String> {
 }
 
 /// What a member says when it is asked for its status.
-pub enum Said {
+pub enum StatusReply {
     /// Its status.
     Status(Reply),
     /// Nothing to who has not logged in, or whose token it has forgotten.
@@ -49,10 +49,10 @@ pub enum Said {
 }
 
 /// What a member says of itself, if it answers.
-pub fn status(agent: &Agent, endpoint: &str, token: &Option<String>) -> Option<Said> {
+pub fn status(agent: &Agent, endpoint: &str, token: &Option<String>) -> Option<StatusReply> {
     match perform(agent, endpoint, &Call::Status, token.as_deref(), STATUS_TIMEOUT) {
-        Outcome::Ok(reply) => Some(Said::Status(reply)),
-        Outcome::Fail(error) if ASKS_WHO.contains(&&*error) => Some(Said::Refusal),
+        Outcome::Ok(reply) => Some(StatusReply::Status(reply)),
+        Outcome::Fail(error) if ASKS_WHO.contains(&&*error) => Some(StatusReply::Refusal),
         _ => None,
     }
 }

@@ -234,7 +234,7 @@ impl Host {
             return Exit { code: 128 + signal, reason: format!("ended by signal {signal}") };
         }
         let code = status.code().expect("a process ends by a code or by a signal");
-        Exit { code, reason: log::last_words(&self.log()) }
+        Exit { code, reason: log::exit_reason(&self.log()) }
     }
 
     fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {

@@ -24,7 +24,7 @@ fn has_text(value: &Value, text: &str) -> bool {
 /// Why the process that wrote the log ended: the `error` field of its last fatal line, or that
 /// line's message; else what it panicked with; else its last error, its last warning that carries
 /// an error, its last line.
-pub fn last_words(log: &str) -> String {
+pub fn exit_reason(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let parsed: Vec<Value> =
         lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
@@ -58,32 +58,32 @@ mod tests {
 
     #[test]
     fn the_error_of_the_fatal_line_is_the_reason() {
-        assert_eq!(last_words(JOIN), "no \"peer\" urls");
+        assert_eq!(exit_reason(JOIN), "no \"peer\" urls");
     }
 
     #[test]
     fn a_fatal_line_without_error_gives_its_message() {
         assert_eq!(
-            last_words("{\"level\":\"panic\",\"msg\":\"tocommit(8)\"}\npanic: x\n"),
+            exit_reason("{\"level\":\"panic\",\"msg\":\"tocommit(8)\"}\npanic: x\n"),
             "tocommit(8)"
         );
     }
 
     #[test]
     fn a_panic_that_no_logger_saw_is_the_reason() {
-        assert_eq!(last_words("panic: nil map\n\ngoroutine 1 [running]:\n"), "nil map");
+        assert_eq!(exit_reason("panic: nil map\n\ngoroutine 1 [running]:\n"), "nil map");
     }
 
     #[test]
     fn a_process_that_logged_nothing_fatal_gives_its_last_error() {
         let log = "{\"level\":\"warn\",\"msg\":\"server error\",\"error\":\"removed\"}\n\
                    {\"level\":\"warn\",\"msg\":\"data-dir must be removed\"}\n";
-        assert_eq!(last_words(log), "removed");
+        assert_eq!(exit_reason(log), "removed");
         assert_eq!(
-            last_words("flag provided but not defined: -x\n"),
+            exit_reason("flag provided but not defined: -x\n"),
             "flag provided but not defined: -x"
         );
-        assert_eq!(last_words(""), "");
+        assert_eq!(exit_reason(""), "");
     }
 
     #[test]

@@ -15,9 +15,9 @@
 
 mod address;
 mod backups;
+mod capabilities;
 mod client;
 mod damage;
-mod express;
 mod gateway;
 mod host;
 mod known;
@@ -37,10 +37,10 @@ use std::time::{Duration, Instant};
 use detsim_reports::record::{Body, Call, ClientId, MemberName, OpId, Outcome, Time};
 use ureq::Agent;
 
-pub use self::express::{fills_a_disk, obstacle};
+pub use self::capabilities::{fills_a_disk, obstacle};
 
 use self::address::{Addresses, PLACES};
-use self::client::Said;
+use self::client::StatusReply;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
 use self::server::Server;
@@ -58,7 +58,7 @@ const REAP_EVERY: Duration = Duration::from_millis(5);
 
 /// What stays on this machine when a world ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leave {
+pub enum Retention {
     /// Nothing.
     Nothing,
     /// Each member's log.
@@ -83,7 +83,7 @@ pub struct ProcessWorld {
     /// What members may run; the first, unless they are told otherwise.
     servers: Vec<Server>,
     directory: PathBuf,
-    leave: Leave,
+    leave: Retention,
     relays: Option<Relays>,
     /// Every member has a disk of its own.
     has_small_disks: bool,
@@ -120,7 +120,11 @@ struct Member {
 impl ProcessWorld {
     /// A world whose members run the first of these programs, and others where they are told to,
     /// with no members yet.
-    pub fn new(programs: &[&Path], links: Links, leave: Leave) -> Result<ProcessWorld, WorldError> {
+    pub fn new(
+        programs: &[&Path],
+        links: Links,
+        leave: Retention,
+    ) -> Result<ProcessWorld, WorldError> {
         static WORLDS: AtomicU32 = AtomicU32::new(0);
         let number = WORLDS.fetch_add(1, Ordering::Relaxed);
         let name = format!("detsim-{}-{number}", std::process::id());
@@ -159,7 +163,7 @@ impl ProcessWorld {
     }
 
     /// Decides anew what stays.
-    pub fn leave(&mut self, leave: Leave) {
+    pub fn leave(&mut self, leave: Retention) {
         self.leave = leave;
     }
 
@@ -197,8 +201,8 @@ impl ProcessWorld {
         let serving =
             |identity| MemberStatus { running: true, ready, identity, ..MemberStatus::default() };
         let reply = match client::status(&member.agent, &member.direct, &self.token)? {
-            Said::Status(reply) => reply,
-            Said::Refusal => return Some(serving(member.identity)),
+            StatusReply::Status(reply) => reply,
+            StatusReply::Refusal => return Some(serving(member.identity)),
         };
         let Body::Status { leader, raft_applied_index, .. } = reply.body else { return None };
         member.identity = Some(reply.header.member_id);
@@ -229,7 +233,7 @@ impl ProcessWorld {
                     continue;
                 }
                 let said = client::status(&member.agent, &member.direct, &self.token);
-                if let Some(Said::Status(reply)) = said {
+                if let Some(StatusReply::Status(reply)) = said {
                     member.identity = Some(reply.header.member_id);
                 }
             }
@@ -354,7 +358,7 @@ impl World for ProcessWorld {
     }
 
     fn power_loss(&mut self, _members: &[usize]) -> Result<(), WorldError> {
-        self.unsupported(express::POWER)
+        self.unsupported(capabilities::POWER)
     }
 
     fn stop(&mut self, member: usize) -> Result<(), WorldError> {
@@ -380,7 +384,7 @@ impl World for ProcessWorld {
             NetworkFault::HealAll => relays.heal_all(),
             NetworkFault::Heal { from, to } => relays.heal((*from, *to)),
             NetworkFault::Cut { class: MessageClass::All, from, to } => relays.cut((*from, *to)),
-            NetworkFault::Cut { .. } => return self.unsupported(express::CLASSES),
+            NetworkFault::Cut { .. } => return self.unsupported(capabilities::CLASSES),
             NetworkFault::Reset { from, to } => relays.reset((*from, *to)),
             NetworkFault::HalfOpen { from, to } => relays.half_open((*from, *to)),
             NetworkFault::Quality { from, to, quality } => {
@@ -405,7 +409,7 @@ impl World for ProcessWorld {
             DiskFault::Full => {
                 return match self.members[member].host.fill_disk()? {
                     true => Ok(()),
-                    false => self.unsupported(express::SPACE),
+                    false => self.unsupported(capabilities::SPACE),
                 };
             }
             DiskFault::TearLogTail => damage::tear_tail(log),
@@ -414,14 +418,14 @@ impl World for ProcessWorld {
             DiskFault::Harm(harm) => damage::harm(&self.members[member].snap, *harm),
             DiskFault::Remember => self.members[member].host.remember().map(|()| true),
             DiskFault::RollBack => self.members[member].host.roll_back().map(|()| true),
-            _ => return self.unsupported(express::DISKS),
+            _ => return self.unsupported(capabilities::DISKS),
         };
         let harness = |error| WorldError::Harness(format!("{}: {error}", log.display()));
         damaged.map(|_| ()).map_err(harness)
     }
 
     fn clock(&mut self, _member: usize, _fault: ClockFault) -> Result<(), WorldError> {
-        self.unsupported(express::CLOCKS)
+        self.unsupported(capabilities::CLOCKS)
     }
 
     fn effect_counts(&self, subject: Subject) -> EffectCounts {
@@ -433,7 +437,7 @@ impl World for ProcessWorld {
 
     fn cannot_express(&self, statement: &Statement) -> Option<&'static str> {
         let is_too_much = !self.has_small_disks && fills_a_disk(statement);
-        express::obstacle(statement).or(is_too_much.then_some(express::SPACE))
+        capabilities::obstacle(statement).or(is_too_much.then_some(capabilities::SPACE))
     }
 
     fn status(&mut self, member: usize) -> MemberStatus {
@@ -517,11 +521,11 @@ impl World for ProcessWorld {
     }
 
     fn backup_status(&mut self, backup: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        self.look_at_file(backup)
+        self.inspect_file(backup)
     }
 
     fn spoil(&mut self, backup: &str, damage: BackupDamage) -> Result<(), WorldError> {
-        self.spoil_file(backup, damage)
+        self.damage_backup_file(backup, damage)
     }
 
     fn close(&mut self, op: OpId) {
@@ -560,15 +564,15 @@ impl Drop for ProcessWorld {
         }
         // What cannot be removed stays: it is the temporary directory's.
         match self.leave {
-            Leave::Everything => {
+            Retention::Everything => {
                 for member in &mut self.members {
                     let _ = member.host.keep_disk();
                 }
             }
-            Leave::Nothing => {
+            Retention::Nothing => {
                 let _ = std::fs::remove_dir_all(&self.directory);
             }
-            Leave::Logs => {
+            Retention::Logs => {
                 for member in &mut self.members {
                     let _ = member.host.wipe();
                 }

@@ -7,8 +7,8 @@
 //! whole connection for a retransmission timeout, and nothing arrives twice or out of order, for
 //! TCP puts that right.
 
-mod carriage;
 mod owner;
+mod pipe;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +17,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use self::carriage::{Ends, carry};
+use self::pipe::{Ends, carry};
 use crate::fault::{End, LinkQuality};
 use crate::seed::{Draw, Stream};
 use crate::world::WorldError;
@@ -75,7 +75,7 @@ struct Connection {
     downstream: TcpStream,
     upstream: TcpStream,
     /// Who is not told that it is gone.
-    untold: Option<End>,
+    unnotified: Option<End>,
 }
 
 impl Connection {
@@ -167,7 +167,7 @@ impl Relays {
         let mut state = self.shared.lock();
         let mut broken = 0;
         for connection in state.connections.values_mut().filter(|it| it.is_between(link)) {
-            connection.untold = Some(link.0);
+            connection.unnotified = Some(link.0);
             close(match connection.opener == Some(link.0) {
                 true => &connection.upstream,
                 false => &connection.downstream,
@@ -255,8 +255,9 @@ impl Shared {
     /// Whether an end must not be told that a connection is gone.
     fn is_untold(&self, number: u64, end: Option<End>) -> bool {
         let state = self.lock();
-        let untold = state.connections.get(&number).and_then(|connection| connection.untold);
-        untold.is_some() && untold == end
+        let unnotified =
+            state.connections.get(&number).and_then(|connection| connection.unnotified);
+        unnotified.is_some() && unnotified == end
     }
 }
 
@@ -315,7 +316,7 @@ fn relay(
         let mut state = shared.lock();
         state.next_connection += 1;
         let number = state.next_connection;
-        let connection = Connection { opener, opened, downstream, upstream, untold: None };
+        let connection = Connection { opener, opened, downstream, upstream, unnotified: None };
         state.connections.insert(number, connection);
         number
     };

@@ -7,7 +7,7 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use std::time::Duration;
 
 use super::*;
-use crate::lease::Keeping;
+use crate::lease::CheckpointStorage;
 use crate::membership::Membership;
 use crate::mvcc::Change;
 use crate::state::Alarms;
@@ -88,7 +88,12 @@ impl Written {
             self.lessor.grant(id, ttl, Monotonic::ZERO).unwrap();
         } else if self.below(2) == 0 {
             let remaining = self.below(50) as i64;
-            self.lessor.set_checkpoint(id, remaining, Keeping::InDatabase, Monotonic::ZERO);
+            self.lessor.set_checkpoint(
+                id,
+                remaining,
+                CheckpointStorage::InDatabase,
+                Monotonic::ZERO,
+            );
         } else {
             let keys = self.lessor.revoke(id).unwrap();
             self.store.delete_leased(&keys);

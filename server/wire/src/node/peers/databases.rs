@@ -7,7 +7,7 @@ use detcd::id::{CallId, MemberId};
 use detcd::storage::backend::Piece;
 use detcd::storage::database::PinId;
 
-use super::{Around, Order, PeerConnections, Role};
+use super::{NodeAction, PeerConnections, PeerContext, Role};
 use crate::peer;
 
 /// A database that this member sends.
@@ -49,7 +49,7 @@ pub(super) enum Upload {
 
 impl PeerConnections {
     /// Takes what the disk has done, for the member or for its peers.
-    pub fn disk_did(&mut self, around: &mut Around<'_>, event: DiskEvent) {
+    pub fn on_disk_event(&mut self, around: &mut PeerContext<'_>, event: DiskEvent) {
         match event {
             DiskEvent::Tell(input) => around.inputs.push(input),
             DiskEvent::Send { to, message, database } => self.change(around, |peers, out| {
@@ -58,12 +58,12 @@ impl PeerConnections {
             DiskEvent::Piece(pin, piece) => self.piece(around, pin, piece),
             DiskEvent::Taken(id) => self.taken(id),
             DiskEvent::Answer { id, is_saved, .. } => self.received(around, id, is_saved),
-            DiskEvent::LogLine(line) => around.orders.push(Order::LogLine(line)),
+            DiskEvent::LogLine(line) => around.orders.push(NodeAction::LogLine(line)),
         }
     }
 
     /// The next piece of a state that is sent; none if it is no longer held.
-    fn piece(&mut self, around: &mut Around<'_>, pin: PinId, piece: Option<Piece>) {
+    fn piece(&mut self, around: &mut PeerContext<'_>, pin: PinId, piece: Option<Piece>) {
         let mut sent = self.connections.iter_mut().filter_map(|(number, connection)| {
             let database = connection.database.as_mut().filter(|database| database.pin == pin)?;
             Some((*number, database))
@@ -105,9 +105,9 @@ impl PeerConnections {
     }
 
     /// Takes a part of a snapshot that a peer sends.
-    pub(super) fn part_came(
+    pub(super) fn on_snapshot_chunk(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u32,
         (part, is_last): (Bytes, bool),
     ) {
@@ -123,7 +123,7 @@ impl PeerConnections {
 
     fn take_part(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u32,
         upload: Upload,
         (part, is_last): (Bytes, bool),
@@ -137,7 +137,7 @@ impl PeerConnections {
                     Ok(None) if !is_last => return Upload::Begun { id, from, start },
                     Ok(Some(message)) => {
                         let line = around.disk.receive(Incoming { id, from, message });
-                        around.orders.push(Order::LogLine(line));
+                        around.orders.push(NodeAction::LogLine(line));
                         (id, start.freeze())
                     }
                     unread => {

@@ -11,9 +11,9 @@ use detcd::time::Now;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{Around, PeerConnections, Purpose, host_of};
+use super::{PeerConnections, PeerContext, Purpose, host_of};
 use crate::h1::{self, Message};
-use crate::node::Order;
+use crate::node::NodeAction;
 use crate::node::metrics::Histogram;
 
 /// How often peers are asked, and how often the log is told what is wrong.
@@ -106,7 +106,7 @@ impl Prober {
 
 impl PeerConnections {
     /// Asks who has not been asked for long, and says what is wrong.
-    pub(super) fn probe(&mut self, around: &mut Around<'_>) {
+    pub(super) fn probe(&mut self, around: &mut PeerContext<'_>) {
         let now_ns = around.now_ns();
         if self.prober.next_ns <= now_ns {
             self.prober.next_ns = now_ns + ASKED_EVERY_NS;
@@ -127,14 +127,14 @@ impl PeerConnections {
         }
         if self.prober.told_ns <= now_ns {
             self.prober.told_ns = now_ns + TOLD_EVERY_NS;
-            around.orders.extend(self.prober.complaints().into_iter().map(Order::LogLine));
+            around.orders.extend(self.prober.complaints().into_iter().map(NodeAction::LogLine));
         }
     }
 
     /// A peer has answered, or has not.
     pub(super) fn probed(
         &mut self,
-        around: &Around<'_>,
+        around: &PeerContext<'_>,
         probe: Probe,
         answer: Result<&Message, &str>,
     ) {

@@ -3,7 +3,7 @@
 
 use detcd::member::io::PeerCall;
 
-use super::{Around, PeerConnections, Purpose, Role};
+use super::{PeerConnections, PeerContext, Purpose, Role};
 
 /// Well below the time after which the other end closes an idle connection.
 const IDLE_NS: u64 = 1_000_000_000;
@@ -30,7 +30,7 @@ impl PeerConnections {
     }
 
     /// An answer is whole: its connection is kept or closed. Returns what that was until now.
-    pub(super) fn release(&mut self, around: &mut Around<'_>, number: u32) -> Option<Role> {
+    pub(super) fn release(&mut self, around: &mut PeerContext<'_>, number: u32) -> Option<Role> {
         let role = &mut self.connections.get_mut(&number)?.role;
         if let Role::Client { purpose, head: Some(head), .. } = role
             && let Some(url) = purpose.reused_for().filter(|_| !head.is_last())

@@ -27,14 +27,14 @@ impl Side {
         let urls = vec!["http://10.0.0.2:2380".to_owned()];
         // Whoever is only answered is not dialed.
         let known = PeerChange::Remote { id: PEER, urls };
-        side.with(|peers, around| peers.obey(around, Output::Peers(known)));
+        side.with(|peers, around| peers.perform_action(around, Output::Peers(known)));
         side
     }
 
     fn with(
         &mut self,
-        act: impl FnOnce(&mut PeerConnections, &mut Around<'_>),
-    ) -> (Vec<Input>, Vec<Order>) {
+        act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
+    ) -> (Vec<Input>, Vec<NodeAction>) {
         let (mut inputs, mut orders) = (Vec::new(), Vec::new());
         let wall = Wall::from_unix_nanos(self.now_ns.get() as i64);
         let introduce = &|to| {
@@ -49,7 +49,7 @@ impl Side {
         };
         act(
             &mut self.connections,
-            &mut Around {
+            &mut PeerContext {
                 introduce,
                 now: Now { monotonic: Monotonic::from_nanos(self.now_ns.get()), wall },
                 last: &mut self.last,
@@ -67,9 +67,9 @@ impl Side {
         let message = message.expect("it is one");
         let database = SentDatabase { pin: PinId(7), size_bytes: 1 << 30 };
         let sent = DiskEvent::Send { to: PEER, message, database };
-        let (_, orders) = self.with(|peers, around| peers.disk_did(around, sent));
+        let (_, orders) = self.with(|peers, around| peers.on_disk_event(around, sent));
         let called = orders.iter().find_map(|order| match order {
-            Order::Connect { connection, .. } => Some(*connection),
+            NodeAction::Connect { connection, .. } => Some(*connection),
             _ => None,
         });
         called.expect("somebody is called")
@@ -115,10 +115,10 @@ fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
         assert!(matches!(&told[..], [Input::PeerCallDone { result, .. }] if result.is_ok()));
         orders
     };
-    assert!(matches!(renew("http://a:1", 1)[..], [Order::Connect { .. }]));
+    assert!(matches!(renew("http://a:1", 1)[..], [NodeAction::Connect { .. }]));
     assert!(renew("http://a:1", 1).is_empty());
-    assert!(matches!(renew("http://b:1", 2)[..], [Order::Connect { .. }]));
+    assert!(matches!(renew("http://b:1", 2)[..], [NodeAction::Connect { .. }]));
     side.now_ns.set(3 * SECOND_NS);
     let (_, orders) = side.with(PeerConnections::tick);
-    assert!(matches!(orders[..], [.., Order::Close(1), Order::Close(2)]));
+    assert!(matches!(orders[..], [.., NodeAction::Close(1), NodeAction::Close(2)]));
 }

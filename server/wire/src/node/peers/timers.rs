@@ -3,7 +3,7 @@
 use detcd::driver::peers::{Attempt, KEEP_ALIVE_NS, READ_TIMEOUT_NS};
 use detcd::report::{Level, LogLine};
 
-use super::{Around, Connection, Order, PeerConnections, Role};
+use super::{Connection, NodeAction, PeerConnections, PeerContext, Role};
 
 impl PeerConnections {
     /// When something is due that nobody wakes the process for.
@@ -22,7 +22,7 @@ impl PeerConnections {
     }
 
     /// Does what is due.
-    pub fn tick(&mut self, around: &mut Around<'_>) {
+    pub fn tick(&mut self, around: &mut PeerContext<'_>) {
         let now_ns = around.now_ns();
         if self.next_deadline_ns() > now_ns {
             return;
@@ -60,7 +60,7 @@ impl PeerConnections {
                     let text = "lost TCP streaming connection with remote peer";
                     let line = LogLine::new(Level::Warn, text);
                     let line = line.with("remote-peer-id", from.to_string());
-                    around.orders.push(Order::LogLine(line));
+                    around.orders.push(NodeAction::LogLine(line));
                     silent.push(*number);
                 }
                 _ => {}
@@ -73,7 +73,7 @@ impl PeerConnections {
 
     /// Closes accepted connections that have waited for the other end since the last call, without
     /// a byte passing: idle ones, snapshots that break off, streams that are not read.
-    pub fn close_stalled(&mut self, around: &mut Around<'_>) {
+    pub fn close_stalled(&mut self, around: &mut PeerContext<'_>) {
         let mut stalled = Vec::new();
         for (number, connection) in &mut self.connections {
             let waits = match connection.role {

@@ -14,9 +14,9 @@ fn random(draw: &mut Stream) -> (Graph<'static>, Vec<(usize, usize, Kinds)>) {
     for _ in 0..draw.within(4..=14) {
         let (from, to) = (draw.below(NODES as u64) as usize, draw.below(NODES as u64) as usize);
         let why = match draw.below(3) {
-            0 => Why::WriteWrite { key, first: 1, second: 2 },
-            1 => Why::WriteRead { key, version: 1 },
-            _ => Why::ReadWrite { key, read: 1, version: 2 },
+            0 => EdgeReason::WriteWrite { key, first: 1, second: 2 },
+            1 => EdgeReason::WriteRead { key, version: 1 },
+            _ => EdgeReason::ReadWrite { key, read: 1, version: 2 },
         };
         graph.add(from, to, why);
         if from != to {

@@ -46,7 +46,7 @@ fn extend(
     for (at, item) in required.iter().enumerate().filter(|(_, item)| item.invoked <= until) {
         let mut next = model.clone();
         let result = next.apply(&item.call);
-        if item.objection(&next, &result).is_none() {
+        if item.mismatch(&next, &result).is_none() {
             let rest: Vec<&Item<'_>> =
                 without(required, at).into_iter().map(|at| required[at]).collect();
             if extend(&next, &rest, optional, steps)? {
@@ -70,7 +70,7 @@ fn extend(
 /// Whether the log bears the history out.
 fn witnessed(script: &Script) -> bool {
     match witness::verify(&script.history, &script.internals) {
-        Ok(testimony) => testimony.violations.is_empty(),
+        Ok(witness_result) => witness_result.violations.is_empty(),
         Err(reason) => panic!("the log must be usable: {reason}"),
     }
 }

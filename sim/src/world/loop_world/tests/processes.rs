@@ -5,7 +5,7 @@ use std::time::Duration;
 use detsim_reports::record::{ClientId, OpId, Put, Time};
 
 use super::script::*;
-use crate::fault::{ClockFault, End, MessageClass, NetworkFault, Occasion, Side, Trap};
+use crate::fault::{ClockFault, CrashTrigger, End, MessageClass, NetworkFault, Side, Trap};
 use crate::world::loop_world::first_difference;
 use crate::world::{World, WorldEvent};
 use detsim_reports::record::{Blob, Call};
@@ -176,7 +176,7 @@ fn a_process_is_killed_before_or_after_a_message_of_a_class() {
         let (mut world, diary) = running(1, 2);
         run(&mut world, 50);
         let since = world.now();
-        let occasion = Occasion::Send(MessageClass::Heartbeats);
+        let occasion = CrashTrigger::Send(MessageClass::Heartbeats);
         let trap = Trap { side, occasion, count: 2, power: false, back: None };
         world.trap(0, Some(trap)).expect("it runs");
         let events = run(&mut world, 1_000);

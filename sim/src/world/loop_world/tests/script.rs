@@ -14,7 +14,7 @@ use detcd::member::io::{
     DialRefusal, Input, Output, Outputs, PeerAnswer, PeerCall, PeerChange, PeerHeader, Role,
     StreamItem, StreamMessage,
 };
-use detcd::member::{Figures, RaftView};
+use detcd::member::{MemberStats, RaftView};
 use detcd::message::RaftMessage;
 use detcd::proto::{etcdserverpb as pb, raftpb};
 use detcd::report::LogLine;
@@ -37,7 +37,7 @@ pub struct Scripts {
 }
 
 impl Program for Scripts {
-    fn start(&self, beginning: Beginning, out: &mut Outputs) -> Box<dyn Machine> {
+    fn start(&self, beginning: BootState, out: &mut Outputs) -> Box<dyn Machine> {
         let mut script = Script {
             name: beginning.config.name.clone(),
             id: id_of(&beginning.config.name),
@@ -219,7 +219,7 @@ impl Machine for Script {
         None
     }
 
-    fn figures(&self, _: Monotonic) -> Option<Figures> {
+    fn stats(&self, _: Monotonic) -> Option<MemberStats> {
         None
     }
 

@@ -96,7 +96,7 @@ fn who_shares_a_stream_hears_of_progress_that_another_asked_for() {
 fn watchers(world: &mut LoopWorld) -> u64 {
     let now = world.hosts[0].clocks.at(world.now).monotonic;
     let machine = world.process(0).machine().expect("it runs");
-    machine.figures(now).expect("it serves").watchers
+    machine.stats(now).expect("it serves").watchers
 }
 
 fn half_open(world: &mut LoopWorld, from: End, to: End) {

@@ -30,7 +30,7 @@ enum Stage {
 }
 
 /// What one watch has received, and must receive next.
-pub(super) struct Viewer<'a, 'r> {
+pub(super) struct WatchState<'a, 'r> {
     history: &'a History,
     operation: &'a Operation,
     watch: &'a Watch,
@@ -90,7 +90,7 @@ fn concerns(watch: &Watch, change: &Change) -> bool {
         && !(if change.is_delete { watch.no_delete } else { watch.no_put })
 }
 
-impl<'a, 'r> Viewer<'a, 'r> {
+impl<'a, 'r> WatchState<'a, 'r> {
     /// A watch that was just asked for.
     pub fn new(
         history: &'a History,
@@ -98,8 +98,8 @@ impl<'a, 'r> Viewer<'a, 'r> {
         watch: &'a Watch,
         timeline: Option<&'a Timeline>,
         report: &'r mut Report,
-    ) -> Viewer<'a, 'r> {
-        Viewer {
+    ) -> WatchState<'a, 'r> {
+        WatchState {
             history,
             operation,
             watch,

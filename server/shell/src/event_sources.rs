@@ -7,7 +7,7 @@ use detcd::config::Config;
 use detcd::config::url::behind_scheme;
 use detcd::membership::json::list;
 use detcd::report::{Level, LogLine};
-use detcd_wire::client::Offer;
+use detcd_wire::client::PortRole;
 use detcd_wire::node::Port;
 use mio::{Poll, Token, Waker};
 
@@ -26,16 +26,16 @@ pub const LISTENERS: usize = 1;
 pub const CONNECTIONS: usize = 1 << 20;
 
 /// Where others come in: through sockets, and from threads.
-pub struct Doors {
+pub struct EventSources {
     pub listeners: Vec<(Port, Listener)>,
     pub mailbox: Mailbox,
     pub messages: Receiver<Message>,
     pub workers: Workers,
 }
 
-impl Doors {
+impl EventSources {
     /// Opens all, and says so.
-    pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, Doors)> {
+    pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, EventSources)> {
         self_signed::make_missing(config, log)?;
         Tls::of(config, Side::Peer).check_for_calls()?;
         let poll = Poll::new()?;
@@ -60,10 +60,10 @@ impl Doors {
         let urls = list(&config.listen_client_urls);
         log.write(&info("configuring client listeners").with("listen-client-urls", urls));
         let pages = config.flags.list("listen-client-http-urls");
-        let offer = if pages.is_empty() { Offer::All } else { Offer::Grpc };
+        let offer = if pages.is_empty() { PortRole::All } else { PortRole::Grpc };
         listen(Port::Clients(offer), &config.listen_client_urls)?;
-        listen(Port::Clients(Offer::Http), pages)?;
-        listen(Port::Clients(Offer::Metrics), config.flags.list("listen-metrics-urls"))?;
+        listen(Port::Clients(PortRole::Http), pages)?;
+        listen(Port::Clients(PortRole::Metrics), config.flags.list("listen-metrics-urls"))?;
         log.write(
             &info("starting an etcd server")
                 .with("etcd-version", config.compat.server_version())
@@ -74,7 +74,7 @@ impl Doors {
         );
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), WAKER)?);
         let workers = Workers::start(config.clone(), &mailbox)?;
-        let doors = Doors { listeners, mailbox, messages, workers };
-        Ok((poll, doors))
+        let event_sources = EventSources { listeners, mailbox, messages, workers };
+        Ok((poll, event_sources))
     }
 }

@@ -11,18 +11,18 @@ const LEASES_PER_SLOT: i64 = 1_000_000;
 
 /// One slot's hand.
 #[derive(Clone, Debug)]
-pub(super) struct Author {
+pub(super) struct ValueGenerator {
     name: String,
     values: u64,
     next_lease: i64,
 }
 
-impl Author {
+impl ValueGenerator {
     /// The hand of a slot of the workload with this prefix.
-    pub fn new(prefix: &str, slot: usize) -> Author {
+    pub fn new(prefix: &str, slot: usize) -> ValueGenerator {
         let place = prefix.bytes().fold(0, |place, byte| (place * 31 + i64::from(byte)) % 9_000);
         let next_lease = (place + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
-        Author { name: format!("{prefix}c{slot}"), values: 0, next_lease }
+        ValueGenerator { name: format!("{prefix}c{slot}"), values: 0, next_lease }
     }
 
     /// A value that was never written, of at least so many bytes.
@@ -59,16 +59,20 @@ mod tests {
 
     #[test]
     fn values_and_leases_never_repeat_and_values_have_their_size() {
-        let mut authors = [Author::new("m", 1), Author::new("m", 11), Author::new("w", 1)];
+        let mut authors = [
+            ValueGenerator::new("m", 1),
+            ValueGenerator::new("m", 11),
+            ValueGenerator::new("w", 1),
+        ];
         let mut drawn = Vec::new();
-        for author in &mut authors {
+        for generator in &mut authors {
             for bytes in [0, 40] {
-                drawn.push((author.value(bytes), author.lease()));
+                drawn.push((generator.value(bytes), generator.lease()));
             }
         }
         assert_eq!(drawn[0].0, Blob::text("mc1-1"));
         assert_eq!(drawn[1].0.0.len(), 40);
-        assert_eq!(Author::new("m", 1).value(65_536).0.len(), 65_536);
+        assert_eq!(ValueGenerator::new("m", 1).value(65_536).0.len(), 65_536);
         let mut values: Vec<_> = drawn.iter().map(|(value, _)| value).collect();
         let mut leases: Vec<_> = drawn.iter().map(|(_, lease)| lease).collect();
         values.sort_unstable();

@@ -12,7 +12,7 @@ const BINARY: [(&str, &str); 2] = [
 
 /// Figures that clients may ask for, and that the member does not know by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Figures {
+pub enum MetricsRequest {
     /// As Prometheus reads them.
     Metrics,
     /// As Go's programs tell theirs.
@@ -28,14 +28,14 @@ pub(super) const PROFILES: &str = "cmdline\nprofile?seconds=30\n";
 const PROFILE_TIME: Duration = Duration::from_secs(30);
 const PROFILE_TIME_MAX: Duration = Duration::from_secs(3600);
 
-impl Figures {
+impl MetricsRequest {
     /// What is told at a path, if anything is.
-    pub(super) fn at(path: &str, query: &str) -> Option<Figures> {
+    pub(super) fn at(path: &str, query: &str) -> Option<MetricsRequest> {
         Some(match path {
-            "/metrics" => Figures::Metrics,
-            "/debug/vars" => Figures::Variables,
-            "/debug/pprof/cmdline" => Figures::CommandLine,
-            "/debug/pprof/profile" => Figures::Profile(seconds(query)),
+            "/metrics" => MetricsRequest::Metrics,
+            "/debug/vars" => MetricsRequest::Variables,
+            "/debug/pprof/cmdline" => MetricsRequest::CommandLine,
+            "/debug/pprof/profile" => MetricsRequest::Profile(seconds(query)),
             _ => return None,
         })
     }
@@ -50,22 +50,28 @@ fn seconds(query: &str) -> Duration {
 
 impl HttpConnection {
     /// The figures that the client waits for, once.
-    pub fn take_wanted(&mut self) -> Option<Figures> {
-        let Some(Exchange::Figures { wanted, is_asked }) = &mut self.exchange else { return None };
+    pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
+        let Some(Exchange::MetricsRequest { wanted, is_asked }) = &mut self.exchange else {
+            return None;
+        };
         (!std::mem::replace(is_asked, true)).then_some(*wanted)
     }
 
-    fn wanted(&self) -> Option<Figures> {
-        if let Some(Exchange::Figures { wanted, .. }) = self.exchange { Some(wanted) } else { None }
+    fn wanted(&self) -> Option<MetricsRequest> {
+        if let Some(Exchange::MetricsRequest { wanted, .. }) = self.exchange {
+            Some(wanted)
+        } else {
+            None
+        }
     }
 
     /// Tells them.
-    pub fn tell_figures(&mut self, text: &str) {
+    pub fn provide_metrics(&mut self, text: &str) {
         let kind = match self.wanted() {
-            Some(Figures::Metrics) => "text/plain; version=0.0.4; charset=utf-8",
-            Some(Figures::Variables) => "application/json; charset=utf-8",
-            Some(Figures::CommandLine) => "text/plain; charset=utf-8",
-            Some(Figures::Profile(_)) | None => return,
+            Some(MetricsRequest::Metrics) => "text/plain; version=0.0.4; charset=utf-8",
+            Some(MetricsRequest::Variables) => "application/json; charset=utf-8",
+            Some(MetricsRequest::CommandLine) => "text/plain; charset=utf-8",
+            Some(MetricsRequest::Profile(_)) | None => return,
         };
         self.exchange = None;
         self.answer(200, &[("Content-Type", kind)], text);
@@ -73,7 +79,7 @@ impl HttpConnection {
 
     /// Hands over a profile, or tells why there is none.
     pub fn profiled(&mut self, profile: &Result<Vec<u8>, String>) {
-        if !matches!(self.wanted(), Some(Figures::Profile(_))) {
+        if !matches!(self.wanted(), Some(MetricsRequest::Profile(_))) {
             return;
         }
         self.exchange = None;

@@ -19,9 +19,9 @@ pub struct Table<'a> {
 /// The cells that runs reached, `put lease: is refused`: how many runs did, and the one with the
 /// least seed.
 #[derive(Clone, Debug, Default)]
-pub struct Asked(BTreeMap<String, (u64, (u64, String))>);
+pub struct RequestCoverage(BTreeMap<String, (u64, (u64, String))>);
 
-impl Asked {
+impl RequestCoverage {
     /// Adds what a run reached.
     pub fn add(&mut self, run: &Outline, cells: &[String]) {
         for cell in cells {

@@ -24,7 +24,10 @@ pub struct Asked {
 
 impl Runner<'_> {
     /// Asks, if it can and may be asked now. Tells the operation with everybody named.
-    pub(super) fn ask_apart(&mut self, operation: &Operation) -> Result<Option<Operation>, Stop> {
+    pub(super) fn request_detached(
+        &mut self,
+        operation: &Operation,
+    ) -> Result<Option<Operation>, Stop> {
         if let Request::Save { .. } = &operation.request {
             self.world.can_save()?;
         }
@@ -56,7 +59,7 @@ impl Runner<'_> {
     fn send_apart(&mut self, asked: Asked, call: Call) {
         let (via, timeout) = (asked.via, asked.operation.timeout);
         let (traffic, mut way) = self.traffic();
-        let op = traffic.invoke_apart(via, call, timeout, &mut way);
+        let op = traffic.invoke_detached(via, call, timeout, &mut way);
         self.asked.insert(op, asked);
     }
 

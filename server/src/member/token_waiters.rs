@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Server;
 use super::io::{CallOptions, Credentials, Input, Output, Outputs, PeerCall};
-use super::places::Place;
+use super::pending_requests::WaitReason;
 use crate::api::ApiError;
 use crate::auth::Tokens;
 use crate::id::{RequestId, StreamId};
@@ -20,7 +20,7 @@ const MESSAGES_MAX: usize = 10_000;
 
 /// Who waits, in order.
 #[derive(Debug)]
-pub(super) struct Arrivals {
+pub(super) struct TokenWaiters {
     patience: Duration,
     waiting: VecDeque<Arrival>,
 }
@@ -34,9 +34,9 @@ struct Arrival {
     input: Input,
 }
 
-impl Arrivals {
-    pub(super) fn new(patience: Duration) -> Arrivals {
-        Arrivals { patience, waiting: VecDeque::new() }
+impl TokenWaiters {
+    pub(super) fn new(patience: Duration) -> TokenWaiters {
+        TokenWaiters { patience, waiting: VecDeque::new() }
     }
 
     /// The client has given up.
@@ -86,11 +86,11 @@ fn given_at(options: &CallOptions) -> Option<u64> {
 impl Server {
     /// Keeps an input that has to wait, and gives back any other.
     pub(super) fn arrive(&mut self, input: Input, now: Now, out: &mut Outputs) -> Option<Input> {
-        if !self.state.auth.is_enabled() && self.waiting.arrivals.waiting.is_empty() {
+        if !self.state.auth.is_enabled() && self.waiting.token_waiters.waiting.is_empty() {
             return Some(input);
         }
         let Some((index, until)) =
-            self.waiting.arrivals.wait(&input, self.applied.index(), now.monotonic)
+            self.waiting.token_waiters.wait(&input, self.applied.index(), now.monotonic)
         else {
             return Some(input);
         };
@@ -98,25 +98,25 @@ impl Server {
             input,
             Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
         );
-        if is_first && self.waiting.arrivals.waiting.len() >= WAITING_MAX {
+        if is_first && self.waiting.token_waiters.waiting.len() >= WAITING_MAX {
             return Some(input);
         }
-        if self.waiting.arrivals.waiting.len() >= WAITING_MAX + MESSAGES_MAX {
-            for arrival in std::mem::take(&mut self.waiting.arrivals.waiting) {
+        if self.waiting.token_waiters.waiting.len() >= WAITING_MAX + MESSAGES_MAX {
+            for arrival in std::mem::take(&mut self.waiting.token_waiters.waiting) {
                 self.accept(now, arrival.input, out);
             }
             return Some(input);
         }
         if let Input::Request { id, .. } = input {
-            self.waiting.places.enter(Some(id), Place::Arrival);
+            self.waiting.pending_requests.enter(Some(id), WaitReason::Arrival);
         }
-        self.waiting.arrivals.waiting.push_back(Arrival { index, until, input });
+        self.waiting.token_waiters.waiting.push_back(Arrival { index, until, input });
         None
     }
 
     /// The member stops.
-    pub(super) fn arrivals_fail(&mut self, error: ApiError, out: &mut Outputs) {
-        for arrival in std::mem::take(&mut self.waiting.arrivals.waiting) {
+    pub(super) fn token_waiters_fail(&mut self, error: ApiError, out: &mut Outputs) {
+        for arrival in std::mem::take(&mut self.waiting.token_waiters.waiting) {
             match arrival.input {
                 Input::Request { id, .. } => self.reply(id, Err(error), out),
                 Input::StreamOpen { id, .. } => {
@@ -129,16 +129,16 @@ impl Server {
     }
 
     /// Serves those who have waited long enough.
-    pub(super) fn let_in(&mut self, now: Now, out: &mut Outputs) {
-        if self.waiting.arrivals.waiting.is_empty() {
+    pub(super) fn admit_waiters(&mut self, now: Now, out: &mut Outputs) {
+        if self.waiting.token_waiters.waiting.is_empty() {
             return;
         }
         let is_due = |arrival: &Arrival| {
             arrival.index <= self.applied.index() || arrival.until <= now.monotonic
         };
-        let waiting = std::mem::take(&mut self.waiting.arrivals.waiting);
+        let waiting = std::mem::take(&mut self.waiting.token_waiters.waiting);
         let (due, waiting) = waiting.into_iter().partition(is_due);
-        self.waiting.arrivals.waiting = waiting;
+        self.waiting.token_waiters.waiting = waiting;
         for arrival in due {
             self.accept(now, arrival.input, out);
         }

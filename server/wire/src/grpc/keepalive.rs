@@ -28,7 +28,7 @@ impl KeepAlive {
 
 /// What is known of a client's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Silence {
+pub(super) enum KeepAliveState {
     /// It has not begun to speak.
     New,
     HeardAt(u64),
@@ -36,13 +36,13 @@ pub(super) enum Silence {
     GivenUp,
 }
 
-impl Silence {
+impl KeepAliveState {
     /// When it has lasted too long.
     pub fn due_ns(self, keep_alive: Option<KeepAlive>) -> Option<u64> {
         match self {
-            Silence::HeardAt(at_ns) => Some(at_ns.saturating_add(keep_alive?.interval_ns)),
-            Silence::AskedAt(at_ns) => Some(at_ns.saturating_add(keep_alive?.timeout_ns)),
-            Silence::New | Silence::GivenUp => None,
+            KeepAliveState::HeardAt(at_ns) => Some(at_ns.saturating_add(keep_alive?.interval_ns)),
+            KeepAliveState::AskedAt(at_ns) => Some(at_ns.saturating_add(keep_alive?.timeout_ns)),
+            KeepAliveState::New | KeepAliveState::GivenUp => None,
         }
     }
 }

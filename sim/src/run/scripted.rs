@@ -11,8 +11,8 @@ use detsim_reports::record::{
 };
 
 use super::calls::{Known, question};
+use super::hints::hint;
 use super::member::{Member, Role, expand};
-use super::riddles::hint;
 use super::runner::{Runner, Stop};
 use crate::language::ast::{self, Answer, Operation, Request, Target};
 

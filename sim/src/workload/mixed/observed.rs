@@ -15,13 +15,13 @@ const BEHIND: u64 = 50;
 
 /// What a slot has seen.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sight {
+pub(super) struct Observed {
     newest: i64,
     compacted: i64,
     kvs: BTreeMap<Blob, KeyValue>,
 }
 
-impl Sight {
+impl Observed {
     /// The newest revision seen; 0 at first.
     pub fn newest(&self) -> i64 {
         self.newest

@@ -11,14 +11,14 @@ const REMOVED_LINGER: Duration = Duration::from_secs(1);
 
 /// What is known of the end.
 #[derive(Debug, Default)]
-pub(super) struct Ending {
+pub(super) struct Shutdown {
     removed_at: Option<Monotonic>,
     /// Asked to leave, it goes then at the latest.
     leaves_by: Option<Monotonic>,
     stop: Option<Stop>,
 }
 
-impl Ending {
+impl Shutdown {
     /// The member is at its end.
     pub fn stop(&mut self, exit_code: u8, reason: impl Into<String>) {
         self.stop_as(Stop { exit_code, reason: reason.into() });
@@ -30,7 +30,7 @@ impl Ending {
     }
 
     /// Why the member is at its end, if it is.
-    pub fn has_come(&self) -> Option<&Stop> {
+    pub fn stop_reason(&self) -> Option<&Stop> {
         self.stop.as_ref()
     }
 
@@ -41,9 +41,9 @@ impl Ending {
 
     /// The member was removed from its cluster. False if that was known.
     pub fn removed(&mut self, now: Monotonic) -> bool {
-        let is_news = self.removed_at.is_none();
+        let is_regression = self.removed_at.is_none();
         self.removed_at.get_or_insert(now);
-        is_news
+        is_regression
     }
 
     /// Whether it was removed.
@@ -58,9 +58,9 @@ impl Ending {
 
     /// The member was asked to leave. False if that was known.
     pub fn leave_by(&mut self, at: Monotonic) -> bool {
-        let is_news = self.leaves_by.is_none();
+        let is_regression = self.leaves_by.is_none();
         self.leaves_by.get_or_insert(at);
-        is_news
+        is_regression
     }
 
     /// Until when at the latest it leaves, if it was asked to.

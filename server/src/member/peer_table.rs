@@ -7,12 +7,12 @@ use crate::time::Monotonic;
 
 /// The other members, as the transport has them.
 #[derive(Debug, Default)]
-pub(super) struct Neighbours {
+pub(super) struct PeerTable {
     known: BTreeSet<MemberId>,
     active_since: BTreeMap<MemberId, Monotonic>,
 }
 
-impl Neighbours {
+impl PeerTable {
     /// The transport talks to somebody from now on.
     pub fn add(&mut self, peer: MemberId) {
         self.known.insert(peer);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use super::Server;
-use super::arrivals::Arrivals;
 use super::database_tasks::DatabaseTasks;
 use super::io::{Output, Outputs};
 use super::leases::LeaseTasks;
@@ -13,7 +12,8 @@ use super::proposals::Proposals;
 use super::range_streams::RangeStreams;
 use super::reads::Reads;
 use super::removal::Removal;
-use super::server::{ProposalWaiter, Reader, WorkWaiter};
+use super::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
+use super::token_waiters::TokenWaiters;
 use super::transfer::Transfers;
 use super::work::{PendingWork, WorkId};
 use crate::api::{ApiError, CallError, Response};
@@ -23,10 +23,10 @@ use crate::planted::Defect;
 use crate::storage::database::DatabaseTaskId;
 use crate::time::Now;
 
-/// What a request waits for. `contests` also tracks clients that contend for a lock or an
+/// What a request waits for. `concurrency` also tracks clients that contend for a lock or an
 /// election, because their keys must be removed when they give up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum WaitReason {
     /// That its token is known here.
     Arrival,
     /// The result of an entry.
@@ -49,11 +49,11 @@ pub(super) enum Place {
 
 /// The place of each request that waits: one, for a request that goes on leaves the one before.
 #[derive(Debug, Default)]
-pub(super) struct Places(BTreeMap<RequestId, Place>);
+pub(super) struct PendingRequests(BTreeMap<RequestId, WaitReason>);
 
-impl Places {
+impl PendingRequests {
     /// A client's request waits here from now on.
-    pub(super) fn enter(&mut self, client: Option<RequestId>, place: Place) {
+    pub(super) fn enter(&mut self, client: Option<RequestId>, place: WaitReason) {
         if let Some(client) = client {
             self.0.insert(client, place);
         }
@@ -68,10 +68,10 @@ impl Places {
 /// Everything that was asked and is not answered yet: a queue for each thing to wait for.
 pub(super) struct Waiting {
     /// In which queue each client's request is.
-    pub places: Places,
-    pub arrivals: Arrivals,
+    pub pending_requests: PendingRequests,
+    pub token_waiters: TokenWaiters,
     pub proposals: Proposals<ProposalWaiter>,
-    pub reads: Reads<Reader>,
+    pub reads: Reads<ReadWaiter>,
     pub range_streams: RangeStreams,
     pub work: PendingWork,
     pub promotions: Promotions,
@@ -85,8 +85,8 @@ impl Waiting {
     pub(super) fn new(config: &Config) -> Waiting {
         let timeout = config.request_timeout();
         Waiting {
-            places: Places::default(),
-            arrivals: Arrivals::new(timeout),
+            pending_requests: PendingRequests::default(),
+            token_waiters: TokenWaiters::new(timeout),
             proposals: Proposals::new(timeout),
             reads: Reads::new(timeout, config.defect()),
             range_streams: RangeStreams::default(),
@@ -101,16 +101,16 @@ impl Waiting {
 
     /// Takes a request out of its queue.
     fn forget(&mut self, id: RequestId) {
-        match self.places.0.remove(&id) {
-            Some(Place::Read(number)) => self.reads.forget(number),
-            Some(Place::Proposal(entry)) => drop(self.proposals.take(entry)),
-            Some(Place::Arrival) => self.arrivals.forget(id),
-            Some(Place::Work(work)) => drop(self.work.take(work)),
-            Some(Place::Promotion) => self.promotions.forget(id),
-            Some(Place::Lease(task)) => self.leases.forget(task),
-            Some(Place::Compaction) => self.removal.forget(id),
-            Some(Place::Transfer) => self.transfers.forget(id),
-            Some(Place::Task(task)) => self.tasks.forget(task),
+        match self.pending_requests.0.remove(&id) {
+            Some(WaitReason::Read(number)) => self.reads.forget(number),
+            Some(WaitReason::Proposal(entry)) => drop(self.proposals.take(entry)),
+            Some(WaitReason::Arrival) => self.token_waiters.forget(id),
+            Some(WaitReason::Work(work)) => drop(self.work.take(work)),
+            Some(WaitReason::Promotion) => self.promotions.forget(id),
+            Some(WaitReason::Lease(task)) => self.leases.forget(task),
+            Some(WaitReason::Compaction) => self.removal.forget(id),
+            Some(WaitReason::Transfer) => self.transfers.forget(id),
+            Some(WaitReason::Task(task)) => self.tasks.forget(task),
             None => {}
         }
     }
@@ -124,7 +124,7 @@ impl ProposalWaiter {
             ProposalWaiter::NoSpace(client) => *client,
             ProposalWaiter::Downgrade(asked) => asked.client(),
             ProposalWaiter::Login(login) => Some(login.client),
-            ProposalWaiter::Errand(errand) => errand.forgotten_with(),
+            ProposalWaiter::ContenderStep(purpose) => purpose.forgotten_with(),
             ProposalWaiter::PeerPromote(_)
             | ProposalWaiter::Publish
             | ProposalWaiter::Compactor
@@ -133,23 +133,23 @@ impl ProposalWaiter {
     }
 }
 
-impl Reader {
+impl ReadWaiter {
     /// The client that is forgotten when it gives up.
     pub(super) fn client(&self) -> Option<RequestId> {
         match self {
-            Reader::Range(client, ..)
-            | Reader::Txn(client, ..)
-            | Reader::MemberList(client)
-            | Reader::Contest(client)
-            | Reader::ElectionLeader(client, ..) => Some(*client),
-            Reader::Login(login) => Some(login.client),
-            Reader::Downgrade(asked) => asked.client(),
-            Reader::Observer(_)
-            | Reader::RangeStream(_)
-            | Reader::DowngradeEnabled(_)
-            | Reader::LeaseTask(_)
-            | Reader::LeaseScan
-            | Reader::CorruptionCheck => None,
+            ReadWaiter::Range(client, ..)
+            | ReadWaiter::Txn(client, ..)
+            | ReadWaiter::MemberList(client)
+            | ReadWaiter::Contender(client)
+            | ReadWaiter::ElectionLeader(client, ..) => Some(*client),
+            ReadWaiter::Login(login) => Some(login.client),
+            ReadWaiter::Downgrade(asked) => asked.client(),
+            ReadWaiter::Observer(_)
+            | ReadWaiter::RangeStream(_)
+            | ReadWaiter::DowngradeEnabled(_)
+            | ReadWaiter::LeaseTask(_)
+            | ReadWaiter::LeaseScan
+            | ReadWaiter::CorruptionCheck => None,
         }
     }
 }
@@ -183,17 +183,17 @@ impl Server {
         result: Result<Response, CallError>,
         out: &mut Outputs,
     ) {
-        self.waiting.places.0.remove(&id);
+        self.waiting.pending_requests.0.remove(&id);
         out.push(Output::Reply { id, result: Box::new(result) });
     }
 
     /// Nobody waits for this request any more. What it began may still have its effect.
     pub(super) fn cancel(&mut self, id: RequestId, now: Now, out: &mut Outputs) {
         let is_kept = self.config.defect().is(Defect::ReadKept)
-            && matches!(self.waiting.places.0.get(&id), Some(Place::Read(_)));
+            && matches!(self.waiting.pending_requests.0.get(&id), Some(WaitReason::Read(_)));
         if !is_kept {
             self.waiting.forget(id);
         }
-        self.contest_cancel(id, now, out);
+        self.contender_cancel(id, now, out);
     }
 }

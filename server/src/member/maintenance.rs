@@ -23,7 +23,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The tasks, each with its own timer.
 #[derive(Debug)]
-pub(super) struct Upkeep {
+pub(super) struct Maintenance {
     pub compactor: Compactor,
     pub periodic: PeriodicCheck,
     pub compact: CompactCheck,
@@ -35,7 +35,7 @@ pub(super) struct Upkeep {
     purge_at: Option<Monotonic>,
 }
 
-impl Upkeep {
+impl Maintenance {
     /// At the start of a member on what was recovered.
     pub(super) fn new(
         config: &Config,
@@ -43,11 +43,11 @@ impl Upkeep {
         recovered: Option<&Recovered>,
         now: Monotonic,
         out: &mut Outputs,
-    ) -> Upkeep {
+    ) -> Maintenance {
         let empty = || Store::new().revision();
         let revision = recovered.map_or_else(empty, |found| found.state.store.revision());
         let compact = config.compact_hash_check.then_some(config.compact_hash_check_time);
-        let upkeep = Upkeep {
+        let maintenance = Maintenance {
             compactor: Compactor::new(config.auto_compaction, revision, now),
             periodic: PeriodicCheck::new(config.corrupt_check_time, now),
             compact: CompactCheck::new(compact, now),
@@ -57,8 +57,8 @@ impl Upkeep {
             lease_scan: LeaseScan::default(),
             purge_at: None,
         };
-        out.extend_lines(upkeep.periodic.line(identity.member));
-        upkeep
+        out.extend_lines(maintenance.periodic.line(identity.member));
+        maintenance
     }
 }
 
@@ -87,12 +87,12 @@ impl Server {
     }
 
     fn purge(&mut self, now: Now, out: &mut Outputs) {
-        self.upkeep.purge_at = Some(now.monotonic.after(PURGE_INTERVAL));
+        self.maintenance.purge_at = Some(now.monotonic.after(PURGE_INTERVAL));
         out.push(Output::Snapshot(SnapshotTask::Purge));
     }
 
-    pub(super) fn upkeep_timers(&mut self, now: Now, out: &mut Outputs) {
-        if self.upkeep.purge_at.is_some_and(|at| at <= now.monotonic) {
+    pub(super) fn maintenance_timers(&mut self, now: Now, out: &mut Outputs) {
+        if self.maintenance.purge_at.is_some_and(|at| at <= now.monotonic) {
             self.purge(now, out);
         }
         self.storage_version_timer(now, out);

@@ -14,7 +14,7 @@ use super::Server;
 use super::apply::Answer;
 use super::io::{Credentials, Outputs};
 use super::observers::Observers;
-use super::server::{ProposalWaiter, Reader};
+use super::server::{ProposalWaiter, ReadWaiter};
 use crate::api::{ApiError, CallError, Response};
 use crate::id::RequestId;
 use crate::lease::LeaseId;
@@ -32,7 +32,7 @@ const TTL_SECONDS: i64 = 60;
 
 /// What is contended for.
 #[derive(Clone, Debug)]
-pub(super) enum Prize {
+pub(super) enum Primitive {
     Lock,
     /// A leader's office, and what the leader proclaims.
     Office(Bytes),
@@ -40,9 +40,9 @@ pub(super) enum Prize {
 
 /// A client that contends.
 #[derive(Debug)]
-struct Contest {
+struct Contender {
     credentials: Credentials,
-    prize: Prize,
+    primitive: Primitive,
     name: Bytes,
     lease: LeaseId,
     key: Bytes,
@@ -59,8 +59,8 @@ struct Contest {
 
 /// All of them, by the requests that they are.
 #[derive(Debug, Default)]
-pub(super) struct Contests {
-    all: BTreeMap<RequestId, Contest>,
+pub(super) struct Contenders {
+    all: BTreeMap<RequestId, Contender>,
     /// Who waits for the end of which key.
     waiting: BTreeSet<(Bytes, RequestId)>,
     pub observers: Observers,
@@ -68,7 +68,7 @@ pub(super) struct Contests {
 
 /// What an entry was proposed for.
 #[derive(Debug)]
-pub(super) enum Errand {
+pub(super) enum ContenderStep {
     Grant(RequestId),
     Enter(RequestId),
     /// The key of who contends was there before, with another value.
@@ -80,18 +80,20 @@ pub(super) enum Errand {
     Resign(RequestId),
 }
 
-impl Errand {
+impl ContenderStep {
     pub(super) fn client(&self) -> RequestId {
         match self {
-            Errand::Grant(id) | Errand::Enter(id) | Errand::Update(id) => *id,
-            Errand::Unlock(id) | Errand::Proclaim(id) | Errand::Resign(id) => *id,
-            Errand::GrantToProclaim(id, _) => *id,
+            ContenderStep::Grant(id) | ContenderStep::Enter(id) | ContenderStep::Update(id) => *id,
+            ContenderStep::Unlock(id) | ContenderStep::Proclaim(id) | ContenderStep::Resign(id) => {
+                *id
+            }
+            ContenderStep::GrantToProclaim(id, _) => *id,
         }
     }
 
     /// The client with whom it is forgotten. A key that is on its way has to be taken back.
     pub(super) fn forgotten_with(&self) -> Option<RequestId> {
-        let is_kept = matches!(self, Errand::Grant(_) | Errand::Enter(_));
+        let is_kept = matches!(self, ContenderStep::Grant(_) | ContenderStep::Enter(_));
         (!is_kept).then(|| self.client())
     }
 }
@@ -169,7 +171,7 @@ impl Server {
         &mut self,
         client: RequestId,
         (name, lease): (Bytes, LeaseId),
-        prize: Prize,
+        primitive: Primitive,
         credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
@@ -178,9 +180,9 @@ impl Server {
         let lease = if is_without { self.ids.next_lease_id() } else { lease };
         let hex = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
-        let contest = Contest {
+        let contender = Contender {
             credentials: credentials.clone(),
-            prize,
+            primitive,
             name,
             lease,
             key,
@@ -190,70 +192,82 @@ impl Server {
             is_shared: false,
             is_left: false,
         };
-        self.contests.all.insert(client, contest);
+        self.concurrency.all.insert(client, contender);
         if is_without {
             let grant = pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: lease };
-            self.run_errand(Errand::Grant(client), Command::LeaseGrant(grant), now, out);
+            self.propose_step(ContenderStep::Grant(client), Command::LeaseGrant(grant), now, out);
         } else {
             self.enter(client, now, out);
         }
     }
 
     /// Proposes a step of a contest, by the rights of its client.
-    fn run_errand(&mut self, errand: Errand, command: Command, now: Now, out: &mut Outputs) {
-        let client = errand.client();
-        let Some(contest) = self.contests.all.get(&client) else { return };
-        let credentials = contest.credentials.clone();
-        self.run_errand_as(errand, command, &credentials, now, out);
+    fn propose_step(
+        &mut self,
+        purpose: ContenderStep,
+        command: Command,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let client = purpose.client();
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let credentials = contender.credentials.clone();
+        self.propose_step_as(purpose, command, &credentials, now, out);
     }
 
     /// Proposes something of a client that waits.
-    pub(super) fn run_errand_as(
+    pub(super) fn propose_step_as(
         &mut self,
-        errand: Errand,
+        purpose: ContenderStep,
         command: Command,
         credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
     ) {
-        let (client, waiter) = (errand.client(), ProposalWaiter::Errand(errand));
+        let (client, waiter) = (purpose.client(), ProposalWaiter::ContenderStep(purpose));
         if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
             self.lose(client, error, out);
         }
     }
 
     /// What was proposed is applied, or will not be.
-    pub(super) fn errand_done(
+    pub(super) fn step_done(
         &mut self,
-        errand: Errand,
+        purpose: ContenderStep,
         answer: Answer,
         now: Now,
         out: &mut Outputs,
     ) {
-        let client = errand.client();
+        let client = purpose.client();
         let response = match self.completed(answer) {
             Ok(response) => response,
             Err(error) => return self.lose(client, error, out),
         };
-        match (errand, response) {
-            (Errand::Grant(_), _) => self.enter(client, now, out),
-            (Errand::GrantToProclaim(_, next), _) => {
+        match (purpose, response) {
+            (ContenderStep::Grant(_), _) => self.enter(client, now, out),
+            (ContenderStep::GrantToProclaim(_, next), _) => {
                 let (command, credentials) = *next;
-                self.run_errand_as(Errand::Proclaim(client), command, &credentials, now, out);
+                self.propose_step_as(
+                    ContenderStep::Proclaim(client),
+                    command,
+                    &credentials,
+                    now,
+                    out,
+                );
             }
-            (Errand::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
-            (Errand::Update(_), Response::Txn(txn)) if txn.succeeded => {
+            (ContenderStep::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
+            (ContenderStep::Update(_), Response::Txn(txn)) if txn.succeeded => {
                 self.look(client, now, out);
             }
-            (Errand::Unlock(_), Response::DeleteRange(deleted)) => {
+            (ContenderStep::Unlock(_), Response::DeleteRange(deleted)) => {
                 let header = deleted.header;
                 self.reply(client, Ok(Response::Unlock(v3lockpb::UnlockResponse { header })), out);
             }
-            (Errand::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
+            (ContenderStep::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
                 let response = v3electionpb::ProclaimResponse { header: txn.header };
                 self.reply(client, Ok(Response::Proclaim(response)), out);
             }
-            (Errand::Resign(_), Response::Txn(txn)) => {
+            (ContenderStep::Resign(_), Response::Txn(txn)) => {
                 let response = v3electionpb::ResignResponse { header: txn.header };
                 self.reply(client, Ok(Response::Resign(response)), out);
             }
@@ -263,46 +277,46 @@ impl Server {
 
     /// Puts the key of who contends, unless it is there.
     fn enter(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contest) = self.contests.all.get(&client) else { return };
-        let key = contest.key.clone();
-        let value = match &contest.prize {
-            Prize::Lock => Bytes::new(),
-            Prize::Office(value) => value.clone(),
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let key = contender.key.clone();
+        let value = match &contender.primitive {
+            Primitive::Lock => Bytes::new(),
+            Primitive::Office(value) => value.clone(),
         };
-        let lease = contest.lease;
+        let lease = contender.lease;
         let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
-        let owner = match contest.prize {
-            Prize::Lock => Some(Op::RequestRange(first_of(&contest.name, None))),
-            Prize::Office(_) => None,
+        let owner = match contender.primitive {
+            Primitive::Lock => Some(Op::RequestRange(first_of(&contender.name, None))),
+            Primitive::Office(_) => None,
         };
         let txn = pb::TxnRequest {
             compare: vec![is_created_at(key.clone(), 0)],
             success: ops([Op::RequestPut(put)].into_iter().chain(owner.clone())),
             failure: ops([got(key)].into_iter().chain(owner)),
         };
-        self.run_errand(Errand::Enter(client), Command::Txn(txn), now, out);
+        self.propose_step(ContenderStep::Enter(client), Command::Txn(txn), now, out);
     }
 
     /// The key is there.
     fn entered(&mut self, client: RequestId, txn: pb::TxnResponse, now: Now, out: &mut Outputs) {
-        let Some(contest) = self.contests.all.get_mut(&client) else { return };
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
         let own = match txn.responses.first().and_then(|first| first.response.as_ref()) {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
             _ => None,
         };
         let revision = txn.header.as_ref().map_or(0, |header| header.revision);
-        contest.created = own.map_or(revision, |own| own.create_revision);
-        contest.is_shared = own.is_some();
-        contest.header = txn.header;
-        if contest.is_left {
+        contender.created = own.map_or(revision, |own| own.create_revision);
+        contender.is_shared = own.is_some();
+        contender.header = txn.header;
+        if contender.is_left {
             return self.withdraw(client, now, out);
         }
-        if let (Prize::Office(value), Some(own)) = (&contest.prize, own)
+        if let (Primitive::Office(value), Some(own)) = (&contender.primitive, own)
             && own.value != *value
         {
             let command =
-                proclaim(contest.key.clone(), contest.created, value.clone(), contest.lease);
-            return self.run_errand(Errand::Update(client), command, now, out);
+                proclaim(contender.key.clone(), contender.created, value.clone(), contender.lease);
+            return self.propose_step(ContenderStep::Update(client), command, now, out);
         }
         self.look(client, now, out);
     }
@@ -310,9 +324,9 @@ impl Server {
     /// Each look at the keys of others is a read, by the rights that the client has then. As with
     /// etcd, the key of who is refused stays: it has its place if it comes with a new token.
     fn may_look(&mut self, client: RequestId, now: Now, out: &mut Outputs) -> Result<(), ApiError> {
-        let Some(contest) = self.contests.all.get(&client) else { return Ok(()) };
-        self.logins.touch(&contest.credentials, &self.state.auth, now, out);
-        self.may_observe(&contest.credentials, &contest.name)
+        let Some(contender) = self.concurrency.all.get(&client) else { return Ok(()) };
+        self.logins.touch(&contender.credentials, &self.state.auth, now, out);
+        self.may_observe(&contender.credentials, &contender.name)
     }
 
     /// Whether somebody is before this client.
@@ -320,44 +334,45 @@ impl Server {
         if let Err(error) = self.may_look(client, now, out) {
             return self.lose(client, error, out);
         }
-        let Some(contest) = self.contests.all.get_mut(&client) else { return };
-        let before = self.state.store.range(&first_of(&contest.name, Some(contest.created)));
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let before = self.state.store.range(&first_of(&contender.name, Some(contender.created)));
         let before = before.ok().and_then(|range| range.kvs.into_iter().next());
-        let has_waited = contest.behind.is_some();
+        let has_waited = contender.behind.is_some();
         match before {
             Some(KeyValue { key, .. }) => {
-                contest.behind = Some(key.clone());
-                self.contests.waiting.insert((key, client));
+                contender.behind = Some(key.clone());
+                self.concurrency.waiting.insert((key, client));
             }
-            None if has_waited => self.register_read(Reader::Contest(client), now, out),
+            None if has_waited => self.register_read(ReadWaiter::Contender(client), now, out),
             None => self.win(client, out),
         }
     }
 
     /// Everything that was committed when this client had nobody before it is applied here.
-    pub(super) fn contest_confirmed(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+    pub(super) fn contender_confirmed(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         if let Err(error) = self.may_look(client, now, out) {
             return self.lose(client, error, out);
         }
         let header = self.header(self.state.store.revision());
-        let Some(contest) = self.contests.all.get_mut(&client) else { return };
-        if let Prize::Lock = contest.prize {
-            let own = pb::RangeRequest { key: contest.key.clone(), ..pb::RangeRequest::default() };
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        if let Primitive::Lock = contender.primitive {
+            let own =
+                pb::RangeRequest { key: contender.key.clone(), ..pb::RangeRequest::default() };
             let own = self.state.store.range(&own);
             if own.is_ok_and(|range| range.kvs.is_empty()) {
                 return self.lose(client, ApiError::MutexSessionExpired, out);
             }
-            contest.header = Some(header);
+            contender.header = Some(header);
         }
         self.win(client, out);
     }
 
     fn win(&mut self, client: RequestId, out: &mut Outputs) {
-        let Some(contest) = self.contests.all.remove(&client) else { return };
-        let Contest { key, header, name, lease, created: rev, .. } = contest;
-        let response = match contest.prize {
-            Prize::Lock => Response::Lock(v3lockpb::LockResponse { header, key }),
-            Prize::Office(_) => {
+        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let Contender { key, header, name, lease, created: rev, .. } = contender;
+        let response = match contender.primitive {
+            Primitive::Lock => Response::Lock(v3lockpb::LockResponse { header, key }),
+            Primitive::Office(_) => {
                 let leader = Some(v3electionpb::LeaderKey { name, key, rev, lease });
                 Response::Campaign(v3electionpb::CampaignResponse { header, leader })
             }
@@ -367,8 +382,8 @@ impl Server {
 
     /// The client is told what its member was told as its own client: the text, without the code.
     pub(super) fn lose(&mut self, client: RequestId, error: ApiError, out: &mut Outputs) {
-        let contest = self.contests.all.remove(&client);
-        if contest.is_none_or(|contest| !contest.is_left) {
+        let contender = self.concurrency.all.remove(&client);
+        if contender.is_none_or(|contender| !contender.is_left) {
             self.answer(client, Err(CallError::Relayed(error)), out);
         }
     }
@@ -376,28 +391,28 @@ impl Server {
     /// Takes back the key of a client that does not wait any longer. One that was there before
     /// stays, unless the client has waited with it.
     fn withdraw(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contest) = self.contests.all.remove(&client) else { return };
-        let has_waited = contest.behind.is_some();
-        if let Some(behind) = contest.behind {
-            self.contests.waiting.remove(&(behind, client));
+        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let has_waited = contender.behind.is_some();
+        if let Some(behind) = contender.behind {
+            self.concurrency.waiting.remove(&(behind, client));
         }
-        if has_waited || !contest.is_shared {
-            let command = leave(contest.key, contest.created);
+        if has_waited || !contender.is_shared {
+            let command = leave(contender.key, contender.created);
             self.submit(command, ProposalWaiter::Nobody, now, out);
         }
     }
 
     /// The client has given up.
-    pub(super) fn contest_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
-        let Some(contest) = self.contests.all.get_mut(&client) else { return };
-        contest.is_left = true;
-        if contest.created > 0 {
+    pub(super) fn contender_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        contender.is_left = true;
+        if contender.created > 0 {
             self.withdraw(client, now, out);
         }
     }
 
     /// It cannot be told whether this client's turn has come.
-    pub(super) fn contest_unconfirmed(
+    pub(super) fn contender_unconfirmed(
         &mut self,
         client: RequestId,
         error: ApiError,
@@ -409,35 +424,35 @@ impl Server {
     }
 
     /// Entries were applied: some keys may be gone for which somebody waits.
-    pub(super) fn contests_go_on(&mut self, now: Now, out: &mut Outputs) {
-        if self.contests.waiting.is_empty() {
+    pub(super) fn contenders_advance(&mut self, now: Now, out: &mut Outputs) {
+        if self.concurrency.waiting.is_empty() {
             return;
         }
         let changes = self.state.store.last_changes().iter();
         let deleted = changes.filter(|change| change.is_delete()).map(|change| change.owned_key());
         let mut free = Vec::new();
         for key in deleted {
-            let from = self.contests.waiting.range((key.clone(), RequestId(0))..);
+            let from = self.concurrency.waiting.range((key.clone(), RequestId(0))..);
             free.extend(from.take_while(|(behind, _)| *behind == key).cloned());
         }
         for next in free {
-            self.contests.waiting.remove(&next);
+            self.concurrency.waiting.remove(&next);
             self.look(next.1, now, out);
         }
     }
 
     /// The store is another: whoever waits looks again.
-    pub(super) fn contests_look(&mut self, now: Now, out: &mut Outputs) {
-        for (_, client) in std::mem::take(&mut self.contests.waiting) {
+    pub(super) fn contenders_recheck(&mut self, now: Now, out: &mut Outputs) {
+        for (_, client) in std::mem::take(&mut self.concurrency.waiting) {
             self.look(client, now, out);
         }
     }
 
     /// The member stops.
-    pub(super) fn contests_fail(&mut self, error: ApiError, out: &mut Outputs) {
-        self.contests.waiting.clear();
-        for (client, contest) in std::mem::take(&mut self.contests.all) {
-            if !contest.is_left {
+    pub(super) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
+        self.concurrency.waiting.clear();
+        for (client, contender) in std::mem::take(&mut self.concurrency.all) {
+            if !contender.is_left {
                 self.reply(client, Err(error), out);
             }
         }
@@ -457,11 +472,11 @@ impl Server {
         }
         let delete = pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() };
         let command = Command::DeleteRange(delete);
-        self.run_errand_as(Errand::Unlock(client), command, credentials, now, out);
+        self.propose_step_as(ContenderStep::Unlock(client), command, credentials, now, out);
     }
 
     /// `Proclaim` and `Resign`: what a leader says, or that it is one no more.
-    pub(super) fn speak_as_leader(
+    pub(super) fn proclaim_or_resign(
         &mut self,
         client: RequestId,
         leader: Option<v3electionpb::LeaderKey>,
@@ -476,18 +491,18 @@ impl Server {
         if key.is_empty() {
             return self.lose(client, ApiError::EmptyKey, out);
         }
-        let (errand, command) = match value {
+        let (purpose, command) = match value {
             // Without a lease the office would outlast its holder for ever.
             Some(value) if lease == 0 => {
                 let grant =
                     pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: self.ids.next_lease_id() };
                 let next = Box::new((proclaim(key, rev, value, grant.id), credentials.clone()));
-                (Errand::GrantToProclaim(client, next), Command::LeaseGrant(grant))
+                (ContenderStep::GrantToProclaim(client, next), Command::LeaseGrant(grant))
             }
-            Some(value) => (Errand::Proclaim(client), proclaim(key, rev, value, lease)),
-            None => (Errand::Resign(client), leave(key, rev)),
+            Some(value) => (ContenderStep::Proclaim(client), proclaim(key, rev, value, lease)),
+            None => (ContenderStep::Resign(client), leave(key, rev)),
         };
-        self.run_errand_as(errand, command, credentials, now, out);
+        self.propose_step_as(purpose, command, credentials, now, out);
     }
 
     /// The oldest key of an election.
@@ -496,7 +511,7 @@ impl Server {
     }
 
     /// `Leader`, once this member knows what was committed when it was asked.
-    pub(super) fn tell_leader(&mut self, client: RequestId, name: &[u8], out: &mut Outputs) {
+    pub(super) fn reply_with_leader(&mut self, client: RequestId, name: &[u8], out: &mut Outputs) {
         match self.leader_of(name) {
             Some(kv) => {
                 let header = Some(self.header(self.state.store.revision()));

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use super::swarm::Swept;
+use super::swarm::SeedResult;
 use crate::html::{escape, grouped};
 
 /// What is told of a failure, at most.
@@ -14,7 +14,7 @@ const ACCIDENT: f64 = 20.0;
 
 /// Something that runs of a failure have more often than others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Common<'a> {
+pub struct CorrelatedFeature<'a> {
     /// What: `nemesis kill`, `goal split-vote`, `put: is lost`.
     pub name: &'a str,
     /// Runs that fail so and have it.
@@ -25,7 +25,7 @@ pub struct Common<'a> {
 
 /// What the runs of a failure share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shared<'a> {
+pub struct Correlation<'a> {
     /// The failure.
     pub signature: &'a str,
     /// How many runs fail so.
@@ -33,11 +33,11 @@ pub struct Shared<'a> {
     /// How many passed.
     pub passed: u64,
     /// What tells them apart, the most telling first.
-    pub common: Vec<Common<'a>>,
+    pub common: Vec<CorrelatedFeature<'a>>,
 }
 
 /// For each failure what its runs share, where that is no accident.
-pub fn shared(runs: &[Swept]) -> Vec<Shared<'_>> {
+pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
     let mut passed: BTreeMap<&str, u64> = BTreeMap::new();
     let mut failed: BTreeMap<&str, (u64, BTreeMap<&str, u64>)> = BTreeMap::new();
     let mut healthy = 0;
@@ -58,23 +58,23 @@ pub fn shared(runs: &[Swept]) -> Vec<Shared<'_>> {
     // Of many things that are compared some differ by accident.
     let least = (ACCIDENT * names.len() as f64).ln();
     let all = failed.into_iter().map(|(signature, (many, counts))| {
-        let mut common: Vec<(f64, Common<'_>)> = Vec::new();
+        let mut common: Vec<(f64, CorrelatedFeature<'_>)> = Vec::new();
         for (name, failed) in counts {
             let passed = passed.get(name).copied().unwrap_or(0);
             let evidence = evidence((failed, many), (passed, healthy));
             // One run has much that others lack.
             if evidence > least && many > 1 {
-                common.push((evidence, Common { name, failed, passed }));
+                common.push((evidence, CorrelatedFeature { name, failed, passed }));
             }
         }
         common.sort_by(|(one, _), (other, _)| other.total_cmp(one));
         let common = common.into_iter().take(TOLD_MAX).map(|(_, common)| common).collect();
-        Shared { signature, failed: many, passed: healthy, common }
+        Correlation { signature, failed: many, passed: healthy, common }
     });
     all.filter(|shared| !shared.common.is_empty()).collect()
 }
 
-fn traits(run: &Swept) -> BTreeSet<&str> {
+fn traits(run: &SeedResult) -> BTreeSet<&str> {
     let all = run.features.iter().chain(&run.goals).chain(&run.requests);
     all.map(String::as_str).collect()
 }
@@ -93,9 +93,9 @@ fn evidence((failed, of_failed): (u64, u64), (passed, of_passed): (u64, u64)) ->
 }
 
 /// For the terminal: a line for each failure of which there is something to tell.
-pub fn summary(runs: &[Swept]) -> String {
+pub fn summary(runs: &[SeedResult]) -> String {
     let mut text = String::new();
-    for Shared { signature, failed, passed, common } in shared(runs) {
+    for Correlation { signature, failed, passed, common } in shared(runs) {
         let Some(first) = common.first() else { continue };
         let _ = writeln!(
             text,
@@ -107,7 +107,7 @@ pub fn summary(runs: &[Swept]) -> String {
 }
 
 /// For the page.
-pub fn section(runs: &[Swept]) -> String {
+pub fn section(runs: &[SeedResult]) -> String {
     let shared = shared(runs);
     if shared.is_empty() {
         return String::new();
@@ -117,7 +117,7 @@ pub fn section(runs: &[Swept]) -> String {
                     <thead><tr><th>failure<th>feature<th class=\"n\">failing runs\
                     <th class=\"n\">passing runs</tr></thead><tbody>\n"
         .to_owned();
-    for Shared { signature, failed, passed, common } in &shared {
+    for Correlation { signature, failed, passed, common } in &shared {
         for (number, it) in common.iter().enumerate() {
             let _ = writeln!(
                 text,
@@ -142,8 +142,8 @@ mod tests {
     use crate::tests::{healthy, stale_read};
 
     /// A run for each of a hundred seeds, of which every tenth fails.
-    fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<Swept> {
-        let run = |seed| Swept {
+    fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {
+        let run = |seed| SeedResult {
             outline: Outline {
                 seed,
                 ..Outline::of(&if seed % 10 == 0 { stale_read() } else { healthy() })

@@ -53,11 +53,11 @@ pub struct Segment {
 
 /// Segments of each member by place, without gaps from the beginning to the end of the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lives(pub Vec<Vec<Segment>>);
+pub struct MemberTimelines(pub Vec<Vec<Segment>>);
 
-impl Lives {
+impl MemberTimelines {
     /// Of a run.
-    pub fn of(run: &RunRecord) -> Lives {
+    pub fn of(run: &RunRecord) -> MemberTimelines {
         let places = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
         let mut raft = run.internals.raft.iter().peekable();
@@ -68,7 +68,7 @@ impl Lives {
             incident.marks.iter().for_each(|mark| happen(&mut members, incident.at.0, mark));
         }
         raft.for_each(|state| see(&mut members, &places, state));
-        Lives(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
+        MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
     }
 
     /// What a member is at a time.

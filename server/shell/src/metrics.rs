@@ -4,18 +4,18 @@
 use std::fs;
 
 use detcd::shell::usage::{cpu_time, resident_bytes};
-use detcd_wire::client::Figures;
+use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::Page;
 use rustix::param::clock_ticks_per_second;
 use rustix::process::{Resource, getrlimit};
 
 /// What the process adds to the figures that somebody asked for.
-pub fn figures(wanted: Figures) -> String {
+pub fn figures(wanted: MetricsRequest) -> String {
     match wanted {
-        Figures::Metrics => metrics(),
-        Figures::Variables => variables(),
-        Figures::CommandLine => arguments().join("\0"),
-        Figures::Profile(_) => String::new(),
+        MetricsRequest::Metrics => metrics(),
+        MetricsRequest::Variables => variables(),
+        MetricsRequest::CommandLine => arguments().join("\0"),
+        MetricsRequest::Profile(_) => String::new(),
     }
 }
 

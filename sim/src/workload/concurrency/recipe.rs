@@ -7,7 +7,7 @@ use detsim_reports::record::{
     TxnOp, Watch,
 };
 
-use crate::workload::author::prefix_end;
+use crate::workload::generator::prefix_end;
 
 /// Which recipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use detsim_reports::record::{
     Alarm, AlarmEntry, Blob, Body, Call, History, Internals, Operation, Outcome, Time,
 };
 
-use crate::check::fate::{Fate, fate, is_for_want_of_space};
+use crate::check::fate::{Fate, fate, is_no_space_error};
 use crate::check::steps::{deletions, each_attempt};
 use crate::model::Span;
 
@@ -22,14 +22,14 @@ const ROW_BYTES: u64 = 512;
 const FILL: u64 = 2;
 
 /// What was put, or may have been, in bytes of a database.
-pub(super) struct Room {
+pub(super) struct SpaceEstimate {
     all: u64,
     /// From when on less of it is left, and how much.
     left: Option<(Time, u64)>,
 }
 
-impl Room {
-    pub fn of(history: &History, internals: Option<&Internals>) -> Room {
+impl SpaceEstimate {
+    pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
         let left = internals.and_then(|internals| made(history, internals));
         let left = left.map(|(since, revision)| {
             let replaced = replaced(history, revision);
@@ -38,7 +38,7 @@ impl Room {
             };
             (since, bytes(history, is_gone))
         });
-        Room { all: bytes(history, |_, _| false), left }
+        SpaceEstimate { all: bytes(history, |_, _| false), left }
     }
 
     /// How much a database may hold that refuses a request of this time.
@@ -51,7 +51,7 @@ impl Room {
 fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 {
     let mut bytes: u64 = 0;
     for operation in &history.operations {
-        let is_refused = operation.outcome.as_ref().is_some_and(is_for_want_of_space);
+        let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);
         if is_refused || !matches!(fate(operation), Fate::Answered(_) | Fate::Unknown) {
             continue;
         }

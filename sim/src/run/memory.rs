@@ -18,13 +18,13 @@ const COPIES: u64 = 12;
 
 /// What a run keeps.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Kept {
+pub struct MemoryUsage {
     bytes: u64,
     /// So many of its operations are counted.
     operations: usize,
 }
 
-impl Kept {
+impl MemoryUsage {
     /// Whether it is more than a run may keep.
     pub fn is_too_much(self) -> bool {
         self.bytes > KEPT_MAX_GB << 30
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn values_count_as_well_as_operations() {
-        let mut kept = Kept { bytes: KEPT_MAX_GB << 30, operations: 0 };
+        let mut kept = MemoryUsage { bytes: KEPT_MAX_GB << 30, operations: 0 };
         assert!(!kept.is_too_much());
         kept.watched(&WatchMessage::default());
         assert!(kept.is_too_much());

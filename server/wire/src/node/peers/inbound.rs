@@ -9,15 +9,15 @@ use detcd::message::RaftMessage;
 use detcd::time::Wall;
 use jiff::Timestamp;
 
-use super::{Around, Inbound, PeerConnections, Role, Unsent, Upload};
+use super::{Inbound, PeerConnections, PeerContext, Role, Unsent, Upload};
 use crate::h1::{self, Head, Malformed, Message, Start};
 use crate::peer::{self, Asked, StreamWriter};
 
 impl PeerConnections {
     /// Hears what somebody asks for, or the next part of a snapshot. False if more must come first.
-    pub(super) fn hear_question(
+    pub(super) fn read_peer_request(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         number: u32,
         input: &mut BytesMut,
     ) -> Result<bool, String> {
@@ -31,7 +31,7 @@ impl PeerConnections {
             let (part, is_last) = reader.part(input).map_err(text)?;
             let has_come = is_last || !part.is_empty();
             if has_come {
-                self.part_came(around, number, (part, is_last));
+                self.on_snapshot_chunk(around, number, (part, is_last));
             }
             return Ok(has_come);
         } else if peer::is_snapshot(head) {
@@ -50,7 +50,7 @@ impl PeerConnections {
     }
 
     /// A peer asks for something.
-    fn asked(&mut self, around: &mut Around<'_>, connection: u32, message: Message) {
+    fn asked(&mut self, around: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
         if let Some(answer) = peer::wrong_method(&head) {
             return self.answer(connection, |out| out.extend(answer));
@@ -107,7 +107,7 @@ impl PeerConnections {
     /// The member decided on what a peer wants.
     pub(super) fn decided(
         &mut self,
-        around: &mut Around<'_>,
+        around: &mut PeerContext<'_>,
         id: CallId,
         result: Result<(), DialRefusal>,
     ) {
@@ -143,7 +143,13 @@ impl PeerConnections {
         }
     }
 
-    fn begin_stream(&mut self, around: &mut Around<'_>, number: u32, kind: Kind, from: MemberId) {
+    fn begin_stream(
+        &mut self,
+        around: &mut PeerContext<'_>,
+        number: u32,
+        kind: Kind,
+        from: MemberId,
+    ) {
         let Some(header) = (around.introduce)(None) else { return };
         let Some(connection) = self.connections.get_mut(&number) else { return };
         let cluster = header.cluster.to_string();
@@ -157,7 +163,7 @@ impl PeerConnections {
     }
 
     /// Whether the database of a peer's snapshot is on the disk.
-    pub(super) fn received(&mut self, around: &mut Around<'_>, id: CallId, is_saved: bool) {
+    pub(super) fn received(&mut self, around: &mut PeerContext<'_>, id: CallId, is_saved: bool) {
         let Some(inbound) = self.inbound.remove(&id) else { return };
         match (is_saved, inbound.asked) {
             (true, Some((_, from))) => {

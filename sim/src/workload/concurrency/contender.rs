@@ -13,7 +13,7 @@ use detsim_reports::record::{
 
 use super::recipe::{self, Recipe, Token};
 use crate::seed::{Draw, Stream};
-use crate::workload::author::Author;
+use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
 use crate::workload::{Clients, wake_within, whom};
 
@@ -26,7 +26,7 @@ const TOO_LONG: Duration = Duration::from_secs(2);
 
 /// What contenders have in common.
 #[derive(Clone, Debug)]
-pub(super) struct Habits {
+pub(super) struct ContenderConfig {
     pub recipe: Recipe,
     pub prefix: String,
     /// How many contests there are.
@@ -34,7 +34,7 @@ pub(super) struct Habits {
     pub ttl_s: (u64, u64),
     pub pause: (Duration, Duration),
     /// How long one waits for its turn.
-    pub patience: (Duration, Duration),
+    pub wait_timeout: (Duration, Duration),
     /// How often one writes at most before it leaves.
     pub writes: u64,
     pub careless_per_10k: u32,
@@ -63,7 +63,7 @@ enum Stage {
 
 /// A contender. Its session is seen by its keeper too.
 pub(super) struct Contender {
-    author: Author,
+    generator: ValueGenerator,
     stage: Stage,
     /// The contest's name.
     name: String,
@@ -83,9 +83,9 @@ pub(super) struct Contender {
 
 impl Contender {
     /// One that has not begun.
-    pub fn new(habits: &Habits, slot: usize) -> Contender {
+    pub fn new(config: &ContenderConfig, slot: usize) -> Contender {
         Contender {
-            author: Author::new(&habits.prefix, slot),
+            generator: ValueGenerator::new(&config.prefix, slot),
             stage: Stage::Grant,
             name: String::new(),
             value: Blob::default(),
@@ -111,17 +111,17 @@ impl Contender {
     }
 
     /// The timer rang.
-    pub fn woken(&mut self, slot: usize, habits: &Habits, clients: &mut dyn Clients) {
+    pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
         if self.has_watch {
             self.has_patience = false;
             clients.close(slot);
             return;
         }
-        let call = self.call(habits, clients.stream(slot));
+        let call = self.call(config, clients.stream(slot));
         let member = whom(slot, clients);
         if matches!(call, Call::Watch(_)) {
             self.has_watch = true;
-            wake_within(slot, habits.patience, clients);
+            wake_within(slot, config.wait_timeout, clients);
         }
         clients.invoke(slot, member, call);
     }
@@ -139,11 +139,11 @@ impl Contender {
         slot: usize,
         operation: &Operation,
         outcome: &Outcome,
-        habits: &Habits,
+        config: &ContenderConfig,
         clients: &mut dyn Clients,
     ) {
         self.has_watch = false;
-        let is_settled = self.learn(&operation.call, outcome, habits, clients.stream(slot));
+        let is_settled = self.learn(&operation.call, outcome, config, clients.stream(slot));
         if is_settled {
             self.repeats = 0;
         } else {
@@ -160,7 +160,7 @@ impl Contender {
                 (ttl, ttl + TOO_LONG)
             }
             _ if is_watching => (Duration::ZERO, Duration::from_millis(1)),
-            _ => habits.pause,
+            _ => config.pause,
         };
         wake_within(slot, (low, high), clients);
     }
@@ -171,11 +171,11 @@ impl Contender {
         (self.repeats, self.has_patience) = (0, true);
     }
 
-    fn call(&mut self, habits: &Habits, stream: &mut Stream) -> Call {
+    fn call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         let lease = self.lease.map_or(0, |held| held.id);
         match (self.stage, &self.token) {
             (Stage::Enter, _) => {
-                recipe::enter(habits.recipe, &self.name, lease, self.value.clone())
+                recipe::enter(config.recipe, &self.name, lease, self.value.clone())
             }
             (Stage::Look, Some(token)) => recipe::predecessor(&self.name, token),
             (Stage::Wait { revision, watches }, Some(token)) => match &self.before {
@@ -185,29 +185,29 @@ impl Contender {
             (Stage::Confirm, Some(token)) => Call::Range(recipe::get(&token.key)),
             (Stage::Hold { .. }, Some(token)) => {
                 let token = token.clone();
-                self.write(&token, lease, habits.recipe, stream)
+                self.write(&token, lease, config.recipe, stream)
             }
-            (Stage::Leave, Some(token)) => recipe::leave(habits.recipe, token),
+            (Stage::Leave, Some(token)) => recipe::leave(config.recipe, token),
             (Stage::Revoke, _) => Call::LeaseRevoke { id: lease },
-            _ => self.grant(habits, stream),
+            _ => self.grant(config, stream),
         }
     }
 
-    fn grant(&mut self, habits: &Habits, stream: &mut Stream) -> Call {
+    fn grant(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         self.begin_again();
-        self.name = format!("{}{}", habits.prefix, stream.below(habits.contests.max(1)));
-        self.is_careless = stream.chance_per_10k(habits.careless_per_10k);
-        self.value = match habits.recipe {
+        self.name = format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
+        self.is_careless = stream.chance_per_10k(config.careless_per_10k);
+        self.value = match config.recipe {
             Recipe::Lock => Blob::default(),
-            Recipe::Election => self.author.value(0),
+            Recipe::Election => self.generator.value(0),
         };
-        let ttl_s = stream.within(habits.ttl_s.0..=habits.ttl_s.1) as i64;
-        Call::LeaseGrant { id: self.author.lease(), ttl_s }
+        let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1) as i64;
+        Call::LeaseGrant { id: self.generator.lease(), ttl_s }
     }
 
     /// What is done with what was won.
     fn write(&mut self, token: &Token, lease: i64, recipe: Recipe, stream: &mut Stream) -> Call {
-        let value = self.author.value(0);
+        let value = self.generator.value(0);
         let shared = |what: &str| Blob::text(&format!("{}-{what}", self.name));
         match recipe {
             Recipe::Election => {
@@ -230,7 +230,7 @@ impl Contender {
         &mut self,
         call: &Call,
         outcome: &Outcome,
-        habits: &Habits,
+        config: &ContenderConfig,
         stream: &mut Stream,
     ) -> bool {
         if is_missing(outcome) || (self.is_lost && !self.is_careless) {
@@ -250,19 +250,19 @@ impl Contender {
                 return self.lease.is_some();
             }
             (Stage::Enter, Some((Body::Txn(reply), revision))) => {
-                self.entered(reply, revision, habits, stream);
+                self.entered(reply, revision, config, stream);
             }
             (Stage::Look | Stage::Wait { .. }, _) if !self.has_patience => {
                 self.stage = Stage::Leave;
             }
             (Stage::Look | Stage::Wait { .. }, Some((Body::Range(reply), revision))) => {
-                self.met(reply.kvs.first(), revision, habits, stream);
+                self.met(reply.kvs.first(), revision, config, stream);
             }
             (Stage::Wait { watches: true, .. }, _) => self.stage = Stage::Look,
             (Stage::Confirm, Some((Body::Range(reply), _))) => {
                 let own = self.token.as_ref().map(|token| token.create_revision);
                 if reply.kvs.first().map(|kv| kv.create_revision) == own {
-                    self.stage = Stage::Hold { left: 1 + stream.below(habits.writes.max(1)) };
+                    self.stage = Stage::Hold { left: 1 + stream.below(config.writes.max(1)) };
                 } else {
                     self.begin_again();
                 }
@@ -287,7 +287,13 @@ impl Contender {
     }
 
     /// The place is taken, now or before; a lock tells at once whether nobody is before it.
-    fn entered(&mut self, reply: &TxnReply, revision: i64, habits: &Habits, stream: &mut Stream) {
+    fn entered(
+        &mut self,
+        reply: &TxnReply,
+        revision: i64,
+        config: &ContenderConfig,
+        stream: &mut Stream,
+    ) {
         let key = recipe::contender(&self.name, self.lease.map_or(0, |held| held.id));
         let first = |place: usize| match reply.responses.get(place) {
             Some(TxnOpReply::Range { reply, .. }) => reply.kvs.first(),
@@ -298,7 +304,7 @@ impl Contender {
         (self.token, self.before) = (Some(Token { key, create_revision }), None);
         self.stage = Stage::Look;
         if owns {
-            self.met(None, revision, habits, stream);
+            self.met(None, revision, config, stream);
         }
     }
 
@@ -307,7 +313,7 @@ impl Contender {
         &mut self,
         before: Option<&KeyValue>,
         revision: i64,
-        habits: &Habits,
+        config: &ContenderConfig,
         stream: &mut Stream,
     ) {
         self.stage = match before {
@@ -315,8 +321,8 @@ impl Contender {
                 self.before = Some(kv.key.clone());
                 Stage::Wait { revision, watches: stream.below(3) != 0 }
             }
-            None if self.before.is_some() && habits.recipe == Recipe::Lock => Stage::Confirm,
-            None => Stage::Hold { left: 1 + stream.below(habits.writes.max(1)) },
+            None if self.before.is_some() && config.recipe == Recipe::Lock => Stage::Confirm,
+            None => Stage::Hold { left: 1 + stream.below(config.writes.max(1)) },
         };
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn successions(
             continue;
         }
         let later = |state: &RaftState| {
-            state.role == RaftRole::Leader && state.term > led.reign.term && state.at <= ended
+            state.role == RaftRole::Leader && state.term > led.leadership.term && state.at <= ended
         };
         if internals.raft.iter().any(later) {
             handed_over += 1;
@@ -84,8 +84,9 @@ fn has_all_voters(
     };
     let follows = |voter: &u64| {
         let mut spells = place_of(*voter).into_iter().flat_map(|place| &steady[place]);
-        spells.any(|spell| spell.until == asked && spell.reign.leader == led.reign.leader)
+        spells.any(|spell| spell.until == asked && spell.leadership.leader == led.leadership.leader)
     };
-    let leads = place_of(led.reign.leader) == Some(place) && voters.contains(&led.reign.leader);
+    let leads =
+        place_of(led.leadership.leader) == Some(place) && voters.contains(&led.leadership.leader);
     leads && voters.len() > 1 && voters.iter().all(follows)
 }

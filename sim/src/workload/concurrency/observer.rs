@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Call, Outcome, Watch};
 
-use super::contender::Habits;
+use super::contender::ContenderConfig;
 use super::recipe;
 use crate::seed::Draw;
 use crate::workload::{Clients, wake_within, whom};
@@ -24,7 +24,7 @@ pub(super) struct Observer {
 
 impl Observer {
     /// The timer rang.
-    pub fn woken(&mut self, slot: usize, habits: &Habits, clients: &mut dyn Clients) {
+    pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
         if self.has_watch {
             clients.close(slot);
             return;
@@ -43,8 +43,8 @@ impl Observer {
                 })
             }
             None => {
-                let number = clients.stream(slot).below(habits.contests.max(1));
-                self.asked = format!("{}{number}", habits.prefix);
+                let number = clients.stream(slot).below(config.contests.max(1));
+                self.asked = format!("{}{number}", config.prefix);
                 Call::Range(recipe::contenders(&self.asked, 1))
             }
         };
@@ -57,7 +57,7 @@ impl Observer {
         &mut self,
         slot: usize,
         outcome: &Outcome,
-        habits: &Habits,
+        config: &ContenderConfig,
         clients: &mut dyn Clients,
     ) {
         if !std::mem::take(&mut self.has_watch)
@@ -66,6 +66,6 @@ impl Observer {
         {
             self.seen = Some((self.asked.clone(), reply.header.revision));
         }
-        wake_within(slot, habits.pause, clients);
+        wake_within(slot, config.pause, clients);
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Call, Operation, Outcome, WatchMessage};
 
-use self::contender::{Contender, Habits};
+use self::contender::{Contender, ContenderConfig};
 use self::observer::Observer;
 use self::recipe::Recipe;
 use super::lease::is_gone;
@@ -40,7 +40,7 @@ const PAUSE: Parameter = Parameter {
     default: "10ms..200ms",
     meaning: "how long a client pauses between operations",
 };
-const PATIENCE: Parameter = Parameter {
+const WAIT_TIMEOUT: Parameter = Parameter {
     name: "patience",
     kind: Kind::Span,
     default: "3s..15s",
@@ -69,7 +69,7 @@ pub const LOCK: Entry = Entry {
         },
         TTL,
         PAUSE,
-        PATIENCE,
+        WAIT_TIMEOUT,
         Parameter {
             name: "writes",
             kind: Kind::Count,
@@ -106,7 +106,7 @@ pub const ELECTION: Entry = Entry {
         },
         TTL,
         PAUSE,
-        PATIENCE,
+        WAIT_TIMEOUT,
         Parameter {
             name: "writes",
             kind: Kind::Count,
@@ -121,8 +121,8 @@ pub const ELECTION: Entry = Entry {
 const IDLE: Duration = Duration::from_millis(200);
 
 /// Either workload. Slots are the contenders, then their keepers, then the observers.
-pub struct Contest {
-    habits: Habits,
+pub struct ConcurrencyWorkload {
+    config: ContenderConfig,
     contenders: Vec<Contender>,
     observers: Vec<Observer>,
 }
@@ -132,41 +132,46 @@ pub struct Contest {
 enum Role {
     Contender(usize),
     /// Of this contender's session.
-    Keeper(usize),
+    SessionRenewer(usize),
     Observer(usize),
 }
 
-impl Contest {
+impl ConcurrencyWorkload {
     /// A lock's, from settings that are complete.
-    pub fn locks(settings: &Settings) -> Contest {
-        Contest::new(settings, Recipe::Lock, "locks", 0)
+    pub fn locks(settings: &Settings) -> ConcurrencyWorkload {
+        ConcurrencyWorkload::new(settings, Recipe::Lock, "locks", 0)
     }
 
     /// An election's, from settings that are complete.
-    pub fn elections(settings: &Settings) -> Contest {
+    pub fn elections(settings: &Settings) -> ConcurrencyWorkload {
         let observers = settings.number("observers").expect("every parameter is set");
-        Contest::new(settings, Recipe::Election, "elections", observers as usize)
+        ConcurrencyWorkload::new(settings, Recipe::Election, "elections", observers as usize)
     }
 
-    fn new(settings: &Settings, recipe: Recipe, contests: &str, observers: usize) -> Contest {
+    fn new(
+        settings: &Settings,
+        recipe: Recipe,
+        contests: &str,
+        observers: usize,
+    ) -> ConcurrencyWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let span = |name| settings.span(name).expect("every parameter is set");
         let ttl = span("ttl");
-        let habits = Habits {
+        let config = ContenderConfig {
             recipe,
             prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
             contests: number(contests),
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
             pause: span("pause"),
-            patience: span("patience"),
+            wait_timeout: span("patience"),
             writes: number("writes"),
             careless_per_10k: number("careless") as u32,
         };
         let clients = number("clients") as usize;
-        Contest {
-            contenders: (0..clients).map(|slot| Contender::new(&habits, slot)).collect(),
+        ConcurrencyWorkload {
+            contenders: (0..clients).map(|slot| Contender::new(&config, slot)).collect(),
             observers: (0..observers).map(|_| Observer::default()).collect(),
-            habits,
+            config,
         }
     }
 
@@ -174,7 +179,7 @@ impl Contest {
         let clients = self.contenders.len();
         match slot / clients.max(1) {
             0 if clients > 0 => Role::Contender(slot),
-            1 if clients > 0 => Role::Keeper(slot - clients),
+            1 if clients > 0 => Role::SessionRenewer(slot - clients),
             _ => Role::Observer(slot - 2 * clients),
         }
     }
@@ -191,22 +196,22 @@ fn keep(contender: &Contender, slot: usize, clients: &mut dyn Clients) {
     }
 }
 
-impl Workload for Contest {
+impl Workload for ConcurrencyWorkload {
     fn slots(&self) -> usize {
         2 * self.contenders.len() + self.observers.len()
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.slots() {
-            wake_within(slot, self.habits.pause, clients);
+            wake_within(slot, self.config.pause, clients);
         }
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         match self.role(slot) {
-            Role::Contender(at) => self.contenders[at].woken(slot, &self.habits, clients),
-            Role::Keeper(at) => keep(&self.contenders[at], slot, clients),
-            Role::Observer(at) => self.observers[at].woken(slot, &self.habits, clients),
+            Role::Contender(at) => self.contenders[at].woken(slot, &self.config, clients),
+            Role::SessionRenewer(at) => keep(&self.contenders[at], slot, clients),
+            Role::Observer(at) => self.observers[at].woken(slot, &self.config, clients),
         }
     }
 
@@ -219,9 +224,9 @@ impl Workload for Contest {
     ) {
         match self.role(slot) {
             Role::Contender(at) => {
-                self.contenders[at].completed(slot, operation, outcome, &self.habits, clients);
+                self.contenders[at].completed(slot, operation, outcome, &self.config, clients);
             }
-            Role::Keeper(at) => {
+            Role::SessionRenewer(at) => {
                 if let Call::LeaseKeepAlive { id } = operation.call
                     && is_gone(outcome)
                 {
@@ -236,7 +241,7 @@ impl Workload for Contest {
                 clients.wake(slot, clients.now().after(third));
             }
             Role::Observer(at) => {
-                self.observers[at].completed(slot, outcome, &self.habits, clients);
+                self.observers[at].completed(slot, outcome, &self.config, clients);
             }
         }
     }

@@ -1,19 +1,21 @@
 //! Spells without faults in the middle of a run: what is owed once faults are over is owed in each
 //! of them. A spell is judged as if the run had ended with it.
 
-use detsim_reports::record::{Calm, CheckReport, Finding, History, Internals, Severity, Time};
+use detsim_reports::record::{
+    CheckReport, Finding, History, Internals, QuietPeriod, Severity, Time,
+};
 
 use super::Checker;
 
 impl Checker {
     /// Whether it holds clusters to what they owe once faults are over.
-    pub(super) fn looks_at_calm(self) -> bool {
+    pub(super) fn checks_quiet_periods(self) -> bool {
         matches!(self, Checker::Recovery | Checker::Watch | Checker::Leases | Checker::Informers)
     }
 }
 
 /// The history as it was at the end of a spell.
-pub(super) fn by_its_end(history: &History, calm: &Calm) -> History {
+pub(super) fn history_until_end(history: &History, calm: &QuietPeriod) -> History {
     let is_before = |at: Time| at <= calm.until;
     let mut then = history.clone();
     then.operations.retain(|operation| is_before(operation.invoked));
@@ -58,7 +60,7 @@ pub(super) fn joined(mut report: CheckReport, spells: Vec<CheckReport>) -> Check
 
 #[cfg(test)]
 mod tests {
-    use detsim_reports::record::Calm;
+    use detsim_reports::record::QuietPeriod;
 
     use super::super::all;
     use super::*;
@@ -88,10 +90,10 @@ mod tests {
     fn what_is_owed_after_faults_is_owed_in_every_calm_spell() {
         let mut history = history().history;
         assert!(rules(&history).is_empty(), "nothing was said of the first spell");
-        let calm = Calm { healed: us(1_000), until: us(4_000), survivors: vec![0] };
+        let calm = QuietPeriod { healed: us(1_000), until: us(4_000), survivors: vec![0] };
         history.calm = vec![calm.clone()];
         assert_eq!(rules(&history), ["recovery/not-serving"]);
-        history.calm = vec![Calm { survivors: vec![1], ..calm }];
+        history.calm = vec![QuietPeriod { survivors: vec![1], ..calm }];
         assert!(rules(&history).is_empty(), "the member owed nothing then");
     }
 }

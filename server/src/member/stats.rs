@@ -11,7 +11,7 @@ use crate::time::Monotonic;
 
 /// Figures of a running member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct MemberStats {
     /// The index that the log in memory follows.
     pub log_base: u64,
     /// Its last index.
@@ -39,7 +39,7 @@ pub struct Figures {
     /// Leases.
     pub leases: u64,
     /// Times at which one of them is looked at, for it has expired then.
-    pub lease_looks: u64,
+    pub lease_timer_count: u64,
     /// Proposals that wait for their results.
     pub proposals: u64,
     /// How long the oldest proposal has waited for its result.
@@ -54,14 +54,14 @@ pub struct Figures {
 
 impl Member {
     /// White box: what it keeps in memory, once it runs.
-    pub fn figures(&self, now: Monotonic) -> Option<Figures> {
+    pub fn stats(&self, now: Monotonic) -> Option<MemberStats> {
         let running = self.running()?;
         let counts = running.hub.counts();
-        let (snapshot, holds, is_log_held) = running.snapshots.figures(now);
+        let (snapshot, holds, is_log_held) = running.snapshots.stats(now);
         let keeps = running.persistence.keeps();
-        let (leases, lease_looks) = running.state.lessor.figures();
+        let (leases, lease_timer_count) = running.state.lessor.stats();
         let size = running.database_size();
-        Some(Figures {
+        Some(MemberStats {
             log_base: running.consensus.log_base(),
             log_last: running.consensus.view().last_index,
             applied: running.applied.index(),
@@ -73,9 +73,9 @@ impl Member {
             watchers: counts.watchers as u64,
             queued_answers: counts.queued_answers as u64,
             appends_in_flight: running.consensus.appends_in_flight() as u64,
-            requests: running.waiting.places.len() as u64,
+            requests: running.waiting.pending_requests.len() as u64,
             leases: leases as u64,
-            lease_looks: lease_looks as u64,
+            lease_timer_count: lease_timer_count as u64,
             proposals: running.waiting.proposals.len() as u64,
             longest_wait: running.waiting.proposals.longest_wait(now),
             database_bytes: size.total_bytes,

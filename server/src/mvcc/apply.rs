@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::change::Change;
+use super::change::{Change, PACKED_VALUE_MAX};
 use super::history::History;
 use super::keys::KeyRange;
 use super::pair::{Pair, digests_of};
@@ -183,6 +183,9 @@ impl Store {
             Some(previous) if request.ignore_lease => previous.lease,
             _ => request.lease,
         };
+        // A value that is kept belongs to no request.
+        let shares_values = execution.shares_values || request.ignore_value;
+        let execution = Execution { shares_values, ..execution };
         let old_lease = self.record(execution, &request.key, Some((value, lease)));
         let is_kept = self.state.defect.is(Defect::LeaseNeverDetached);
         if old_lease != lease && old_lease != 0 && !is_kept {
@@ -240,7 +243,11 @@ impl Store {
                 // Not a slice of the request, which would stay in memory as long as the key does.
                 let key = newest.map_or_else(|| Bytes::copy_from_slice(key), Change::owned_key);
                 let value = match put {
-                    Some((value, _)) if execution.shares_values => value.clone(),
+                    Some((value, _))
+                        if execution.shares_values && value.len() > PACKED_VALUE_MAX =>
+                    {
+                        value.clone()
+                    }
                     _ => Bytes::copy_from_slice(pair.value),
                 };
                 Change::new(revision, put.is_none(), pair.with(key, value), digest)

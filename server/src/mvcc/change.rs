@@ -15,7 +15,7 @@ use super::revision::Revision;
 use crate::proto::mvccpb::KeyValue;
 
 /// A longer value is shared with the entry that brought it rather than copied.
-const PACKED_VALUE_MAX: usize = 1 << 10;
+pub(super) const PACKED_VALUE_MAX: usize = 1 << 10;
 /// The length of a packed key takes one byte, so the key begins at a fixed offset.
 const PACKED_KEY_MAX: usize = 127;
 

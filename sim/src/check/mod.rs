@@ -10,6 +10,7 @@ mod agreement;
 mod anomalies;
 mod answers;
 mod ascending;
+pub mod availability;
 mod contests;
 mod contrast;
 mod describe;

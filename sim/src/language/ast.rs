@@ -326,6 +326,8 @@ pub enum Expect {
     Members { names: Vec<String>, via: Option<Target>, within: Option<Duration> },
     /// No member is in this term or a later one.
     TermBelow(u64),
+    /// So far, linearizable reads have failed only around elections and restarts.
+    ReadsSucceed,
     /// A finding of this checker or rule makes the run pass, and its absence makes it fail.
     Finding(String),
     /// A checker says that it has checked this, which a run that never came to it does not.

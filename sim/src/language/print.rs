@@ -322,6 +322,7 @@ impl fmt::Display for Expect {
                 write_via(f, via.as_ref())?;
                 f.write_str(&lasting("within", *within))
             }
+            Expect::ReadsSucceed => f.write_str("reads-succeed"),
             Expect::TermBelow(term) => write!(f, "term below={term}"),
             Expect::Checked(what) => write!(f, "checked {}", quoted_if_needed(what)),
             Expect::Finding(what) => write!(f, "finding {}", quoted_if_needed(what)),

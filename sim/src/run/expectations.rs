@@ -5,6 +5,7 @@ use std::time::Duration;
 use detsim_reports::record::{Blob, Body, Call, KeyValue, Outcome, Range, Reply};
 
 use super::runner::{Runner, Stop};
+use crate::check::availability::unexplained_failure;
 use crate::language::ast::{Expect, Target};
 use crate::language::value::show_duration;
 
@@ -94,6 +95,7 @@ impl Runner<'_> {
                 self.expect_members(names, place, within, &expect.to_string())?;
             }
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
+            Expect::ReadsSucceed => self.expect_reads_succeed()?,
             Expect::Finding(what) => self.wanted.push(what.clone()),
             Expect::Checked(what) => self.wanted_checks.push(what.clone()),
         }
@@ -368,6 +370,10 @@ impl Runner<'_> {
             }
             self.pass(RETRY)?;
         }
+    }
+
+    fn expect_reads_succeed(&mut self) -> Result<(), Stop> {
+        unexplained_failure(&self.history).map_or(Ok(()), |what| Err(self.unmet("reads", what)))
     }
 
     fn expect_term_below(&mut self, term: u64) -> Result<(), Stop> {

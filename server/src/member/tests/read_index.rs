@@ -18,26 +18,56 @@ fn step(cluster: &mut Cluster, leader: usize, message: &Message) -> Vec<Message>
     sent.collect()
 }
 
+/// The leader's place, and a message to it from the member so many places further.
+fn to_leader(
+    cluster: &Cluster,
+    further: usize,
+    size: usize,
+    msg_type: MessageType,
+) -> (usize, Message) {
+    let leader = cluster.leader().expect("elected");
+    let id = |place: usize| cluster.host(place % size).member.id().unwrap().0;
+    let entries = vec![Entry { data: b"question".to_vec().into(), ..Entry::default() }].into();
+    let (from, to) = (id(leader + further), id(leader));
+    (leader, Message { msg_type, from, to, entries, ..Message::default() })
+}
+
 #[test]
 fn a_question_that_is_repeated_under_its_id_is_another() {
-    let mut cluster = Cluster::ready(3);
-    let leader = cluster.leader().expect("elected");
-    let id = |place: usize| cluster.host(place).member.id().unwrap().0;
-    let (to, asks, other) = (id(leader), id((leader + 1) % 3), id((leader + 2) % 3));
+    let mut cluster = Cluster::ready(5);
+    let (leader, question) = to_leader(&cluster, 1, 5, MessageType::MsgReadIndex);
     let term = cluster.host(leader).member.raft_view().unwrap().term;
-    let mut question = Message { from: asks, to, ..Message::default() };
-    question.msg_type = MessageType::MsgReadIndex;
-    question.entries = vec![Entry { data: b"question".to_vec().into(), ..Entry::default() }].into();
     let mut ask = || step(&mut cluster, leader, &question).swap_remove(0).context;
     let (first, second) = (ask(), ask());
     assert_ne!(first, second);
-    let mut answer = |context| {
-        let mut heard = Message { from: other, to, term, context, ..Message::default() };
-        heard.msg_type = MessageType::MsgHeartbeatResponse;
-        let answers = step(&mut cluster, leader, &heard).into_iter();
+    for context in [first, second] {
+        let answers = [2, 3].into_iter().flat_map(|further| {
+            let (_, heard) = to_leader(&cluster, further, 5, MessageType::MsgHeartbeatResponse);
+            step(&mut cluster, leader, &Message { term, context: context.clone(), ..heard })
+        });
         let answers = answers.filter(|it| it.msg_type == MessageType::MsgReadIndexResp);
-        answers.map(|it| (it.to, it.entries[0].data.to_vec())).collect::<Vec<_>>()
+        let answers: Vec<_> = answers.map(|it| (it.to, it.entries[0].data.to_vec())).collect();
+        assert_eq!(answers, [(question.from, b"question".to_vec())]);
+    }
+}
+
+#[test]
+fn of_three_voters_a_follower_is_answered_directly_and_nobody_else_is() {
+    let mut cluster = Cluster::ready(3);
+    let (leader, question) = to_leader(&cluster, 1, 3, MessageType::MsgReadIndex);
+    let view = cluster.host(leader).member.raft_view().unwrap();
+    let answer = Message {
+        msg_type: MessageType::MsgReadIndexResp,
+        from: question.to,
+        to: question.from,
+        term: view.term,
+        index: view.commit,
+        ..question.clone()
     };
-    assert_eq!(answer(first), [(asks, b"question".to_vec())]);
-    assert_eq!(answer(second), [(asks, b"question".to_vec())]);
+    assert_eq!(step(&mut cluster, leader, &question), [answer]);
+    for from in [question.to, 77] {
+        let sent = step(&mut cluster, leader, &Message { from, ..question.clone() });
+        let kinds: Vec<_> = sent.iter().map(|it| it.msg_type).collect();
+        assert_eq!(kinds, [MessageType::MsgHeartbeat; 2]);
+    }
 }

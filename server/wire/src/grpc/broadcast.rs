@@ -1,5 +1,7 @@
 //! Watch responses that share their events, which are encoded once for all recipients.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use detcd::member::io::{Broadcast, Recipient, StreamItem};
 use detcd::proto::etcdserverpb::WatchResponse;
@@ -16,11 +18,18 @@ pub struct Broadcasts {
 }
 
 impl Broadcasts {
-    /// Whether a broadcast may join these.
+    /// Whether a broadcast may join these. Not if two watchers share a stream, whose revisions
+    /// would then go back and forth.
     pub fn accepts(&self, next: &Broadcast) -> bool {
         let watcher = |to: &Recipient| (to.stream, to.watch_id);
-        self.recipients.is_empty()
-            || self.recipients.iter().map(watcher).eq(next.recipients.iter().map(watcher))
+        let is_same =
+            || self.recipients.iter().map(watcher).eq(next.recipients.iter().map(watcher));
+        let mut streams = BTreeSet::new();
+        match self.responses.all.len() {
+            0 => true,
+            1 => is_same() && self.recipients.iter().all(|to| streams.insert(to.stream)),
+            _ => is_same(),
+        }
     }
 
     /// Adds a broadcast that it `accepts`.
@@ -106,8 +115,15 @@ mod tests {
     }
 
     #[test]
+    fn watchers_of_one_stream_get_one_revision_after_the_other() {
+        let (mut broadcasts, watchers) = (Broadcasts::default(), [(1, 0), (2, 0), (1, 1)]);
+        broadcasts.push(broadcast(1, &watchers));
+        assert!(!broadcasts.accepts(&broadcast(2, &watchers)));
+    }
+
+    #[test]
     fn each_recipient_gets_the_bytes_that_it_would_get_alone() {
-        let watchers = [(1, i64::MAX), (1, 0), (2, 0), (2, -5), (3, 128)];
+        let watchers = [(1, i64::MAX), (2, 0), (3, 0), (4, -5), (5, 128)];
         let (mut broadcasts, sizes) = (Broadcasts::default(), [1, SHARED_BYTES, 2, 3]);
         for size in sizes {
             assert!(broadcasts.accepts(&broadcast(size, &watchers)));

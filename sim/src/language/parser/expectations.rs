@@ -72,6 +72,9 @@ impl Scope {
         if cursor.takes("members") {
             return self.expect_members(cursor);
         }
+        if cursor.takes("reads-succeed") {
+            return Ok(Expect::ReadsSucceed);
+        }
         if cursor.takes("term") {
             return match cursor.settings(&[BELOW])?.number("below") {
                 Some(term) => Ok(Expect::TermBelow(term)),

@@ -40,6 +40,7 @@ const RESERVED: [&str; 22] = [
     "same-cluster",
     "different-cluster",
     "no-leader",
+    "reads-succeed",
     "members",
     "term",
     "learner",

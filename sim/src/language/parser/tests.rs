@@ -182,6 +182,7 @@ fn expectations_read_and_print_the_same() {
         "different-cluster n1 n3",
         "members n1 n2 n4 via=n1 within=2s",
         "term below=20",
+        "reads-succeed",
         "finding divergence",
     ] {
         same(&format!("expect {expect}"));

@@ -7,6 +7,7 @@ use super::io::{
     Credentials, DialRefusal, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerChange,
     PeerHeader,
 };
+use super::promotions::Requester;
 use super::server::{ProposalWaiter, WorkWaiter};
 use super::work::{Job, WorkResult};
 use crate::api::ApiError;
@@ -183,12 +184,14 @@ impl Server {
         if self.caller_of(credentials).and_then(|who| self.state.auth.is_root(&who)).is_err() {
             return refuse(id, 500, r#"{"message":"Internal Server Error"}"#, out);
         }
-        let result = if self.consensus.is_leader() {
-            self.promote(member, ProposalWaiter::PeerPromote(id), now, out)
-        } else {
-            Err(ApiError::NotLeader)
-        };
-        if let Err(error) = result {
+        if !self.consensus.is_leader() {
+            let token = match credentials {
+                Credentials::Token(token) => Some(token.clone()),
+                _ => None,
+            };
+            return self.forward_promotion(Requester::Peer(id), member, token, now, out);
+        }
+        if let Err(error) = self.promote(member, ProposalWaiter::PeerPromote(id), now, out) {
             self.promote_refused(id, error, out);
         }
     }

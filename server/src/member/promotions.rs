@@ -7,17 +7,35 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Server;
-use super::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use super::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
 use super::peers::NOT_LEARNER;
 use super::pending_requests::WaitReason;
 use super::reconfigure::to_proto;
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::id::{CallId, MemberId, RequestId};
+use crate::membership::MemberInfo;
 use crate::proto::etcdserverpb as pb;
 use crate::time::{Monotonic, Now};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Who asked for a promotion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Requester {
+    Client(RequestId),
+    /// A member that takes this one for the leader.
+    Peer(CallId),
+}
+
+impl From<Requester> for ProposalWaiter {
+    fn from(requester: Requester) -> ProposalWaiter {
+        match requester {
+            Requester::Client(id) => ProposalWaiter::Client(id),
+            Requester::Peer(id) => ProposalWaiter::PeerPromote(id),
+        }
+    }
+}
 
 #[derive(Debug)]
 struct Promotion {
@@ -38,14 +56,14 @@ impl Promotion {
 
 /// The forwarded promotions that have no answer yet.
 #[derive(Debug, Default)]
-pub(super) struct Promotions(BTreeMap<RequestId, Promotion>);
+pub(super) struct Promotions(BTreeMap<Requester, Promotion>);
 
 impl Promotions {
     pub fn forget(&mut self, id: RequestId) {
-        self.0.remove(&id);
+        self.0.remove(&Requester::Client(id));
     }
 
-    pub fn drain(&mut self) -> impl Iterator<Item = RequestId> + use<> {
+    pub fn drain(&mut self) -> impl Iterator<Item = Requester> + use<> {
         std::mem::take(&mut self.0).into_keys()
     }
 
@@ -57,7 +75,7 @@ impl Promotions {
 impl Server {
     pub(super) fn forward_promotion(
         &mut self,
-        id: RequestId,
+        id: Requester,
         learner: MemberId,
         token: Option<Bytes>,
         now: Now,
@@ -65,7 +83,9 @@ impl Server {
     ) {
         let until = now.monotonic.after(self.request_timeout());
         let promotion = Promotion { learner, token, call: None, retry_at: None, until };
-        self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
+        if let Requester::Client(id) = id {
+            self.waiting.pending_requests.enter(Some(id), WaitReason::Promotion);
+        }
         self.attempt_promotion(id, promotion, now, out);
     }
 
@@ -81,7 +101,7 @@ impl Server {
 
     fn attempt_promotion(
         &mut self,
-        id: RequestId,
+        id: Requester,
         mut promotion: Promotion,
         now: Now,
         out: &mut Outputs,
@@ -90,12 +110,12 @@ impl Server {
             // Clients take "no leader" to mean that nothing happened.
             let error =
                 if promotion.call.is_some() { ApiError::Timeout } else { ApiError::NoLeader };
-            return self.reply(id, Err(error), out);
+            return self.end_promotion(id, Err(error), out);
         }
         // Raft ignores a change of members until a new leader has applied an entry of its term.
         if self.consensus.is_leader() && self.applied.term() == self.consensus.term() {
-            let proposed = self.promote(promotion.learner, ProposalWaiter::Client(id), now, out);
-            return proposed.unwrap_or_else(|error| self.reply(id, Err(error), out));
+            let proposed = self.promote(promotion.learner, id.into(), now, out);
+            return proposed.unwrap_or_else(|error| self.end_promotion(id, Err(error), out));
         }
         let leader = self.consensus.leader().filter(|leader| *leader != self.id());
         let question = PeerCall::Promote(promotion.learner, promotion.token.clone());
@@ -118,12 +138,7 @@ impl Server {
             return false;
         };
         let answer = match result {
-            Ok(PeerAnswer::Promoted(members)) => {
-                Ok(Response::MemberPromote(pb::MemberPromoteResponse {
-                    header: Some(self.header(0)),
-                    members: members.iter().map(to_proto).collect(),
-                }))
-            }
+            Ok(PeerAnswer::Promoted(members)) => Ok(members.clone()),
             Err(PeerCallError::Refused { status: 404, .. }) => Err(ApiError::MemberNotFound),
             Err(PeerCallError::Refused { body, .. }) if body == NOT_LEARNER => {
                 Err(ApiError::NotLearner)
@@ -138,8 +153,28 @@ impl Server {
                 return true;
             }
         };
-        self.waiting.promotions.forget(id);
-        self.reply(id, answer, out);
+        self.waiting.promotions.0.remove(&id);
+        self.end_promotion(id, answer, out);
         true
+    }
+
+    pub(super) fn end_promotion(
+        &mut self,
+        requester: Requester,
+        result: Result<Vec<MemberInfo>, ApiError>,
+        out: &mut Outputs,
+    ) {
+        match (requester, result) {
+            (Requester::Client(id), Ok(members)) => {
+                let members = members.iter().map(to_proto).collect();
+                let response = pb::MemberPromoteResponse { header: Some(self.header(0)), members };
+                self.reply(id, Ok(Response::MemberPromote(response)), out);
+            }
+            (Requester::Client(id), Err(error)) => self.reply(id, Err(error), out),
+            (Requester::Peer(id), Ok(members)) => {
+                out.push(Output::PeerAnswer { id, result: Ok(PeerAnswer::Promoted(members)) });
+            }
+            (Requester::Peer(id), Err(error)) => self.promote_refused(id, error, out),
+        }
     }
 }

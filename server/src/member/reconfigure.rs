@@ -5,6 +5,7 @@ use prost::Message as _;
 use super::Server;
 use super::identity::added_member_id;
 use super::io::{Credentials, Note, Output, Outputs, PeerChange};
+use super::promotions::Requester;
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::config::url;
@@ -97,7 +98,7 @@ impl Server {
             Credentials::Token(token) if self.state.auth.is_enabled() => Some(token.clone()),
             _ => None,
         };
-        self.forward_promotion(id, member, token, now, out);
+        self.forward_promotion(Requester::Client(id), member, token, now, out);
         Ok(())
     }
 

@@ -749,7 +749,7 @@ impl Server {
             out.push(Output::StreamEnd { id, result: Err(error.into()) });
         }
         for request in self.waiting.promotions.drain() {
-            self.reply(request, Err(error), out);
+            self.end_promotion(request, Err(error), out);
         }
         self.removal_fails(error, out);
         for id in self.waiting.transfers.drain() {

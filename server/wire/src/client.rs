@@ -131,7 +131,8 @@ impl ClientConnection {
             Speaks::Grpc(grpc) => {
                 (std::mem::take(&mut grpc.started), std::mem::take(&mut grpc.handled))
             }
-            Speaks::Unknown(_) | Speaks::InVain(_) | Speaks::Http(_) => Default::default(),
+            Speaks::Http(http) => http.counts.take(),
+            Speaks::Unknown(_) | Speaks::InVain(_) => Default::default(),
         }
     }
 

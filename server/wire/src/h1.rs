@@ -165,6 +165,11 @@ impl Reader {
         Ok((part.freeze(), is_whole))
     }
 
+    /// Whether a head was read whose body is not complete.
+    pub fn is_in_body(&self) -> bool {
+        self.left.is_some()
+    }
+
     /// The connection has ended: the message whose body ends there, if there is one.
     pub fn finish(&mut self) -> Option<Message> {
         let (head, body) = self.message.take().filter(|_| self.left == Some(Left::Close))?;
@@ -356,7 +361,7 @@ pub fn last_chunk(out: &mut Vec<u8>) {
     out.extend_from_slice(b"0\r\n\r\n");
 }
 
-fn write_fields(out: &mut Vec<u8>, fields: &[(&str, impl AsRef<str>)]) {
+pub(crate) fn write_fields(out: &mut Vec<u8>, fields: &[(&str, impl AsRef<str>)]) {
     for (name, value) in fields {
         write!(out, "{name}: {}\r\n", value.as_ref()).expect("a vector grows");
     }

@@ -1,12 +1,13 @@
 //! Figures have the names, types and labels of a real etcd's in the same cluster.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 
 use regex::Regex;
 use scripts::peers;
 
 use super::grpc::Client;
-use super::member::{Cluster, Member, Scratch, detcd};
+use super::member::{Cluster, Member, Scratch, both_servers, detcd, send};
 
 /// What etcd's dashboards and alerts ask for (contract-api.md, section 8.5).
 const ASKED_FOR: &[&str] = &[
@@ -79,5 +80,36 @@ fn figures_are_named_as_those_of_etcd() {
     assert_eq!(theirs.difference(&ours).find(|line| of_calls.is_match(line)), None);
     for name in ASKED_FOR {
         assert!(ours.iter().any(|line| line.split('{').next() == Some(name)), "{name} is missing");
+    }
+}
+
+#[test]
+fn gateway_calls_count_as_grpc_calls() {
+    let counter = r#"(?m)^grpc_server_(?:started|handled)_total\{(.*),grpc_service.* ([1-9]\d*)$"#;
+    let counter = Regex::new(counter).expect("it is one");
+    for program in both_servers("gateway_calls_count_as_grpc_calls") {
+        let scratch = Scratch::new("gateway-counts");
+        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_ready();
+        for (path, body) in [
+            ("kv/put", r#"{"key":"YQ=="}"#),
+            ("kv/put", "{}"),
+            ("kv/put", "{"),
+            ("watch", r#"{"create_request":{"key":"YQ=="}}"#),
+        ] {
+            let fields = format!("Host: a\r\nContent-Length: {}\r\n", body.len());
+            let request = format!("POST /v3/{path} HTTP/1.1\r\n{fields}\r\n{body}");
+            send(member.client_port, request).read_exact(&mut [0]).expect(path);
+        }
+        for expected in [
+            [r#"grpc_method="Put""#, "2"],
+            [r#"grpc_code="OK",grpc_method="Put""#, "1"],
+            [r#"grpc_code="InvalidArgument",grpc_method="Put""#, "1"],
+            [r#"grpc_code="Canceled",grpc_method="Watch""#, "1"],
+        ] {
+            member.wait_until(|member| {
+                counter.captures_iter(&page(member)).any(|found| found.extract().1 == expected)
+            });
+        }
     }
 }

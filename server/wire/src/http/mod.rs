@@ -2,6 +2,7 @@
 //! WebSocket. One request at a time; others wait. Source: contract-api.md, section 8.
 
 mod access;
+mod counts;
 mod gateway;
 mod health;
 mod metrics;
@@ -9,6 +10,7 @@ mod pairs;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use bytes::{Bytes, BytesMut};
 use detcd::api::{CallError, Code, Request, Response};
@@ -20,12 +22,14 @@ use detcd::member::io::{
 
 pub use self::access::Access;
 use self::access::cors;
+use self::counts::CallCounts;
 use self::gateway::{Gateway, failure, http_status, stream_failure};
 use self::health::Health;
 pub use self::metrics::MetricsRequest;
 use self::metrics::PROFILES;
 use self::pairs::Pairs;
 use self::socket::WebSocket;
+use self::timers::HEAD_TIMEOUT_NS;
 use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
     Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, plain_answer, plain_item,
@@ -82,6 +86,10 @@ pub struct HttpConnection {
     exchange: Option<Exchange>,
     /// When the client gives it up, if it has said so.
     deadline_ns: Option<u64>,
+    /// When the head that has begun must be complete.
+    head_deadline_ns: Option<u64>,
+    /// For the metrics.
+    pub counts: CallCounts,
     /// The head of a stream's answer is written.
     has_begun: bool,
     /// What the member has sent on a stream and is not told to be taken.
@@ -114,6 +122,8 @@ impl HttpConnection {
             sequence: 0,
             exchange: None,
             deadline_ns: None,
+            head_deadline_ns: None,
+            counts: CallCounts::default(),
             has_begun: false,
             sent: 0,
             unanswered: 0,
@@ -150,8 +160,13 @@ impl HttpConnection {
     /// Takes what was received.
     pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
         while self.exchange.is_none() && !self.is_over && self.output.len() <= OUTPUT_MAX {
+            let head_deadline_ns = self.head_deadline_ns.take();
             match self.reader.next(bytes, self.body_max()) {
-                Ok(None) => return,
+                Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
+                Ok(None) => {
+                    self.head_deadline_ns = head_deadline_ns.or(Some(now_ns + HEAD_TIMEOUT_NS));
+                    return;
+                }
                 Ok(Some(message)) => self.request(message, now_ns, inputs),
                 Err(error) => {
                     self.is_last = true;
@@ -279,6 +294,7 @@ impl HttpConnection {
             Ok(messages) => messages,
             Err(status) => return self.fail(http_status(status.code), &status),
         };
+        self.counts.start(gateway.method);
         match method {
             Method::Unary(unary) => {
                 let message = messages.into_iter().next().unwrap_or_default();
@@ -364,29 +380,9 @@ impl HttpConnection {
         }
     }
 
-    /// When `tick` is due.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
-        self.deadline_ns.filter(|_| self.exchange.is_some())
-    }
-
-    /// Ends a call whose time is over.
-    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
-        if self.next_deadline_ns().is_none_or(|at_ns| at_ns > now_ns) {
-            return;
-        }
-        if let Some(Exchange::Stream(..)) = self.exchange {
-            inputs.push(Input::StreamClose(StreamId(self.id())));
-            self.write_failure(&Status::LATE);
-            self.end_stream();
-        } else {
-            inputs.push(Input::Cancel(RequestId(self.id())));
-            self.exchange = None;
-            self.fail(http_status(Status::LATE.code), &Status::LATE);
-        }
-    }
-
     /// The socket is gone: nobody waits for anything.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
+        self.counts.end(Code::Cancelled);
         self.is_over = true;
         match self.exchange.take() {
             Some(Exchange::Call(_) | Exchange::Health(_)) => {
@@ -430,6 +426,7 @@ impl HttpConnection {
     }
 
     fn call_answered(&mut self, gateway: &Gateway, response: &Response) {
+        self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
         if let Response::Range(range) = response
             && self.takes_chunks
@@ -500,6 +497,7 @@ impl HttpConnection {
     }
 
     fn write_failure(&mut self, status: &Status) {
+        self.counts.end(status.code);
         self.begin_stream(http_status(status.code));
         self.write_message(&stream_failure(status, self.settings.grpc.compat));
     }
@@ -522,6 +520,7 @@ impl HttpConnection {
     }
 
     fn end_stream(&mut self) {
+        self.counts.end(Code::Ok);
         match self.exchange.take() {
             Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(&mut self.output),
             Some(Exchange::Stream(_, _, Form::Socket(mut socket))) => {
@@ -542,6 +541,7 @@ impl HttpConnection {
     }
 
     fn fail(&mut self, code: u16, status: &Status) {
+        self.counts.end(status.code);
         self.answer(code, &[JSON], &failure(status, self.settings.grpc.compat));
     }
 

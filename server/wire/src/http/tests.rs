@@ -131,3 +131,21 @@ fn each_renewal_of_a_body_is_answered() {
         assert_eq!(told.ends_with("0\r\n\r\n"), is_last);
     }
 }
+
+#[test]
+fn a_head_has_five_minutes_from_its_first_byte() {
+    let (mut http, mut bytes) = (connection(), BytesMut::new());
+    for (now_s, text, deadline_s) in [
+        (1, "POST / HTTP/1.1\r\n", Some(301)),
+        (2, "Content-Length: 1\r\n", Some(301)),
+        (3, "\r\n", None),
+        (4, "?", None),
+        (5, "G", Some(305)),
+    ] {
+        bytes.extend(text.bytes());
+        http.receive(&mut bytes, now_s * 1_000_000_000, &mut Vec::new());
+        assert_eq!(http.next_deadline_ns().map(|ns| ns / 1_000_000_000), deadline_s, "{text}");
+    }
+    http.tick(305_000_000_000, &mut Vec::new());
+    assert!(http.is_over() && http.next_deadline_ns().is_none());
+}

@@ -1,0 +1,36 @@
+//! Timeouts: that of a call (`Grpc-Timeout`), and that for the head of a request.
+
+use detcd::id::{RequestId, StreamId};
+use detcd::member::io::Input;
+
+use super::{Exchange, HttpConnection, http_status};
+use crate::grpc::Status;
+
+/// How long a head may take from its first byte (contract-api.md, section 8.1). As in etcd, bodies
+/// and idle connections have no limit.
+pub(super) const HEAD_TIMEOUT_NS: u64 = 300_000_000_000;
+
+impl HttpConnection {
+    /// When `tick` is due.
+    pub fn next_deadline_ns(&self) -> Option<u64> {
+        self.deadline_ns.filter(|_| self.exchange.is_some()).or(self.head_deadline_ns)
+    }
+
+    /// Ends a call or a connection whose time is over.
+    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
+        if self.next_deadline_ns().is_none_or(|at_ns| at_ns > now_ns) {
+            return;
+        }
+        if self.head_deadline_ns.take().is_some() {
+            self.is_over = true;
+        } else if let Some(Exchange::Stream(..)) = self.exchange {
+            inputs.push(Input::StreamClose(StreamId(self.id())));
+            self.write_failure(&Status::LATE);
+            self.end_stream();
+        } else {
+            inputs.push(Input::Cancel(RequestId(self.id())));
+            self.exchange = None;
+            self.fail(http_status(Status::LATE.code), &Status::LATE);
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! What other members meet at the peer port, of detcd and of a real etcd.
 
 use std::io::{Read, read_to_string};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use detcd_wire::h1::{Message, Reader};
@@ -18,8 +19,9 @@ fn introduction(cluster: &str) -> String {
     )
 }
 
-fn answer(member: &Member, line: &str, cluster: &str) -> Message {
-    let request = format!("{line} HTTP/1.1\r\nContent-Length: 1\r\n{}?", introduction(cluster));
+fn answer(member: &Member, line: &str, cluster: &str, body: &str) -> Message {
+    let fields = format!("Content-Length: {}\r\n{}", body.len(), introduction(cluster));
+    let request = format!("{line} HTTP/1.1\r\nConnection: close\r\n{fields}{body}");
     let mut stream = send(member.peer_port, request);
     let (mut reader, mut input, mut byte) = (Reader::of_responses(), BytesMut::new(), [0]);
     loop {
@@ -32,7 +34,7 @@ fn answer(member: &Member, line: &str, cluster: &str) -> Message {
 }
 
 fn cluster_id(member: &Member) -> String {
-    let members = answer(member, "GET /members", "");
+    let members = answer(member, "GET /members", "", "");
     members.head.field("X-Etcd-Cluster-ID").expect("it has one").to_owned()
 }
 
@@ -40,21 +42,33 @@ fn cluster_id(member: &Member) -> String {
 fn wrong_requests_are_refused_as_by_etcd() {
     let Some(etcd) = peers::etcd("wrong_requests_are_refused_as_by_etcd") else { return };
     let scratch = Scratch::new("refusals");
-    let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&etcd, &detcd()]);
+    // With two of them, one detcd is a follower.
+    let mut members =
+        Cluster::new(&scratch, &["n1", "n2", "n3"]).start_all(&[&etcd, &detcd(), &detcd()]);
     members.iter_mut().for_each(Member::wait_until_ready);
     let own = cluster_id(&members[0]);
-    let of_raft = ["/raft", "/raft/snapshot", "/raft/stream/message/9"];
-    let others = "/raft/ /raft/stream/x/1 /raft/stream/msgapp/z /members/x /members/promote/x \
-                  /members/hashkv /leases /leases/internal";
-    let cases = others.split(' ').chain(of_raft).map(|path| (path, &*own));
-    for (path, cluster) in cases.chain(of_raft.map(|path| (path, "1"))) {
-        for line in ["GET", "POST"].map(|method| format!("{method} {path}")) {
-            let [theirs, ours] = [0, 1].map(|place| {
-                let Message { head, body } = answer(&members[place], &line, cluster);
-                (head.field("Allow").map(str::to_owned), head.start, body)
-            });
-            assert_eq!(ours, theirs, "{line} in cluster {cluster}");
+    let compare = |line: &str, cluster: &str, body: &str| {
+        let [theirs, ours @ ..] = [0, 1, 2].map(|place| {
+            let Message { head, body } = answer(&members[place], line, cluster, body);
+            let fields = ["Allow", "Connection", "Content-Type", "X-Etcd-Cluster-ID"];
+            let fields = fields.map(|name| head.field(name).map(str::to_owned));
+            (fields, head.field("X-Server-Version").is_some(), head.start, body)
+        });
+        for ours in ours {
+            assert_eq!(ours, theirs, "{line} in cluster {cluster} with {body:?}");
         }
+    };
+    let paths = "/raft /raft/snapshot /raft/stream/message/9 /raft/ /raft/stream/x/1 \
+                 /raft/stream/msgapp/z /raft/stream/msgapp/1/2 /members/x /members/promote/x \
+                 /members/promote/9 /members/hashkv /leases /leases/internal /downgrade/enabled";
+    for cluster in [&*own, "1", "z", ""] {
+        for path in paths.split(' ') {
+            compare(&format!("GET {path}"), cluster, "?");
+            compare(&format!("POST {path}"), cluster, "?");
+        }
+        compare("POST /raft/snapshot", cluster, "");
+        compare("POST /raft/snapshot", cluster, "\0\0\0\0\0\0\0\x01");
+        compare("GET /members/hashkv", cluster, "{}");
     }
 }
 
@@ -96,5 +110,21 @@ fn silent_callers_are_closed_and_half_a_snapshot_is_removed() {
         member.wait_until(|_| files() > before);
         member.wait_until(|_| files() == before);
         read_to_string(idle).expect("it is closed");
+    }
+}
+
+#[test]
+fn a_connection_ends_with_its_last_request() {
+    let scratch = Scratch::new("last-request");
+    let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    for end in ["1.1\r\nConnection: close", "1.0"] {
+        for count in [1, 2] {
+            let stream =
+                send(member.peer_port, format!("GET /members HTTP/{end}\r\n\r\n").repeat(count));
+            // Sooner than an idle connection is closed.
+            stream.set_read_timeout(Some(Duration::from_secs(4))).expect("it is open");
+            assert_eq!(read_to_string(stream).expect(end).matches("200 OK").count(), 1);
+        }
     }
 }

@@ -65,12 +65,12 @@ fn write_again(message: &Message) {
 /// What members ask each other, and what they answer.
 pub fn peer(bytes: &[u8]) {
     for Message { head, body } in messages(Reader::of_requests(), bytes, bytes.len().max(1)).0 {
-        if let Some(Ok((asked, header))) = peer::read(&head) {
+        if let Some((asked, header)) = peer::read(&head) {
             let Start::Request { method, target } = &head.start else { unreachable!() };
             let mut out = Vec::new();
             h1::request_head(&mut out, (method, target, "a"), &peer::fields(&header), 0);
             let (again, _) = messages(Reader::of_requests(), &out, out.len());
-            assert_eq!(peer::read(&again[0].head), Some(Ok((asked, header))));
+            assert_eq!(peer::read(&again[0].head), Some((asked, header)));
         }
         if let Ok(call) = peer::read_call(&head, &body) {
             let mut out = Vec::new();

@@ -271,7 +271,7 @@ impl Node {
 
     /// Whether a connection is to be closed once all is written.
     pub fn is_over(&self, connection: u32) -> bool {
-        self.clients.is_over(connection)
+        self.clients.is_over(connection) || self.peers.is_over(connection)
     }
 
     /// A connection is gone, or never came about.

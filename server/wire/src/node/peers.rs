@@ -29,7 +29,7 @@ use super::NodeAction;
 use super::metrics::Traffic;
 use crate::h1::{self, Head, Message, Reader, Start};
 use crate::ids;
-use crate::peer::{self, Asked, StreamReader, StreamWriter};
+use crate::peer::{self, Asked, Envelope, StreamReader, StreamWriter};
 
 /// Who does not read so much of its answers is not listened to.
 const UNREAD_MAX: usize = 1 << 18;
@@ -59,7 +59,9 @@ enum Purpose {
 #[derive(Debug)]
 enum Role {
     /// Somebody asks; further questions wait for the answer, and pieces of a snapshot for the disk.
-    Server { reader: Reader, is_busy: bool, upload: Option<Upload> },
+    Server { reader: Reader, is_busy: bool, upload: Option<Upload>, envelope: Envelope },
+    /// The last request is answered: the connection ends once that is written.
+    Closing,
     /// A peer is sent messages.
     Writer { to: MemberId, writer: StreamWriter, unsent: Unsent, spoke_ns: u64 },
     /// This member asks.
@@ -155,7 +157,12 @@ impl PeerConnections {
 
     /// Somebody came.
     pub fn accept(&mut self, number: u32) {
-        let role = Role::Server { reader: Reader::of_requests(), is_busy: false, upload: None };
+        let role = Role::Server {
+            reader: Reader::of_requests(),
+            is_busy: false,
+            upload: None,
+            envelope: Envelope::default(),
+        };
         let connection =
             Connection { output: Vec::new(), database: None, role, is_stalling: false };
         self.connections.insert(number, connection);
@@ -172,6 +179,11 @@ impl PeerConnections {
             Role::Server { is_busy, .. } => !is_busy && connection.output.len() < UNREAD_MAX,
             _ => true,
         })
+    }
+
+    /// Whether a connection is to be closed once all is written.
+    pub fn is_over(&self, number: u32) -> bool {
+        self.connections.get(&number).is_some_and(|it| matches!(it.role, Role::Closing))
     }
 
     /// What is to be written to a connection next.
@@ -367,7 +379,7 @@ impl PeerConnections {
                 Some(Upload::Begun { id, .. }) => drop(self.inbound.remove(&id)),
                 Some(Upload::Unwanted) | None => {}
             },
-            Role::Idle { .. } => {}
+            Role::Idle { .. } | Role::Closing => {}
             Role::Writer { .. } | Role::Reader { .. } => {
                 self.change(around, |peers, out| peers.broken(number, out));
             }
@@ -451,7 +463,7 @@ impl PeerConnections {
                     }
                 }
                 // Who reads, or was not asked, says nothing.
-                Role::Writer { .. } | Role::Idle { .. } => {
+                Role::Writer { .. } | Role::Idle { .. } | Role::Closing => {
                     input.clear();
                     return Ok(());
                 }

@@ -70,10 +70,8 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
         "/members/hashkv" => {
             let text = || (400, "error unmarshalling request".to_owned());
             let asked: Value = serde_json::from_slice(body).map_err(|_| text())?;
-            let cluster = head.field("X-Etcd-Cluster-ID");
-            let cluster = cluster.and_then(hex);
             let revision = asked["revision"].as_i64().unwrap_or_default();
-            PeerCall::HashKv { cluster: cluster.map(ClusterId), revision }
+            PeerCall::HashKv { cluster: named_cluster(head), revision }
         }
         _ => match promoted.map(|id| id.parse().map_err(|_| id)) {
             Some(Ok(id)) => PeerCall::Promote(MemberId(id), token(head)),
@@ -81,6 +79,18 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
             None => return Err((404, "404 page not found".to_owned())),
         },
     })
+}
+
+/// The cluster that a request names. What is no ID matches no cluster.
+fn named_cluster(head: &Head) -> Option<ClusterId> {
+    let field = head.field("X-Etcd-Cluster-ID").filter(|field| !field.is_empty())?;
+    Some(ClusterId(hex(field).unwrap_or_default()))
+}
+
+/// Whether another cluster asks for a hash, which is reported before a malformed body.
+pub fn is_foreign_hash(head: &Head, own: Option<ClusterId>) -> bool {
+    matches!(&head.start, Start::Request { target, .. } if target == "/members/hashkv")
+        && named_cluster(head).is_some_and(|named| Some(named) != own)
 }
 
 /// etcd passes a token on as its client has said it.
@@ -96,8 +106,8 @@ pub fn answer(
     compat: CompatVersion,
 ) {
     let told = match result {
-        Err(PeerCallError::Refused { status, body }) => return error(out, *status, body, None),
-        Err(PeerCallError::Unreachable(text)) => return error(out, 503, text, None),
+        Err(PeerCallError::Refused { status, body }) => return error(out, *status, body),
+        Err(PeerCallError::Unreachable(text)) => return error(out, 503, text),
         Ok(told) => told,
     };
     let json = |out: &mut Vec<u8>, fields: &[(&str, &str)], mut body: String| {

@@ -26,6 +26,8 @@ pub enum Asked {
     Message,
     /// To deliver one with a database.
     Snapshot,
+    /// A stream whose path is wrong in this way. Version and cluster are checked first.
+    Invalid(&'static str),
 }
 
 /// The largest body that is taken whole, before anybody has agreed to it. Larger messages of raft
@@ -63,33 +65,30 @@ pub(super) fn hex(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
 }
 
-/// What a peer asks for and says of itself, or a status and a text for what cannot be asked.
-pub type Read = Result<(Asked, PeerHeader), (u16, &'static str)>;
-
 /// Reads what a peer wants, if the path is one of raft's.
-pub fn read(head: &Head) -> Option<Read> {
+pub fn read(head: &Head) -> Option<(Asked, PeerHeader)> {
     let Start::Request { target, .. } = &head.start else { return None };
     let path = target.split('?').next().unwrap_or_default();
     let asked = match path.strip_prefix("/raft")? {
         "" => Asked::Message,
         "/snapshot" => Asked::Snapshot,
-        rest => match rest.strip_prefix("/stream/")?.split_once('/') {
+        rest => match rest.strip_prefix("/stream/")?.rsplit_once('/') {
+            Some(("message" | "msgapp", from)) if hex(from).is_none() => {
+                Asked::Invalid("invalid from")
+            }
             Some(("message", _)) => Asked::Stream(Stream::Message),
             Some(("msgapp", _)) => Asked::Stream(Stream::Append),
-            _ => return Some(Err((404, "invalid path"))),
+            _ => Asked::Invalid("invalid path"),
         },
     };
     let text = |name| head.field(name).unwrap_or_default().to_owned();
     let id = |name| head.field(name).and_then(hex).unwrap_or_default();
-    let named = path.rsplit('/').next().and_then(hex);
-    let from = match asked {
-        Asked::Stream(_) => match named {
-            Some(from) => from,
-            None => return Some(Err((404, "invalid from"))),
-        },
-        Asked::Message | Asked::Snapshot => id("X-Server-From"),
-    };
     let urls = head.field("X-PeerURLs").unwrap_or_default();
+    let (from, urls) = match asked {
+        Asked::Stream(_) => (path.rsplit('/').next().and_then(hex)?, urls),
+        Asked::Message | Asked::Snapshot => (id("X-Server-From"), urls),
+        Asked::Invalid(_) => (id("X-Server-From"), ""),
+    };
     let header = PeerHeader {
         from: MemberId(from),
         to: matches!(asked, Asked::Stream(_)).then(|| MemberId(id("X-Raft-To"))),
@@ -98,11 +97,11 @@ pub fn read(head: &Head) -> Option<Read> {
         min_cluster_version: text("X-Min-Cluster-Version"),
         peer_urls: urls.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect(),
     };
-    Some(Ok((asked, header)))
+    Some((asked, header))
 }
 
-/// Refuses a dial or a message. etcd heeds the refusal of a stream only if it comes with a version.
-pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal, own: Option<&PeerHeader>) {
+/// Refuses a dial or a message.
+pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal) {
     let (status, text) = match refusal {
         DialRefusal::IncompatibleVersion => (412, "incompatible version"),
         DialRefusal::ClusterIdMismatch => (412, "cluster ID mismatch"),
@@ -111,10 +110,7 @@ pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal, own: Option<&PeerHeader>)
         DialRefusal::ToMismatch => (412, "to field mismatch"),
         DialRefusal::NotServing => (503, "not serving"),
     };
-    let Some(own) = own else { return error(out, status, text, None) };
-    let cluster = own.cluster.to_string();
-    let fields = [("X-Etcd-Cluster-Id", &*cluster), ("X-Server-Version", &*own.version)];
-    error_with(out, status, text, fields);
+    error(out, status, text);
 }
 
 /// The answer to a request whose path takes another method, which is checked before all else.
@@ -137,9 +133,8 @@ pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
 }
 
 /// Answers with a status and a text, as Go does.
-pub fn error(out: &mut Vec<u8>, status: u16, text: &str, cluster: Option<ClusterId>) {
-    let cluster = cluster.map(|cluster| cluster.to_string());
-    error_with(out, status, text, cluster.as_deref().map(|cluster| ("X-Etcd-Cluster-Id", cluster)));
+pub fn error(out: &mut Vec<u8>, status: u16, text: &str) {
+    error_with(out, status, text, None);
 }
 
 fn error_with<'a>(

@@ -141,11 +141,13 @@ impl PeerConnections {
                         (id, start.freeze())
                     }
                     unread => {
-                        let early = "failed to decode raft message (unexpected EOF)";
-                        let text = unread.err().unwrap_or_else(|| early.to_owned());
-                        let cluster = around.cluster();
+                        // To Go, an end before the length or the message is not unexpected.
+                        let end =
+                            if matches!(start.len(), 0 | 8) { "EOF" } else { "unexpected EOF" };
+                        let early = || format!("failed to decode raft message ({end})");
+                        let text = unread.err().unwrap_or_else(early);
                         self.inbound.remove(&id);
-                        self.answer(number, |out| peer::error(out, 400, &text, cluster));
+                        self.answer(number, |out| peer::error(out, 400, &text));
                         return Upload::Unwanted;
                     }
                 }

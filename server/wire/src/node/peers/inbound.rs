@@ -11,7 +11,7 @@ use jiff::Timestamp;
 
 use super::{Inbound, PeerConnections, PeerContext, Role, Unsent, Upload};
 use crate::h1::{self, Head, Malformed, Message, Start};
-use crate::peer::{self, Asked, StreamWriter};
+use crate::peer::{self, Asked, Envelope, StreamWriter};
 
 impl PeerConnections {
     /// Hears what somebody asks for, or the next part of a snapshot. False if more must come first.
@@ -23,7 +23,7 @@ impl PeerConnections {
     ) -> Result<bool, String> {
         let text = |error: Malformed| error.to_string();
         let Some(connection) = self.connections.get_mut(&number) else { return Ok(false) };
-        let Role::Server { reader, is_busy, upload } = &mut connection.role else {
+        let Role::Server { reader, is_busy, upload, envelope } = &mut connection.role else {
             return Ok(false);
         };
         let Some(head) = reader.begun(input).map_err(text)? else { return Ok(false) };
@@ -45,24 +45,24 @@ impl PeerConnections {
             }
         };
         *is_busy = true;
-        self.asked(around, number, message);
+        if let Some(answer) = peer::wrong_method(&message.head) {
+            *envelope = Envelope::of(&message.head, None);
+            self.answer(number, |out| out.extend(answer));
+        } else {
+            *envelope = Envelope::of(&message.head, (around.introduce)(None));
+            self.asked(around, number, message);
+        }
         Ok(true)
     }
 
     /// A peer asks for something.
     fn asked(&mut self, around: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
-        if let Some(answer) = peer::wrong_method(&head) {
-            return self.answer(connection, |out| out.extend(answer));
-        }
         let id = CallId(self.peers.number());
         let (asked, input) = match peer::read(&head) {
-            Some(Ok((asked, header))) => {
+            Some((asked, header)) => {
                 let from = header.from;
                 (Some((asked, from)), Input::PeerDial { id, header: Box::new(header) })
-            }
-            Some(Err((status, text))) => {
-                return self.answer(connection, |out| peer::error(out, status, text, None));
             }
             None if is_probe(&head) => {
                 let body = format!(r#"{{"OK":true,"Now":"{}"}}"#, date(around.now.wall));
@@ -73,8 +73,12 @@ impl PeerConnections {
             }
             None => match peer::read_call(&head, &body) {
                 Ok(call) => (None, Input::PeerCall { id, call }),
+                Err(_) if peer::is_foreign_hash(&head, around.cluster()) => {
+                    let refusal = DialRefusal::ClusterIdMismatch;
+                    return self.answer(connection, |out| peer::refuse(out, refusal));
+                }
                 Err((status, text)) => {
-                    return self.answer(connection, |out| peer::error(out, status, &text, None));
+                    return self.answer(connection, |out| peer::error(out, status, &text));
                 }
             },
         };
@@ -82,12 +86,16 @@ impl PeerConnections {
         around.inputs.push(input);
     }
 
-    /// Answers on a connection, which may ask again.
+    /// Answers on a connection, which may ask again unless that was its last request.
     pub(super) fn answer(&mut self, number: u32, write: impl FnOnce(&mut Vec<u8>)) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
-        write(&mut connection.output);
-        if let Role::Server { is_busy, .. } = &mut connection.role {
-            *is_busy = false;
+        let Role::Server { is_busy, envelope, .. } = &mut connection.role else { return };
+        let mut response = Vec::new();
+        write(&mut response);
+        envelope.write(&mut connection.output, &response);
+        *is_busy = false;
+        if envelope.is_last {
+            connection.role = Role::Closing;
         }
         self.touched.insert(number);
     }
@@ -116,12 +124,10 @@ impl PeerConnections {
         else {
             return;
         };
-        let cluster = around.cluster();
         let is_known = !matches!(asked, Asked::Stream(_)) || self.peers.knows(from);
         let result = result.and(if is_known { Ok(()) } else { Err(DialRefusal::SenderNotFound) });
         if let Err(refusal) = result {
-            let own = (around.introduce)(None);
-            return self.answer(connection, |out| peer::refuse(out, refusal, own.as_ref()));
+            return self.answer(connection, |out| peer::refuse(out, refusal));
         }
         match asked {
             Asked::Stream(kind) => self.begin_stream(around, connection, kind, from),
@@ -132,14 +138,17 @@ impl PeerConnections {
                     self.answer(connection, |out| h1::response(out, 204, &[], b""));
                 }
                 Err(_) => self.answer(connection, |out| {
-                    peer::error(out, 400, "error unmarshalling raft message", cluster);
+                    peer::error(out, 400, "error unmarshalling raft message");
                 }),
             },
             Asked::Snapshot if self.connections.contains_key(&connection) => {
                 self.inbound.insert(id, Inbound { connection, asked: Some((asked, from)), body });
                 self.agreed(connection, id, from);
+                // An empty body is complete already, and no further byte would report it.
+                self.receive(around, connection, &mut BytesMut::new());
             }
             Asked::Snapshot => {}
+            Asked::Invalid(text) => self.answer(connection, |out| peer::error(out, 404, text)),
         }
     }
 
@@ -173,7 +182,7 @@ impl PeerConnections {
             _ => {
                 self.go_on(inbound.connection, Some(Upload::Unwanted));
                 self.answer(inbound.connection, |out| {
-                    peer::error(out, 500, "failed to save KV snapshot", None);
+                    peer::error(out, 500, "failed to save KV snapshot");
                 });
             }
         }

@@ -9,7 +9,7 @@ impl PeerConnections {
     /// When something is due that nobody wakes the process for.
     pub fn next_deadline_ns(&self) -> u64 {
         let of = |connection: &Connection| match &connection.role {
-            Role::Server { .. } => u64::MAX,
+            Role::Server { .. } | Role::Closing => u64::MAX,
             Role::Writer { spoke_ns, .. } => spoke_ns + KEEP_ALIVE_NS,
             Role::Client { limit_ns, .. } | Role::Idle { limit_ns, .. } => *limit_ns,
             Role::Reader { heard_ns, .. } => heard_ns + READ_TIMEOUT_NS,
@@ -78,6 +78,7 @@ impl PeerConnections {
         for (number, connection) in &mut self.connections {
             let waits = match connection.role {
                 Role::Server { is_busy, .. } => !is_busy,
+                Role::Closing => true,
                 Role::Writer { .. } => !connection.output.is_empty(),
                 _ => false,
             };

@@ -21,6 +21,15 @@ Usage:
     Show all options.
 ";
 
+/// A line `name: description` for each flag that has an effect.
+const DESCRIPTIONS: &str = include_str!("flags.txt");
+const NO_EFFECT: &str = "Accepted for compatibility; has no effect.";
+
+fn description(flag: &str) -> &'static str {
+    let found = DESCRIPTIONS.lines().find_map(|line| line.strip_prefix(flag)?.strip_prefix(": "));
+    found.unwrap_or(NO_EFFECT)
+}
+
 /// What `--help` prints.
 pub fn help() -> String {
     let compat = CompatVersion::NEWEST;
@@ -29,6 +38,7 @@ pub fn help() -> String {
     let is_told = |name: &str| name != "compat-version" && !name.starts_with("test.");
     for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_told(flag.name)) {
         writeln!(text, "  --{} '{}'", flag.name, flag.default).expect("a string grows");
+        writeln!(text, "    {}", description(flag.name)).expect("a string grows");
     }
     writeln!(text, "\n  --compat-version '{}'", compat.name()).expect("a string grows");
     text + "    Which etcd this server behaves like: 3.5, 3.6 or 3.7.\n"
@@ -84,4 +94,24 @@ pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
     let Some((part, given)) = lacking.or(config.missing_part()) else { return Ok(()) };
     let line = LogLine::new(Level::Fatal, "this part of etcd is not there yet");
     Err(line.with("part", part).with("given", given))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_describes_exactly_the_flags_that_have_an_effect() {
+        let (help, compat) = (help(), CompatVersion::NEWEST);
+        for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
+            let Some((_, rest)) = help.split_once(&format!("--{} '", flag.name)) else { continue };
+            let given = [("compat-version", compat.name()), (flag.name, flag.default)];
+            let config = parse(&given.map(|(name, value)| (name.into(), value.into())));
+            let is_idle = config.is_ok_and(|config| config.idle_flags().next().is_some());
+            assert_eq!(rest.lines().nth(1).unwrap().trim() == NO_EFFECT, is_idle, "{}", flag.name);
+        }
+        for line in DESCRIPTIONS.lines() {
+            assert!(help.contains(line.split_once(": ").unwrap().1), "{line}");
+        }
+    }
 }

@@ -25,7 +25,7 @@ use crate::log::Log;
 use crate::notify;
 use crate::resolver::{Call, Resolver};
 use crate::self_signed::Side;
-use crate::socket::{Stream, resolve};
+use crate::socket::{Stream, resolve_all};
 use crate::sockets::Sockets;
 use crate::tls::Tls;
 use crate::workers::{self, Message};
@@ -93,7 +93,7 @@ impl Process {
             poll,
             event_sources,
             sockets,
-            resolver: Resolver::new(resolve),
+            resolver: Resolver::new(resolve_all),
             client_tls: Tls::of(&config, Side::Client),
             peer_tls: Tls::of(&config, Side::Peer),
             node: Node::new(config.clone()),
@@ -246,7 +246,10 @@ impl Process {
                     Err(_) => self.resolver.resolve(call, &self.event_sources.mailbox),
                 }
             }
-            NodeAction::Close(number) => self.sockets.close(number),
+            NodeAction::Close(number) => {
+                self.sockets.dials.ended(number);
+                self.sockets.close(number);
+            }
             NodeAction::Log(job) => workers.log(job),
             NodeAction::Database(job) => workers.database(job),
             NodeAction::CloseLog => workers.close_log(),
@@ -320,9 +323,10 @@ impl Process {
             Message::LogLine(line) => self.log.write(&line),
             Message::Work(done) => self.node.work_done(done),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
-            Message::Resolved(name, address) => {
+            Message::Resolved(name, found) => {
                 for call in self.resolver.take_waiting(&name) {
-                    let address = address.clone().map_err(io::Error::other);
+                    let choose = |all: Vec<_>| self.sockets.dials.choose(call.connection, &all);
+                    let address = found.clone().map(choose).map_err(io::Error::other);
                     self.call(&call, address.and_then(Stream::connect));
                 }
             }

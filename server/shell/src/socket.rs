@@ -109,12 +109,20 @@ fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
 
 /// The address of a host, an older one if there are several kinds, as Go prefers.
 pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
+    resolve_all(host, port).map(|all| all[0])
+}
+
+/// All addresses of a host, IPv4 first; at least one.
+pub fn resolve_all(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let host = if host.is_empty() { "0.0.0.0" } else { host };
     let port = port.parse().map_err(|_| io::Error::other(format!("{port} is no port")))?;
-    let all: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
-    let first = all.iter().find(|address| address.is_ipv4()).or(all.first());
-    first.copied().ok_or_else(|| io::Error::other(format!("{host} has no address")))
+    let mut all: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
+    if all.is_empty() {
+        return Err(io::Error::other(format!("{host} has no address")));
+    }
+    all.sort_by_key(SocketAddr::is_ipv6);
+    Ok(all)
 }
 
 /// A connection of either kind.

@@ -15,6 +15,7 @@ use mio::{Registry, Token};
 use crate::admission::Caller;
 use crate::event_sources::CONNECTIONS;
 use crate::metrics::figures;
+use crate::resolver::Dials;
 use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
 
 /// How long a TLS handshake may take, as in etcd.
@@ -42,6 +43,8 @@ pub struct Sockets {
     /// Until when which connection waits for what. Those that were met stay until they are due.
     deadlines: BTreeSet<(u64, u32, Awaited)>,
     buffer: Vec<u8>,
+    /// Which addresses of peers are reachable.
+    pub dials: Dials,
     /// Who waits for a profile of so much time.
     pub profiles: Vec<(u32, Duration)>,
     /// Who waits for name servers; `looked_up` follows.
@@ -77,6 +80,7 @@ impl Sockets {
             writable: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
+            dials: Dials::default(),
             profiles: Vec::new(),
             lookups: Vec::new(),
             rejections: Vec::new(),
@@ -216,6 +220,7 @@ impl Sockets {
                     Ok(0) => break None,
                     Ok(written) => {
                         node.wrote(number, written, now);
+                        self.dials.succeeded(number);
                         total += written;
                         if total > TURN_BYTES {
                             self.writable.insert(number);

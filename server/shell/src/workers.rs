@@ -57,7 +57,7 @@ pub enum Message {
     /// The profile that a client waits for, or why there is none.
     Profile(u32, Result<Vec<u8>, String>),
     /// The address of a host and port was looked up.
-    Resolved((String, String), Result<SocketAddr, String>),
+    Resolved((String, String), Result<Vec<SocketAddr>, String>),
     /// Whether who called on a connection has one of its certificate's names.
     LookedUp(u32, Result<(), String>),
     /// There is something to log.

@@ -10,7 +10,7 @@ use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::etcdserverpb as pb;
 use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
-use detcd_wire::grpc::GrpcSettings;
+use detcd_wire::grpc::{Channel, GrpcSettings};
 use detcd_wire::h2::{Connection, Event, Limits, PREFACE};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -105,6 +105,20 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
     (format!("{inputs:?}"), std::mem::take(connection.output()), connection.is_over())
 }
 
+/// Responses to our own calls, such as those of a trace collector.
+pub fn channel(bytes: &[u8]) {
+    let [all, others @ ..] = pieces(bytes).map(|piece| {
+        let (mut channel, mut events) = (Channel::new(1000), Vec::new());
+        for _ in 0..2 {
+            let stream = channel.call("/a/b", Vec::new());
+            channel.say(stream, &[0; 40_000], true);
+        }
+        let read = bytes.chunks(piece).try_for_each(|part| channel.receive(part, &mut events));
+        (events, read.is_ok())
+    });
+    others.iter().for_each(|other| assert_eq!(*other, all));
+}
+
 /// A message as a call has it.
 fn message(message: &impl Message, compresses: bool) -> Vec<u8> {
     let mut body = message.encode_to_vec();
@@ -128,10 +142,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let watch = message(&pb::WatchRequest { request_union: Some(union) }, false);
     let keep_alive = message(&pb::LeaseKeepAliveRequest { id: 7 }, false);
     let gzip = [("grpc-encoding", "gzip"), ("hasleader", "true"), ("token", "t")];
+    let parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+    let traced = [("traceparent", parent), ("grpc-timeout", "5S")];
     let mut seeds = vec![
         frames::calls(&[
             ("/etcdserverpb.KV/Put", &gzip, message(&put, true)),
-            ("/etcdserverpb.KV/Range", &[], message(&range, false)),
+            ("/etcdserverpb.KV/Range", &traced, message(&range, false)),
         ]),
         frames::calls(&[
             ("/etcdserverpb.KV/Txn", &[], message(&txn, false)),

@@ -89,3 +89,23 @@ pub fn connections() -> Vec<Vec<u8>> {
     ];
     frames.into_iter().map(|frames| [begin(), frames.concat()].concat()).collect()
 }
+
+/// What a server sends for two calls.
+pub fn responses() -> Vec<Vec<u8>> {
+    let head = block(&[(":status", "200"), ("content-type", "application/grpc")]);
+    let failure = block(&[("grpc-status", "14"), ("grpc-message", "a%20b")]);
+    let frames = [
+        frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 9, 0, 5, 0, 0, 0x40, 0]),
+        frame(8, 0, 1, &[0, 1, 0, 0]),
+        frame(8, 0, 0, &[0, 1, 0, 0]),
+        frame(HEADERS, END_HEADERS, 1, &head),
+        frame(DATA, 0, 1, &[0, 0, 0, 0, 2, 8]),
+        frame(DATA, 0, 1, &[1]),
+        frame(6, 0, 0, b"01234567"),
+        frame(HEADERS, END_HEADERS | END_STREAM, 1, &failure),
+    ]
+    .concat();
+    [frame(3, 0, 3, &[0, 0, 0, 7]), frame(7, 0, 0, &[0; 8])]
+        .map(|last| [&frames[..], &last].concat())
+        .into()
+}

@@ -6,9 +6,9 @@
 //! and a fuzzer that looks at what is reached finds more still:
 //!
 //! ```sh
-//! cargo run -p detcd-wire --example fuzz http2 --damaged 1000000
+//! cargo run -p detcd-wire --features tls --example fuzz http2 --damaged 1000000
 //!
-//! cargo afl build -p detcd-wire --example fuzz
+//! cargo afl build -p detcd-wire --features tls --example fuzz
 //! target/debug/examples/fuzz http2 --seeds in      # messages to begin with
 //! cargo afl fuzz -i in -o out target/debug/examples/fuzz http2
 //! ```
@@ -17,6 +17,8 @@ mod clients;
 mod damage;
 mod frames;
 mod members;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::fs;
 use std::io::{self, Read};
@@ -43,6 +45,11 @@ const TARGETS: &[Target] = &[
     Target { name: "peer", seeds: members::seeds, check: members::peer },
     Target { name: "stream", seeds: members::streams, check: members::stream },
     Target { name: "body", seeds: members::bodies, check: members::body },
+    Target { name: "channel", seeds: frames::responses, check: clients::channel },
+    #[cfg(feature = "tls")]
+    Target { name: "tls", seeds: tls::conversations, check: tls::records },
+    #[cfg(feature = "tls")]
+    Target { name: "x509", seeds: tls::certificates, check: tls::certificate },
 ];
 
 impl Target {
@@ -144,5 +151,17 @@ mod tests {
     #[test]
     fn members_bear_whatever_a_message_holds() {
         check("body", 10_000);
+    }
+
+    #[test]
+    fn a_channel_bears_whatever_a_server_sends() {
+        check("channel", 10_000);
+    }
+
+    #[test]
+    #[cfg(feature = "tls")]
+    fn tls_bears_any_record_and_certificate() {
+        check("tls", 200);
+        check("x509", 10_000);
     }
 }

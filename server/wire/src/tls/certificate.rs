@@ -77,7 +77,8 @@ impl Names {
         ))
     }
 
-    pub(super) fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
+    /// Whether a certificate has one of them.
+    pub fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let has = |host: &String| {
             let name = ServerName::try_from(host.as_str());

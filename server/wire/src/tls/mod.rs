@@ -25,9 +25,9 @@ use rustls::{
 };
 use x509_cert::serial_number::SerialNumber;
 
-pub use self::address::Lookup;
-use self::certificate::{Anybody, Named, common_name};
-pub use self::certificate::{Names, revoked_serials};
+pub use self::address::{Lookup, check as check_address};
+use self::certificate::{Anybody, Named};
+pub use self::certificate::{Names, common_name, revoked_serials};
 pub use self::strength::{Strength, lacks_ciphers, provider};
 use crate::client::PortRole;
 use crate::node::Port;

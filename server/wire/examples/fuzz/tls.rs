@@ -1,0 +1,106 @@
+//! TLS records and X.509 certificates. Handshakes draw on the system's entropy, so their seeds
+//! differ from run to run; a failure prints its input.
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::BytesMut;
+use detcd::config::flags::{Settings, parse};
+use detcd::time::Wall;
+use detcd_wire::node::Port;
+use detcd_wire::tls::{self, Identity, Names, Session, Strength, Trust};
+use rcgen::{CertificateParams, DnType, KeyPair};
+use rustls::RootCertStore;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// An Ed25519 key in PKCS #8. Its signatures, and so the certificates, are the same in every run.
+const KEY: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20\
+    0123456789abcdef0123456789abcdef";
+
+static OWN: LazyLock<Vec<u8>> = LazyLock::new(|| signed(&["a.test", "10.0.0.1"]));
+
+static FLAGS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
+    [
+        [("tls-max-version", "TLS1.2"), ("peer-cert-allowed-cn", "a")],
+        [("tls-min-version", "TLS1.3"), ("peer-cert-allowed-hostname", "a.test")],
+    ]
+    .map(|flags| flags.map(|(name, value)| (name.into(), value.into())))
+    .map(|flags| parse(&flags).expect("they are valid").flags)
+});
+
+fn signed(hosts: &[&str]) -> Vec<u8> {
+    let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
+    let mut params = CertificateParams::new(hosts).expect("they are hosts");
+    params.distinguished_name.push(DnType::CommonName, "a");
+    let key = KeyPair::try_from(KEY).expect("it is a key");
+    params.self_signed(&key).expect("it signs").der().to_vec()
+}
+
+/// A client and a server that require each other's certificate.
+fn pair(flags: &Settings) -> [Session; 2] {
+    let own = || -> Identity { (vec![OWN.clone().into()], PrivateKeyDer::Pkcs8(KEY.into())) };
+    let trust = || {
+        let mut roots = RootCertStore::empty();
+        roots.add(OWN.clone().into()).expect("it is a certificate");
+        let (names, revoked) = (Names::of(flags, "peer-"), vec![1_u8.into()]);
+        Some(Trust { roots: Arc::new(roots), names, revoked })
+    };
+    let (strength, now) = (&Strength::of(flags), Wall::from_unix_nanos(1 << 60));
+    [
+        Session::connect("a.test", Some(own()), trust(), strength, now),
+        Session::accept(Port::Peers, own(), trust(), strength, now),
+    ]
+    .map(|end| end.expect("the key fits"))
+}
+
+/// Has both ends shake hands and send a word; returns all that each sent.
+fn converse(ends: &mut [Session; 2]) -> [Vec<u8>; 2] {
+    let (mut sent, mut heard) = ([Vec::new(), Vec::new()], BytesMut::new());
+    for from in [0, 1].repeat(3) {
+        let start = sent[from].len();
+        ends[from].encrypt(b"word", &mut sent[from]).expect("it is open");
+        ends[1 - from].decrypt(&sent[from][start..], &mut heard).expect("it is genuine");
+    }
+    assert!(heard.starts_with(b"word"));
+    sent
+}
+
+/// Both directions of a connection, in both versions.
+pub fn conversations() -> Vec<Vec<u8>> {
+    FLAGS.iter().flat_map(|flags| converse(&mut pair(flags))).collect()
+}
+
+/// Records that were not made for a session neither complete its handshake nor yield plaintext.
+pub fn records(bytes: &[u8]) {
+    for flags in &*FLAGS {
+        let mut established = pair(flags);
+        converse(&mut established);
+        for (ends, piece) in [(pair(flags), usize::MAX), (pair(flags), 7), (established, 100)] {
+            for mut end in ends {
+                let (was_handshaking, mut heard) = (end.is_handshaking(), BytesMut::new());
+                drop(bytes.chunks(piece).try_for_each(|part| end.decrypt(part, &mut heard)));
+                let taken = end.encrypt(b"secret", &mut Vec::new()).unwrap_or_default();
+                assert!(heard.is_empty());
+                assert!(!was_handshaking || taken == 0 && end.common_name().is_none());
+            }
+        }
+    }
+}
+
+/// Certificates with all kinds of alternative names.
+pub fn certificates() -> Vec<Vec<u8>> {
+    vec![OWN.clone(), signed(&[]), signed(&["::1", "10.0.0.2"]), signed(&["*.b.test"])]
+}
+
+/// All that is read from a certificate. No name comes of it that is not in it.
+pub fn certificate(bytes: &[u8]) {
+    let shown = CertificateDer::from(bytes);
+    let text = String::from_utf8_lossy(bytes).to_ascii_lowercase();
+    let name = tls::common_name(&shown);
+    let [by_name, by_host] = FLAGS.each_ref().map(|it| Names::of(it, "peer-").check(&shown));
+    assert!(by_name.is_err() || name.as_deref() == Some("a"));
+    assert!(by_host.is_err() || text.contains(".test"));
+    if let Ok(Some(lookup)) = tls::check_address(bytes, [10, 0, 0, 9].into()) {
+        let decided = lookup.decide(|_| Some("c.b.test".into()), |_| Vec::new());
+        assert!(decided.is_err() || text.contains(".test"));
+    }
+}

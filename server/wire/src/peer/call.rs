@@ -139,7 +139,10 @@ pub fn answer(
                 pb::LeaseInternalResponse { lease_time_to_live_response: Some(response.clone()) };
             protobuf(out, response.encode_to_vec());
         }
-        PeerAnswer::HashKv(response) => json(out, &[], hash_kv(response)),
+        PeerAnswer::HashKv(response) => {
+            let fields = [("Content-Type", "application/json")];
+            h1::response(out, 200, &fields, hash_kv(response).as_bytes());
+        }
     }
 }
 

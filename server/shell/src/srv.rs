@@ -298,6 +298,20 @@ mod tests {
     }
 
     #[test]
+    fn no_damaged_answer_causes_a_panic() {
+        let answer = ask(server(RECORDS), &question(RECORDS[0].0).unwrap()).unwrap();
+        assert_eq!(hosts(&answer).unwrap().unwrap().len(), 3);
+        for place in 0..answer.len() {
+            assert!(hosts(&answer[..place]).is_err(), "cut at {place}");
+            let mut damaged = answer.clone();
+            for byte in 0..=u8::MAX {
+                damaged[place] = byte;
+                drop(hosts(&damaged));
+            }
+        }
+    }
+
+    #[test]
     fn name_servers_are_those_of_the_system() {
         let text = "search a\nnameserver 10.0.0.1\n# nameserver 10.0.0.2\nnameserver ::1\n";
         let expected = ["10.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()];

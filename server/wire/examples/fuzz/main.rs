@@ -19,6 +19,7 @@ mod frames;
 mod members;
 #[cfg(feature = "tls")]
 mod tls;
+mod tokens;
 
 use std::fs;
 use std::io::{self, Read};
@@ -46,6 +47,7 @@ const TARGETS: &[Target] = &[
     Target { name: "stream", seeds: members::streams, check: members::stream },
     Target { name: "body", seeds: members::bodies, check: members::body },
     Target { name: "channel", seeds: frames::responses, check: clients::channel },
+    Target { name: "token", seeds: tokens::seeds, check: tokens::token },
     #[cfg(feature = "tls")]
     Target { name: "tls", seeds: tls::conversations, check: tls::records },
     #[cfg(feature = "tls")]
@@ -151,6 +153,11 @@ mod tests {
     #[test]
     fn members_bear_whatever_a_message_holds() {
         check("body", 10_000);
+    }
+
+    #[test]
+    fn logins_bear_any_token() {
+        check("token", 10_000);
     }
 
     #[test]

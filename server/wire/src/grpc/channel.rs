@@ -201,7 +201,7 @@ impl Channel {
         loop {
             let message = match next.take() {
                 Some(message) => message,
-                None => match call.messages.next(usize::MAX) {
+                None => match call.messages.next(MESSAGE_MAX) {
                     Ok(Some(message)) => message,
                     Ok(None) => break,
                     Err(_) => return Err("a message cannot be read"),
@@ -216,6 +216,9 @@ impl Channel {
         Ok(())
     }
 }
+
+/// The largest response, as for etcd's clients.
+const MESSAGE_MAX: usize = i32::MAX as usize;
 
 /// `REFUSED_STREAM` (RFC 9113, section 7): nothing was done.
 const REFUSED: u32 = 7;

@@ -1,4 +1,4 @@
-//! A connection on the client port, whatever its client speaks: gRPC, or HTTP/1.1 with JSON.
+//! A connection on the client port, whatever its client speaks: gRPC, or HTTP with JSON.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient
 use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponses, Traced};
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
-use crate::http::{Access, HttpConnection};
+use crate::http::{Access, Bridge, HttpConnection};
+use crate::ids;
 
 /// What waits for a client that does not read, before nothing more is heard of it.
 pub(crate) const OUTPUT_MAX: usize = 1 << 20;
@@ -144,21 +145,39 @@ impl ClientConnection {
         }
     }
 
+    /// What serves a request that is not gRPC.
+    fn http_of(&mut self, id: u64) -> Option<&mut HttpConnection> {
+        match &mut self.speaks {
+            Speaks::Unknown(_) | Speaks::InVain(_) => None,
+            Speaks::Grpc(grpc) => grpc.bridge.as_mut()?.get(ids::split(id).1),
+            Speaks::Http(http) => Some(http),
+        }
+    }
+
+    /// What may wait for figures, or for a profile.
+    fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
+        match &mut self.speaks {
+            Speaks::Unknown(_) | Speaks::InVain(_) => None,
+            Speaks::Grpc(grpc) => grpc.bridge.as_mut()?.waiting(for_profile),
+            Speaks::Http(http) => Some(http),
+        }
+    }
+
     /// The figures that the client waits for, once.
     pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
-        if let Speaks::Http(http) = &mut self.speaks { http.take_wanted() } else { None }
+        [false, true].into_iter().find_map(|for_profile| self.waiting(for_profile)?.take_wanted())
     }
 
     /// Tells them.
     pub fn provide_metrics(&mut self, text: &str) {
-        if let Speaks::Http(http) = &mut self.speaks {
+        if let Some(http) = self.waiting(false) {
             http.provide_metrics(text);
         }
     }
 
     /// Hands over a profile, or tells why there is none.
     pub fn profiled(&mut self, profile: &Result<Vec<u8>, String>) {
-        if let Speaks::Http(http) = &mut self.speaks {
+        if let Some(http) = self.waiting(true) {
             http.profiled(profile);
         }
     }
@@ -170,9 +189,13 @@ impl ClientConnection {
             // The first line of a request of HTTP/1.1 cannot begin like this.
             self.speaks = match bytes[..known] == PREFACE[..known] {
                 true if known < 4 => return,
-                true if matches!(self.offer, PortRole::All | PortRole::Grpc) => {
+                true if self.is_secure || matches!(self.offer, PortRole::All | PortRole::Grpc) => {
                     let caller = std::mem::take(&mut self.caller);
-                    let grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
+                    let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
+                    if self.is_secure && self.offer != PortRole::Grpc {
+                        let bridge = Bridge::new(self.number, self.settings.clone(), self.offer);
+                        grpc.bridge = Some(Box::new(bridge));
+                    }
                     Speaks::Grpc(Box::new(grpc))
                 }
                 false if self.offer != PortRole::Grpc => {
@@ -246,26 +269,26 @@ impl ClientConnection {
         result: &Result<Response, CallError>,
         inputs: &mut Vec<Input>,
     ) {
-        match &mut self.speaks {
-            Speaks::Unknown(_) | Speaks::InVain(_) => {}
-            Speaks::Grpc(grpc) => grpc.reply(id, result),
-            Speaks::Http(http) => http.reply(id, result, inputs),
+        if let Some(http) = self.http_of(id.0) {
+            http.reply(id, result, inputs);
+        } else if let Speaks::Grpc(grpc) = &mut self.speaks {
+            grpc.reply(id, result);
         }
     }
 
     /// Answers what a client asked that members ask each other too.
     pub fn told(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
-        if let Speaks::Http(http) = &mut self.speaks {
+        if let Some(http) = self.http_of(id.0) {
             http.told(id, result);
         }
     }
 
     /// Sends a message on a stream.
     pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
-        match &mut self.speaks {
-            Speaks::Unknown(_) | Speaks::InVain(_) => {}
-            Speaks::Grpc(grpc) => grpc.item(id, item, bytes, inputs),
-            Speaks::Http(http) => http.item(id, item, bytes, inputs),
+        if let Some(http) = self.http_of(id.0) {
+            http.item(id, item, bytes, inputs);
+        } else if let Speaks::Grpc(grpc) = &mut self.speaks {
+            grpc.item(id, item, bytes, inputs);
         }
     }
 
@@ -276,8 +299,9 @@ impl ClientConnection {
         shared: &mut SharedResponses,
         inputs: &mut Vec<Input>,
     ) {
+        let is_json = self.http_of(to.stream.0).is_some();
         match &mut self.speaks {
-            Speaks::Grpc(grpc) => grpc.shared_items(to, shared, inputs),
+            Speaks::Grpc(grpc) if !is_json => grpc.shared_items(to, shared, inputs),
             _ => shared
                 .items(to.watch_id)
                 .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs)),
@@ -286,10 +310,10 @@ impl ClientConnection {
 
     /// Ends a stream.
     pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
-        match &mut self.speaks {
-            Speaks::Unknown(_) | Speaks::InVain(_) => {}
-            Speaks::Grpc(grpc) => grpc.stream_end(id, result),
-            Speaks::Http(http) => http.stream_end(id, result),
+        if let Some(http) = self.http_of(id.0) {
+            http.stream_end(id, result);
+        } else if let Speaks::Grpc(grpc) = &mut self.speaks {
+            grpc.stream_end(id, result);
         }
     }
 }

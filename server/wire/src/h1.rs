@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 /// The bytes that the head of a message may take.
-const HEAD_MAX: usize = 1 << 20;
+pub(crate) const HEAD_MAX: usize = 1 << 20;
 
 /// The header fields that it may have.
 const FIELDS_MAX: usize = 100;

@@ -1,11 +1,13 @@
 //! Who is let in over TLS. Where a real etcd is asked too, it must decide alike.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write, read_to_string};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
+use detcd_wire::h2::{Answer, Caller};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
     CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
@@ -86,6 +88,15 @@ impl Holder {
 
     /// A connection to a server under its own root. Nothing is sent yet.
     fn connect(&self, port: u16) -> StreamOwned<ClientConnection, TcpStream> {
+        self.connect_with(port, Vec::new())
+    }
+
+    /// The same, offering these protocols.
+    fn connect_with(
+        &self,
+        port: u16,
+        protocols: Vec<Vec<u8>>,
+    ) -> StreamOwned<ClientConnection, TcpStream> {
         let mut chain: Vec<_> = self.chain.iter().map(|link| link.der().clone()).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain.pop());
@@ -95,7 +106,8 @@ impl Holder {
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let config = config.expect("it has them").with_root_certificates(roots);
-        let config = config.with_client_auth_cert(chain, key).expect("the key fits");
+        let mut config = config.with_client_auth_cert(chain, key).expect("the key fits");
+        config.alpn_protocols = protocols;
         let tls = ClientConnection::new(Arc::new(config), HERE.try_into().expect("an address"));
         let socket = TcpStream::connect((HERE, port)).expect("it listens");
         socket.set_read_timeout(Some(PATIENCE)).expect("it is open");
@@ -310,4 +322,90 @@ fn a_hello_that_comes_before_the_data_is_read_is_answered() {
     std::thread::sleep(std::time::Duration::from_millis(300));
     database.unlock().expect("it was locked here");
     early.conn.complete_io(&mut early.sock).expect("the handshake goes on");
+}
+
+/// Requests on one HTTP/2 connection.
+struct Http2 {
+    socket: StreamOwned<ClientConnection, TcpStream>,
+    caller: Caller,
+    /// By stream: the values of the header fields, the body, and `<end>`.
+    heard: BTreeMap<u32, String>,
+}
+
+impl Http2 {
+    fn ask(&mut self, method: &'static str, path: &'static str, body: &str) -> u32 {
+        let fields =
+            [(":method", method), (":scheme", "https"), (":path", path), (":authority", "a")];
+        let stream = self.caller.begin(&fields.map(|(name, value)| (name, value.into())).to_vec());
+        // A caller ends a stream only with data.
+        self.caller.say(stream, format!("{body} ").as_bytes(), true);
+        stream
+    }
+
+    fn expect(&mut self, stream: u32, status: &str, text: &str) {
+        while !self.heard.entry(stream).or_default().contains(text) {
+            assert!(!self.heard[&stream].ends_with("<end>"), "{text}: {}", self.heard[&stream]);
+            self.socket.write_all(&self.caller.take_output()).expect(text);
+            let (mut bytes, mut answers) = ([0; 1 << 14], Vec::new());
+            let size = self.socket.read(&mut bytes).expect(text);
+            assert_ne!(size, 0, "{text}");
+            self.caller.receive(&bytes[..size], &mut answers).expect(text);
+            for answer in answers {
+                let (stream, part, is_last) = match answer {
+                    Answer::Fields { stream, fields, is_last } => {
+                        (stream, fields.into_iter().flat_map(|it| it.value).collect(), is_last)
+                    }
+                    Answer::Data { stream, data, is_last } => {
+                        self.caller.make_room(stream, data.len() as u32);
+                        (stream, data, is_last)
+                    }
+                    _ => continue,
+                };
+                let end = if is_last { "<end>" } else { "" };
+                self.heard
+                    .entry(stream)
+                    .or_default()
+                    .extend([&String::from_utf8_lossy(&part), end]);
+            }
+        }
+        assert!(self.heard[&stream].starts_with(status), "{}", self.heard[&stream]);
+    }
+}
+
+#[test]
+fn pages_and_the_gateway_are_served_over_http_2() {
+    let (scratch, root) = (Scratch::new("http2-pages"), Holder::root());
+    for program in both_servers("pages_and_the_gateway_are_served_over_http_2") {
+        let member = serve(&scratch, &root, &program, &["--enable-pprof"]);
+        let socket = root.sign(3, &[HERE]).connect_with(member.client_port, vec![b"h2".into()]);
+        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        let watch = client.ask("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+        client.expect(watch, "200", "created");
+        let put = format!(r#"{{"key":"YQ==","value":"{}Yg=="}}"#, "A".repeat(400_000));
+        let asked = [
+            (client.ask("GET", "/debug/pprof/profile?seconds=1", ""), "200", "attachment"),
+            (client.ask("GET", "/metrics", ""), "200", "etcd_server_has_leader 1"),
+            (client.ask("GET", "/debug/vars", ""), "200", "raft.status"),
+            (client.ask("GET", "/version", ""), "200", "etcdcluster"),
+            (client.ask("GET", "/readyz?verbose", ""), "200", "[+]linearizable_read ok"),
+            (client.ask("GET", "/nothing", ""), "404", "page not found"),
+            (client.ask("POST", "/v3/kv/put", "{}"), "400", "key is not provided"),
+            (client.ask("POST", "/v3/kv/put", &put), "200", "revision"),
+        ];
+        for (stream, status, text) in asked {
+            client.expect(stream, status, text);
+            client.expect(stream, status, "<end>");
+        }
+        client.expect(watch, "200", "AYg==");
+        let range = client.ask("POST", "/v3/kv/range", r#"{"key":"YQ=="}"#);
+        client.expect(range, "200", r#""count":"1"}<end>"#);
+        client.caller.give_up(watch);
+        client.socket.write_all(&client.caller.take_output()).expect("it is open");
+        let is_cancelled = (0..200).any(|_| {
+            let page = client.ask("GET", "/metrics", "");
+            client.expect(page, "200", "<end>");
+            client.heard[&page].contains("etcd_debugging_mvcc_watcher_total 0")
+        });
+        assert!(is_cancelled, "{program:?}");
+    }
 }

@@ -69,12 +69,14 @@ pub fn client(bytes: &[u8]) {
     }
     let bytes = &finished(bytes);
     let [all, others @ ..] = pieces(bytes);
-    let expected = served(bytes, all);
-    others.into_iter().for_each(|piece| assert_eq!(served(bytes, piece), expected));
+    for is_secure in [false, true] {
+        let expected = served(bytes, all, is_secure);
+        others.into_iter().for_each(|piece| assert_eq!(served(bytes, piece, is_secure), expected));
+    }
 }
 
 /// What the member is asked, and what the client is told in the end.
-fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
+fn served(bytes: &[u8], piece: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
     let (compat, message_bytes, streams) = (CompatVersion::V3_6, 1000, 3);
     let has_traces = true;
     let grpc = GrpcSettings {
@@ -86,7 +88,7 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
         has_traces,
     };
     let settings = ClientSettings { grpc, access: Arc::default() };
-    let mut connection = ClientConnection::new(1, settings, PortRole::All, false);
+    let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
     for part in bytes.chunks(piece) {
         input.extend_from_slice(part);
@@ -101,6 +103,7 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
         }
         asked += 1;
     }
+    connection.drained(0, &mut inputs);
     connection.close(&mut inputs);
     (format!("{inputs:?}"), std::mem::take(connection.output()), connection.is_over())
 }
@@ -171,6 +174,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ),
         ("lease/keepalive", r#"{"ID":"7"}{"ID":"8"}"#),
     ] {
+        seeds.push(frames::calls(&[(&format!("/v3/{path}"), &[], body.into())]));
         let length = body.len();
         let text = format!(
             "POST /v3/{path} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n{body}\

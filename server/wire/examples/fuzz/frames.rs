@@ -35,13 +35,15 @@ fn begin() -> Vec<u8> {
 /// The path, further fields and the body of a call.
 pub type Call<'a> = (&'a str, &'a [(&'a str, &'a str)], Vec<u8>);
 
-/// A connection with calls.
+/// A connection with calls; those whose path names no service are plain HTTP.
 pub fn calls(calls: &[Call<'_>]) -> Vec<u8> {
     let mut bytes = begin();
     for (number, (path, more, body)) in calls.iter().enumerate() {
         let stream = number as u32 * 2 + 1;
         let mut fields = vec![(":method", "POST"), (":scheme", "http"), (":path", path)];
-        fields.push(("content-type", "application/grpc"));
+        if path.contains('.') {
+            fields.push(("content-type", "application/grpc"));
+        }
         fields.extend_from_slice(more);
         bytes.extend(frame(HEADERS, END_HEADERS, stream, &block(&fields)));
         bytes.extend(frame(DATA, END_STREAM, stream, body));

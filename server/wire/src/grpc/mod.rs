@@ -44,6 +44,7 @@ pub use self::trace::{Parent, Traced};
 use crate::client::OUTPUT_MAX;
 pub use crate::h2::Fields;
 use crate::h2::{self, ErrorCode, Event, Head, Limits};
+use crate::http::Bridge;
 use crate::ids;
 
 /// What a request may have beyond the largest that is proposed.
@@ -108,6 +109,8 @@ pub struct GrpcConnection {
     caller: Credentials,
     http: h2::Connection,
     calls: Calls,
+    /// Serves requests that are not gRPC; without it they are refused.
+    pub(crate) bridge: Option<Box<Bridge>>,
     events: Vec<Event>,
     /// When the last ping was counted; nothing since an answer was sent.
     pinged_ns: Option<u64>,
@@ -131,6 +134,7 @@ impl GrpcConnection {
             caller,
             http: h2::Connection::new(limits),
             calls: Calls::default(),
+            bridge: None,
             events: Vec::new(),
             pinged_ns: None,
             strikes: 0,
@@ -170,12 +174,19 @@ impl GrpcConnection {
     pub fn drained(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
         self.http.resume(&mut events);
+        if let Some(bridge) = self.bridge.as_mut().filter(|bridge| !bridge.is_empty()) {
+            bridge.flush(&mut self.http, &mut events, inputs);
+            bridge.sweep(|id| self.http.is_open(id), &mut self.started, &mut self.handled, inputs);
+        }
         self.handle(&mut events, now_ns, inputs);
         self.events = events;
     }
 
     /// The socket is gone: nobody waits for anything.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
+        if let Some(bridge) = &mut self.bridge {
+            bridge.sweep(|_| false, &mut self.started, &mut self.handled, inputs);
+        }
         while let Some((stream, call)) = self.calls.pop() {
             self.ended(&call, Code::Cancelled);
             inputs.extend(given_up(self.id(stream), &call));
@@ -185,7 +196,8 @@ impl GrpcConnection {
     /// When `tick` is due: a client has said how long it waits, or has long said nothing.
     pub fn next_deadline_ns(&self) -> Option<u64> {
         let silence = self.silence.due_ns(self.settings.keep_alive);
-        self.calls.next_deadline_ns().into_iter().chain(silence).min()
+        let pages = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline_ns());
+        self.calls.next_deadline_ns().into_iter().chain(silence).chain(pages).min()
     }
 
     /// Whether the client did not answer a ping: it will not read what waits for it either.
@@ -202,6 +214,9 @@ impl GrpcConnection {
             } else {
                 self.silence = KeepAliveState::GivenUp;
             }
+        }
+        if let Some(bridge) = &mut self.bridge {
+            bridge.all().for_each(|http| http.tick(now_ns, inputs));
         }
         while let Some((stream, call)) = self.calls.pop_late(now_ns) {
             inputs.extend(given_up(self.id(stream), &call));
@@ -222,6 +237,11 @@ impl GrpcConnection {
 
     fn handle(&mut self, events: &mut Vec<Event>, now_ns: u64, inputs: &mut Vec<Input>) {
         for event in events.drain(..) {
+            if let Some(bridge) = &mut self.bridge
+                && bridge.take(&event, &mut self.http, now_ns, inputs)
+            {
+                continue;
+            }
             match event {
                 Event::Request { stream, head, is_whole } => {
                     self.begin(stream, &head, is_whole, now_ns, inputs);
@@ -249,7 +269,8 @@ impl GrpcConnection {
 
     /// Counts pings that come too early (contract-api.md, section 9.4).
     fn ping(&mut self, now_ns: u64) {
-        let apart = match self.calls.is_empty() {
+        let has_pages = self.bridge.as_ref().is_some_and(|bridge| !bridge.is_empty());
+        let apart = match self.calls.is_empty() && !has_pages {
             true => IDLE_PINGS_APART_NS.max(self.settings.pings_apart_ns),
             false => self.settings.pings_apart_ns,
         };

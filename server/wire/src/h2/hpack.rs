@@ -44,7 +44,7 @@ pub struct Field {
 }
 
 impl Field {
-    fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.name.len() + self.value.len() + ENTRY_BYTES
     }
 }

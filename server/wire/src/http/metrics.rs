@@ -57,7 +57,7 @@ impl HttpConnection {
         (!std::mem::replace(is_asked, true)).then_some(*wanted)
     }
 
-    fn wanted(&self) -> Option<MetricsRequest> {
+    pub(super) fn wanted(&self) -> Option<MetricsRequest> {
         if let Some(Exchange::MetricsRequest { wanted, .. }) = self.exchange {
             Some(wanted)
         } else {

@@ -2,6 +2,7 @@
 //! WebSocket. One request at a time; others wait. Source: contract-api.md, section 8.
 
 mod access;
+mod bridge;
 mod counts;
 mod gateway;
 mod health;
@@ -22,6 +23,7 @@ use detcd::member::io::{
 
 pub use self::access::Access;
 use self::access::cors;
+pub use self::bridge::Bridge;
 use self::counts::CallCounts;
 use self::gateway::{Gateway, failure, http_status, stream_failure};
 use self::health::Health;
@@ -83,6 +85,8 @@ pub struct HttpConnection {
     output: Vec<u8>,
     /// Of the last request.
     sequence: u32,
+    /// The HTTP/2 stream that this serves, whose number its requests have.
+    stream: Option<u32>,
     exchange: Option<Exchange>,
     /// When the client gives it up, if it has said so.
     deadline_ns: Option<u64>,
@@ -120,6 +124,7 @@ impl HttpConnection {
             reader: Reader::of_requests(),
             output: Vec::new(),
             sequence: 0,
+            stream: None,
             exchange: None,
             deadline_ns: None,
             head_deadline_ns: None,
@@ -139,7 +144,7 @@ impl HttpConnection {
     }
 
     fn id(&self) -> u64 {
-        ids::join(self.number, self.sequence)
+        ids::join(self.number, self.stream.unwrap_or(self.sequence))
     }
 
     /// What is to be written to the socket.

@@ -68,9 +68,9 @@ impl TimeProvider for Began {
 fn protocols(port: Port) -> &'static [&'static [u8]] {
     match port {
         // Who can do both, such as curl, wants pages and not gRPC.
-        Port::Clients(PortRole::All) => &[HTTP, HTTP2],
+        Port::Clients(PortRole::All | PortRole::Http | PortRole::Metrics) => &[HTTP, HTTP2],
         Port::Clients(PortRole::Grpc) => &[HTTP2],
-        Port::Clients(PortRole::Http | PortRole::Metrics) | Port::Peers => &[HTTP],
+        Port::Peers => &[HTTP],
     }
 }
 

@@ -1,0 +1,204 @@
+//! Pages and the gateway over HTTP/2, which etcd serves with TLS only (contract-api.md, section
+//! 8.1). Each stream has an `HttpConnection` of its own, whose response is translated into frames.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use detcd::member::io::Input;
+
+use super::{Exchange, HttpConnection, MetricsRequest, TEXT};
+use crate::client::{ClientSettings, PortRole};
+use crate::grpc::Handled;
+use crate::h1::{HEAD_MAX, Head, Malformed, Message, Reader, Start};
+use crate::h2::{self, ErrorCode, Event};
+
+/// Requests at a time: each may hold a body, and all are visited whenever the socket has room.
+const PAGES_MAX: usize = 250;
+
+/// The fields of responses that mean something in HTTP/2.
+const FIELDS: [&str; 8] = [
+    "access-control-allow-headers",
+    "access-control-allow-methods",
+    "access-control-allow-origin",
+    "allow",
+    "content-disposition",
+    "content-length",
+    "content-type",
+    "grpc-metadata-content-type",
+];
+
+/// A request and its response.
+#[derive(Debug)]
+struct Page {
+    http: HttpConnection,
+    /// Until it is complete.
+    request: Option<(Head, BytesMut)>,
+    wants_body: bool,
+    response: Reader,
+}
+
+impl Page {
+    /// Sends what there is of the response, as far as the client has room.
+    fn flush(
+        &mut self,
+        stream: u32,
+        frames: &mut h2::Connection,
+        events: &mut Vec<Event>,
+        inputs: &mut Vec<Input>,
+    ) {
+        while frames.is_open(stream) && !frames.has_unsent(stream) {
+            self.http.drained(inputs);
+            let mut written = BytesMut::from(&*std::mem::take(self.http.output()));
+            if written.is_empty() {
+                return;
+            }
+            if !self.response.is_in_body() {
+                let Ok(Some(head @ Head { start: Start::Response { status }, .. })) =
+                    self.response.head(&mut written)
+                else {
+                    return frames.reset(stream, ErrorCode::Cancel);
+                };
+                let field = |name| Some((name, head.field(name)?.to_owned().into()));
+                let mut fields = vec![(":status", status.to_string().into())];
+                fields.extend(FIELDS.into_iter().filter_map(field));
+                frames.respond(stream, &fields);
+            }
+            let (part, is_last) = self.response.part(&mut written).expect("it was written here");
+            if self.wants_body && !part.is_empty() {
+                frames.send(stream, [part], events);
+            }
+            if is_last {
+                frames.end(stream, Vec::new(), events);
+            }
+        }
+    }
+}
+
+/// The streams of a connection that are not gRPC.
+#[derive(Debug)]
+pub struct Bridge {
+    number: u32,
+    settings: ClientSettings,
+    offer: PortRole,
+    pages: BTreeMap<u32, Page>,
+}
+
+impl Bridge {
+    /// For the connection with this number.
+    pub fn new(number: u32, settings: ClientSettings, offer: PortRole) -> Bridge {
+        Bridge { number, settings, offer, pages: BTreeMap::new() }
+    }
+
+    /// Whether no request is open.
+    pub fn is_empty(&self) -> bool {
+        self.pages.is_empty()
+    }
+
+    /// What serves a stream.
+    pub fn get(&mut self, stream: u32) -> Option<&mut HttpConnection> {
+        self.pages.get_mut(&stream).map(|page| &mut page.http)
+    }
+
+    /// What serves each stream.
+    pub fn all(&mut self) -> impl Iterator<Item = &mut HttpConnection> {
+        self.pages.values_mut().map(|page| &mut page.http)
+    }
+
+    /// The first deadline of a request.
+    pub fn next_deadline_ns(&self) -> Option<u64> {
+        self.pages.values().filter_map(|page| page.http.next_deadline_ns()).min()
+    }
+
+    /// The request whose turn it is to get figures, or to get a profile.
+    pub fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
+        let is_profile = |wanted| matches!(wanted, MetricsRequest::Profile(_));
+        let waiting = self.all().filter(|http| http.wanted().map(is_profile) == Some(for_profile));
+        waiting.max_by_key(|http| {
+            matches!(http.exchange, Some(Exchange::MetricsRequest { is_asked: true, .. }))
+        })
+    }
+
+    /// Takes a part of a request. False if the event is gRPC's.
+    pub fn take(
+        &mut self,
+        event: &Event,
+        frames: &mut h2::Connection,
+        now_ns: u64,
+        inputs: &mut Vec<Input>,
+    ) -> bool {
+        let (stream, data, is_last) = match event {
+            Event::Request { stream, head, is_whole } if self.serves(head) => {
+                let size: usize = head.fields.iter().map(h2::Field::size).sum();
+                let size = size + head.method.len() + head.path.len();
+                if self.pages.len() == PAGES_MAX || size > HEAD_MAX {
+                    frames.reset(*stream, ErrorCode::RefusedStream);
+                    return true;
+                }
+                self.begin(*stream, head);
+                (stream, &[][..], *is_whole)
+            }
+            Event::Data { stream, data, is_last } => (stream, &data[..], *is_last),
+            _ => return false,
+        };
+        let Some(Page { http, request, .. }) = self.pages.get_mut(stream) else { return false };
+        let Some((head, mut body)) = request.take() else { return true };
+        body.extend_from_slice(data);
+        if body.len() > http.body_max() {
+            http.answer(400, &[TEXT], &format!("400 Bad Request: {}", Malformed::TooLarge));
+        } else if is_last {
+            http.request(Message { head, body: body.freeze() }, now_ns, inputs);
+        } else {
+            *request = Some((head, body));
+        }
+        true
+    }
+
+    fn serves(&self, head: &h2::Head) -> bool {
+        self.offer != PortRole::All
+            || !head.field("content-type").is_some_and(|it| it.starts_with(b"application/grpc"))
+    }
+
+    fn begin(&mut self, stream: u32, head: &h2::Head) {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        // A stream cannot be upgraded.
+        let fields = head.fields.iter().filter(|field| field.name != "sec-websocket-key");
+        let fields = fields.map(|field| (text(&field.name), text(&field.value))).collect();
+        let start = Start::Request { method: text(&head.method), target: text(&head.path) };
+        let request = Some((Head { start, is_old: false, fields }, BytesMut::new()));
+        let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
+        http.stream = Some(stream);
+        let (wants_body, response) = (head.method != "HEAD", Reader::of_responses());
+        self.pages.insert(stream, Page { http, request, wants_body, response });
+    }
+
+    /// Sends what there is of responses.
+    pub fn flush(
+        &mut self,
+        frames: &mut h2::Connection,
+        events: &mut Vec<Event>,
+        inputs: &mut Vec<Input>,
+    ) {
+        for (stream, page) in &mut self.pages {
+            page.flush(*stream, frames, events, inputs);
+        }
+    }
+
+    /// Drops the requests whose streams have ended, and collects the calls of all.
+    pub fn sweep(
+        &mut self,
+        is_open: impl Fn(u32) -> bool,
+        started: &mut Vec<&'static str>,
+        handled: &mut Vec<Handled>,
+        inputs: &mut Vec<Input>,
+    ) {
+        self.pages.retain(|stream, page| {
+            if !is_open(*stream) {
+                page.http.close(inputs);
+            }
+            let calls = page.http.counts.take();
+            started.extend(calls.0);
+            handled.extend(calls.1);
+            is_open(*stream)
+        });
+    }
+}

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 /// The bytes that the head of a message may take.
-const HEAD_MAX: usize = 1 << 20;
+pub(crate) const HEAD_MAX: usize = 1 << 20;
 
 /// The header fields that it may have.
 const FIELDS_MAX: usize = 100;
@@ -163,6 +163,11 @@ impl Reader {
             self.message = None;
         }
         Ok((part.freeze(), is_whole))
+    }
+
+    /// Whether a head was read whose body is not complete.
+    pub fn is_in_body(&self) -> bool {
+        self.left.is_some()
     }
 
     /// The connection has ended: the message whose body ends there, if there is one.
@@ -356,7 +361,7 @@ pub fn last_chunk(out: &mut Vec<u8>) {
     out.extend_from_slice(b"0\r\n\r\n");
 }
 
-fn write_fields(out: &mut Vec<u8>, fields: &[(&str, impl AsRef<str>)]) {
+pub(crate) fn write_fields(out: &mut Vec<u8>, fields: &[(&str, impl AsRef<str>)]) {
     for (name, value) in fields {
         write!(out, "{name}: {}\r\n", value.as_ref()).expect("a vector grows");
     }

@@ -10,7 +10,7 @@ use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::etcdserverpb as pb;
 use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
-use detcd_wire::grpc::GrpcSettings;
+use detcd_wire::grpc::{Channel, GrpcSettings};
 use detcd_wire::h2::{Connection, Event, Limits, PREFACE};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -69,12 +69,14 @@ pub fn client(bytes: &[u8]) {
     }
     let bytes = &finished(bytes);
     let [all, others @ ..] = pieces(bytes);
-    let expected = served(bytes, all);
-    others.into_iter().for_each(|piece| assert_eq!(served(bytes, piece), expected));
+    for is_secure in [false, true] {
+        let expected = served(bytes, all, is_secure);
+        others.into_iter().for_each(|piece| assert_eq!(served(bytes, piece, is_secure), expected));
+    }
 }
 
 /// What the member is asked, and what the client is told in the end.
-fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
+fn served(bytes: &[u8], piece: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
     let (compat, message_bytes, streams) = (CompatVersion::V3_6, 1000, 3);
     let has_traces = true;
     let grpc = GrpcSettings {
@@ -86,7 +88,7 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
         has_traces,
     };
     let settings = ClientSettings { grpc, access: Arc::default() };
-    let mut connection = ClientConnection::new(1, settings, PortRole::All, false);
+    let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
     for part in bytes.chunks(piece) {
         input.extend_from_slice(part);
@@ -101,8 +103,23 @@ fn served(bytes: &[u8], piece: usize) -> (String, Vec<u8>, bool) {
         }
         asked += 1;
     }
+    connection.drained(0, &mut inputs);
     connection.close(&mut inputs);
     (format!("{inputs:?}"), std::mem::take(connection.output()), connection.is_over())
+}
+
+/// Responses to our own calls, such as those of a trace collector.
+pub fn channel(bytes: &[u8]) {
+    let [all, others @ ..] = pieces(bytes).map(|piece| {
+        let (mut channel, mut events) = (Channel::new(1000), Vec::new());
+        for _ in 0..2 {
+            let stream = channel.call("/a/b", Vec::new());
+            channel.say(stream, &[0; 40_000], true);
+        }
+        let read = bytes.chunks(piece).try_for_each(|part| channel.receive(part, &mut events));
+        (events, read.is_ok())
+    });
+    others.iter().for_each(|other| assert_eq!(*other, all));
 }
 
 /// A message as a call has it.
@@ -128,10 +145,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let watch = message(&pb::WatchRequest { request_union: Some(union) }, false);
     let keep_alive = message(&pb::LeaseKeepAliveRequest { id: 7 }, false);
     let gzip = [("grpc-encoding", "gzip"), ("hasleader", "true"), ("token", "t")];
+    let parent = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
+    let traced = [("traceparent", parent), ("grpc-timeout", "5S")];
     let mut seeds = vec![
         frames::calls(&[
             ("/etcdserverpb.KV/Put", &gzip, message(&put, true)),
-            ("/etcdserverpb.KV/Range", &[], message(&range, false)),
+            ("/etcdserverpb.KV/Range", &traced, message(&range, false)),
         ]),
         frames::calls(&[
             ("/etcdserverpb.KV/Txn", &[], message(&txn, false)),
@@ -155,6 +174,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ),
         ("lease/keepalive", r#"{"ID":"7"}{"ID":"8"}"#),
     ] {
+        seeds.push(frames::calls(&[(&format!("/v3/{path}"), &[], body.into())]));
         let length = body.len();
         let text = format!(
             "POST /v3/{path} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n{body}\

@@ -35,13 +35,15 @@ fn begin() -> Vec<u8> {
 /// The path, further fields and the body of a call.
 pub type Call<'a> = (&'a str, &'a [(&'a str, &'a str)], Vec<u8>);
 
-/// A connection with calls.
+/// A connection with calls; those whose path names no service are plain HTTP.
 pub fn calls(calls: &[Call<'_>]) -> Vec<u8> {
     let mut bytes = begin();
     for (number, (path, more, body)) in calls.iter().enumerate() {
         let stream = number as u32 * 2 + 1;
         let mut fields = vec![(":method", "POST"), (":scheme", "http"), (":path", path)];
-        fields.push(("content-type", "application/grpc"));
+        if path.contains('.') {
+            fields.push(("content-type", "application/grpc"));
+        }
         fields.extend_from_slice(more);
         bytes.extend(frame(HEADERS, END_HEADERS, stream, &block(&fields)));
         bytes.extend(frame(DATA, END_STREAM, stream, body));
@@ -88,4 +90,24 @@ pub fn connections() -> Vec<Vec<u8>> {
         ],
     ];
     frames.into_iter().map(|frames| [begin(), frames.concat()].concat()).collect()
+}
+
+/// What a server sends for two calls.
+pub fn responses() -> Vec<Vec<u8>> {
+    let head = block(&[(":status", "200"), ("content-type", "application/grpc")]);
+    let failure = block(&[("grpc-status", "14"), ("grpc-message", "a%20b")]);
+    let frames = [
+        frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 9, 0, 5, 0, 0, 0x40, 0]),
+        frame(8, 0, 1, &[0, 1, 0, 0]),
+        frame(8, 0, 0, &[0, 1, 0, 0]),
+        frame(HEADERS, END_HEADERS, 1, &head),
+        frame(DATA, 0, 1, &[0, 0, 0, 0, 2, 8]),
+        frame(DATA, 0, 1, &[1]),
+        frame(6, 0, 0, b"01234567"),
+        frame(HEADERS, END_HEADERS | END_STREAM, 1, &failure),
+    ]
+    .concat();
+    [frame(3, 0, 3, &[0, 0, 0, 7]), frame(7, 0, 0, &[0; 8])]
+        .map(|last| [&frames[..], &last].concat())
+        .into()
 }

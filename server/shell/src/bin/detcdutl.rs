@@ -2,9 +2,6 @@
 
 use std::process::ExitCode;
 
-use clap::Parser;
-use detcd_shell::utility::Arguments;
-
 fn main() -> ExitCode {
-    Arguments::parse().run()
+    detcd_shell::utility::run()
 }

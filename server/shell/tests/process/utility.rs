@@ -1,9 +1,12 @@
 //! The small commands of `detcdutl`.
 
+use std::path::Path;
+use std::time::{Duration, Instant};
+
 use scripts::peers;
 
 use super::ask;
-use super::member::{Cluster, Scratch, detcd, detcdutl};
+use super::member::{Cluster, Scratch, command, detcd, detcdutl};
 
 #[test]
 fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
@@ -43,5 +46,77 @@ fn the_tool_tells_its_version_and_completes_its_commands() {
     assert!(version.ends_with(&format!("\nAPI version: {minor}\n")), "{version}");
     for shell in ["bash", "zsh", "fish", "powershell"] {
         assert!(ask(&detcdutl(), &["completion", shell]).contains("bump-revision"), "{shell}");
+    }
+}
+
+/// A tool's exit code and standard error.
+fn outcome(tool: &Path, scratch: &Scratch, line: &str) -> (Option<i32>, String) {
+    let output = command(tool).args(line.split_whitespace()).current_dir(scratch.path("")).output();
+    let output = output.expect("the tool runs");
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn usage_errors_have_the_texts_and_exit_codes_of_etcdutl() {
+    let minor = peers::minor();
+    let Some(theirs) = peers::tool("usage", "etcdutl", &minor) else { return };
+    let scratch = Scratch::new("usage");
+    let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    member.terminate();
+    let cases = [
+        ("3.5", ",snapshot,x,--bad,version -x,version -w x,defrag --data-dir"),
+        ("3.5", "snapshot status,snapshot status a b,snapshot status a --bad=1"),
+        ("3.5", "snapshot restore a --bump-revision -1,snapshot restore a --skip-hash-check=x"),
+        ("3.5", "snapshot status n1/member/snap/db -w json -w x"),
+        ("3.6", "defrag,migrate,hashkv,hashkv a b,hashkv a --rev x,completion,completion x"),
+        ("3.6", "snapshot restore,hashkv n1/member/snap/db -w protobuf"),
+        ("3.7", "version --timeout x,version --timeout 1m"),
+    ];
+    let cases = cases.iter().filter(|(since, _)| **since <= *minor);
+    for line in cases.flat_map(|(_, lines)| lines.split(',')) {
+        let error = |tool: &Path| {
+            let (code, text) = outcome(tool, &scratch, line);
+            (code, text.lines().next().map(|first| first.replace("detcdutl", "etcdutl")))
+        };
+        assert_eq!(error(&detcdutl()), error(&theirs), "{line}");
+    }
+}
+
+#[test]
+fn a_locked_database_is_awaited_until_the_timeout() {
+    let scratch = Scratch::new("locked");
+    let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    let defrag = |timeout| {
+        outcome(&detcdutl(), &scratch, &format!("defrag --data-dir n1 --timeout {timeout}"))
+    };
+    std::thread::scope(|scope| {
+        // Owned here, so that a failed assertion stops the member and frees the other thread.
+        let mut member = member;
+        let unlimited = scope.spawn(|| defrag("0"));
+        let began = Instant::now();
+        let (code, error) = defrag("500ms");
+        assert!(code == Some(1) && error.contains("timeout"), "{code:?} {error}");
+        assert!(began.elapsed() >= Duration::from_millis(500));
+        member.terminate();
+        assert_eq!(unlimited.join().expect("it ends").0, Some(0));
+    });
+}
+
+#[test]
+fn a_restore_takes_a_memory_map_size() {
+    let scratch = Scratch::new("map-size");
+    let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    member.terminate();
+    for (given, used) in [("1048576", "1048576"), ("0", "10737418240")] {
+        let line = format!(
+            "snapshot restore n1/member/snap/db --skip-hash-check=true --data-dir {} \
+             --initial-memory-map-size {given}",
+            given.len()
+        );
+        let (code, log) = outcome(&detcdutl(), &scratch, &line);
+        assert!(code == Some(0) && log.contains(used), "{code:?} {log}");
     }
 }

@@ -1,25 +1,37 @@
 //! What `etcdutl` does: snapshots as files, and data directories of members that do not run.
 //! Sources: contract-api.md, section 11.4; contract-cluster.md, section 7.
 
-use std::process::ExitCode;
+mod usage;
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use std::fs::{File, TryLockError};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use detcd::backup::{self, BackupError, HashCheck, RestoreSettings};
 use detcd::config::CompatVersion;
+use detcd::config::value::parse_duration;
 use detcd::planted::Planted;
 use detcd::report::LogLine;
 
+use self::usage::Failure;
 use crate::files::{disk, place};
 use crate::log::{Log, LogFormat};
+
+const MAP_BYTES: u64 = 10 << 30;
 
 /// The command line.
 #[derive(Debug, Parser)]
 #[command(name = "detcdutl", about = "Inspects and restores snapshots and data directories")]
-pub struct Arguments {
-    /// Output format.
-    #[arg(short, long, global = true, value_enum, default_value_t = WriteOut::Simple)]
-    write_out: WriteOut,
+struct Arguments {
+    /// Output format: simple, json, fields or table.
+    #[arg(short, long, global = true, default_value = "simple")]
+    write_out: String,
+    /// How long to wait for the lock of a database file; 0 waits indefinitely.
+    #[arg(long, global = true, value_parser = parse_duration, default_value = "10s")]
+    timeout: i64,
     /// The etcd version whose file formats and messages to use: 3.5, 3.6 or 3.7.
     #[arg(long, global = true, value_parser = version,
           default_value = CompatVersion::NEWEST.name())]
@@ -37,12 +49,25 @@ fn version(text: &str) -> Result<CompatVersion, String> {
     }
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug)]
 enum WriteOut {
     Simple,
     Json,
     Fields,
     Table,
+}
+
+impl WriteOut {
+    fn parse(name: &str) -> Result<WriteOut, Failure> {
+        match name {
+            "simple" => Ok(WriteOut::Simple),
+            "json" => Ok(WriteOut::Json),
+            "fields" => Ok(WriteOut::Fields),
+            "table" => Ok(WriteOut::Table),
+            "protobuf" => Err(Failure::new(4, "protobuf not supported as output format")),
+            _ => Err(Failure::new(4, "unsupported output format")),
+        }
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -71,9 +96,9 @@ enum Command {
     /// Hash the keys of a snapshot or a database.
     Hashkv {
         /// The file.
-        file: String,
+        file: Vec<String>,
         /// The revision to hash at; 0 means the latest.
-        #[arg(long, default_value_t = 0)]
+        #[arg(long, default_value_t = 0, value_parser = usage::signed)]
         rev: i64,
     },
     /// Print the version.
@@ -81,7 +106,7 @@ enum Command {
     /// Print a shell completion script.
     Completion {
         /// The shell.
-        shell: Shell,
+        shell: Vec<Shell>,
     },
 }
 
@@ -90,7 +115,7 @@ enum Snapshot {
     /// Print a snapshot's hash, revision, key count and size.
     Status {
         /// The file.
-        file: String,
+        file: Vec<String>,
     },
     /// Restore a data directory from a snapshot.
     Restore(Restore),
@@ -99,7 +124,7 @@ enum Snapshot {
 #[derive(Debug, clap::Args)]
 struct Restore {
     /// The snapshot.
-    file: String,
+    file: Vec<String>,
     /// The data directory to create. Default: `<name>.etcd`.
     #[arg(long)]
     data_dir: Option<String>,
@@ -118,69 +143,125 @@ struct Restore {
     /// The peer URLs that this member advertises.
     #[arg(long, default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
+    /// The initial size of the database's memory map, in bytes; 0 means the default.
+    #[arg(long, default_value_t = MAP_BYTES, value_parser = usage::unsigned)]
+    initial_memory_map_size: u64,
     /// Accept a file without an integrity hash, such as a copy of a member's database.
     #[arg(long)]
     skip_hash_check: bool,
     /// Increase the revision by this amount, so that no watcher sees it decrease.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, value_parser = usage::unsigned)]
     bump_revision: u64,
     /// Mark earlier revisions compacted, so that watchers resync. Use with --bump-revision.
     #[arg(long)]
     mark_compacted: bool,
 }
 
+/// Does what the command line asks for.
+pub fn run() -> ExitCode {
+    let matches = with_go_syntax(Arguments::command()).try_get_matches();
+    let printed = match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
+        Ok(arguments) => arguments.run(),
+        Err(error) => match error.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+                Ok(error.to_string().trim_end().to_owned())
+            }
+            ErrorKind::MissingSubcommand => Ok(Arguments::command().render_help().to_string()),
+            _ => Err(error.into()),
+        },
+    };
+    match printed {
+        Ok(text) if text.is_empty() => ExitCode::SUCCESS,
+        Ok(text) => {
+            println!("{text}");
+            ExitCode::SUCCESS
+        }
+        Err(Failure { code, message }) => {
+            eprintln!("Error: {message}");
+            ExitCode::from(code)
+        }
+    }
+}
+
+/// A repeated flag keeps its last value, a value may be negative, and a switch may have `=true`.
+fn with_go_syntax(command: clap::Command) -> clap::Command {
+    let adapt = |argument: Arg| match argument.get_action() {
+        ArgAction::SetTrue => argument
+            .action(ArgAction::Set)
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_value("false")
+            .default_missing_value("true")
+            .value_parser(usage::boolean),
+        _ => argument.allow_negative_numbers(true),
+    };
+    command.args_override_self(true).mut_args(adapt).mut_subcommands(with_go_syntax)
+}
+
 impl Arguments {
-    /// Does what the command line asks for.
-    pub fn run(self) -> ExitCode {
-        let (form, compat) = (self.write_out, self.compat_version);
-        let printed = match self.command {
+    /// Returns what to print.
+    fn run(self) -> Result<String, Failure> {
+        let compat = self.compat_version;
+        let wait_for_member =
+            |data_dir: &str| wait_for_lock(&format!("{data_dir}/member/snap/db"), self.timeout);
+        match self.command {
             Command::Snapshot(Snapshot::Status { file }) => {
-                backup::status(&disk(), &place(&file), compat).map(|status| match form {
+                let file = usage::snapshot_file("status", &file)?;
+                wait_for_lock(file, self.timeout);
+                let status = backup::status(&disk(), &place(file), compat)?;
+                Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => status.simple(),
                     WriteOut::Json => status.json(),
                     WriteOut::Fields => status.fields(),
                     WriteOut::Table => status.table(),
                 })
             }
-            Command::Hashkv { file, rev } => backup::hash_keys(&disk(), &place(&file), rev, compat)
-                .map(|hash| match form {
+            Command::Hashkv { file, rev } => {
+                let file = usage::only(&file)?;
+                wait_for_lock(file, self.timeout);
+                let hash = backup::hash_keys(&disk(), &place(file), rev, compat)?;
+                Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => hash.simple(),
                     WriteOut::Json => hash.json(),
                     WriteOut::Fields => hash.fields(),
                     WriteOut::Table => hash.table(),
-                }),
+                })
+            }
             Command::Snapshot(Snapshot::Restore(restore)) => restore.run(compat),
             Command::Defrag { data_dir } => {
-                telling(|lines| backup::defragment(&disk(), &place(&data_dir), lines))
-                    .map(|()| String::new())
+                wait_for_member(&data_dir);
+                telling(|lines| backup::defragment(&disk(), &place(&data_dir), lines))?;
+                Ok(String::new())
             }
-            Command::Migrate { data_dir, target_version, force } => telling(|lines| {
+            Command::Migrate { data_dir, target_version, force } => {
                 let target = backup::target_version(&target_version)?;
-                backup::migrate(&disk(), &place(&data_dir), &target, force, compat, lines)
-            })
-            .map(|()| String::new()),
+                wait_for_member(&data_dir);
+                telling(|lines| {
+                    backup::migrate(&disk(), &place(&data_dir), &target, force, compat, lines)
+                })?;
+                Ok(String::new())
+            }
             Command::Version => Ok(format!(
                 "etcdutl version: {}\nAPI version: {}",
                 compat.server_version(),
                 compat.name(),
             )),
             Command::Completion { shell } => {
-                let mut command = Arguments::command();
+                let (shell, mut command) = (*usage::only(&shell)?, Arguments::command());
                 clap_complete::generate(shell, &mut command, "detcdutl", &mut std::io::stdout());
-                return ExitCode::SUCCESS;
-            }
-        };
-        match printed {
-            Ok(text) if text.is_empty() => ExitCode::SUCCESS,
-            Ok(text) => {
-                println!("{text}");
-                ExitCode::SUCCESS
-            }
-            Err(error) => {
-                eprintln!("Error: {error}");
-                ExitCode::from(error.exit_code())
+                Ok(String::new())
             }
         }
+    }
+}
+
+/// Waits until a database is unlocked or the timeout expires. Opening it then reports any error.
+fn wait_for_lock(path: &str, timeout_nanos: i64) {
+    let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    let (began, timeout) = (Instant::now(), Duration::from_nanos(timeout_nanos.max(0) as u64));
+    while File::open(path).is_ok_and(is_locked) && (timeout_nanos == 0 || began.elapsed() < timeout)
+    {
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -196,10 +277,10 @@ fn telling(
 }
 
 impl Restore {
-    fn run(self, compat: CompatVersion) -> Result<String, BackupError> {
+    fn run(self, compat: CompatVersion) -> Result<String, Failure> {
         let data_dir = self.data_dir.unwrap_or_else(|| format!("{}.etcd", self.name));
         let settings = RestoreSettings {
-            snapshot: place(&self.file),
+            snapshot: place(usage::snapshot_file("restore", &self.file)?),
             data_dir: place(&data_dir),
             wal_dir: self.wal_dir.as_deref().map(place),
             name: self.name,
@@ -212,12 +293,16 @@ impl Restore {
             },
             bump_revision: self.bump_revision,
             is_marked_compacted: self.mark_compacted,
-            map_bytes: 10 << 30,
+            map_bytes: match self.initial_memory_map_size {
+                0 => MAP_BYTES,
+                bytes => bytes,
+            },
             compat,
             planted: Planted::NONE,
         };
         let mut log = Log::new(LogFormat::Console);
         backup::warnings(&disk(), &settings).iter().for_each(|line| log.write(line));
-        telling(|lines| backup::restore(&disk(), &settings, lines)).map(|()| String::new())
+        telling(|lines| backup::restore(&disk(), &settings, lines))?;
+        Ok(String::new())
     }
 }

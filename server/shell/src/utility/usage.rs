@@ -1,0 +1,99 @@
+//! Usage errors with the texts and exit codes of `etcdutl`, which scripts depend on.
+
+use std::error::Error as _;
+
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+use detcd::backup::BackupError;
+use detcd::config::value::{self, NumberError};
+
+/// Why the tool fails.
+pub struct Failure {
+    pub code: u8,
+    pub message: String,
+}
+
+impl Failure {
+    pub fn new(code: u8, message: impl Into<String>) -> Failure {
+        Failure { code, message: message.into() }
+    }
+}
+
+impl From<BackupError> for Failure {
+    fn from(error: BackupError) -> Failure {
+        Failure::new(error.exit_code(), error.to_string())
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+        let (argument, value) =
+            (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+        let flag = flag_name(&argument);
+        let message = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+            (ErrorKind::InvalidSubcommand, _) => {
+                let command = context(ContextKind::InvalidSubcommand);
+                format!("unknown command {command:?} for \"detcdutl\"")
+            }
+            (ErrorKind::UnknownArgument, _) => match flag.strip_prefix('-') {
+                Some(long) if long.starts_with('-') => format!("unknown flag: {flag}"),
+                Some(short) => format!("unknown shorthand flag: '{short}' in {flag}"),
+                None => format!("unexpected argument {argument:?}"),
+            },
+            (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(flags))) => {
+                let names = flags.iter().map(|flag| flag_name(flag).trim_start_matches('-'));
+                format!("required flag(s) \"{}\" not set", names.collect::<Vec<_>>().join("\", \""))
+            }
+            (ErrorKind::InvalidValue, _) if value.is_empty() => {
+                format!("flag needs an argument: {flag}")
+            }
+            (ErrorKind::InvalidValue, _) if !flag.starts_with('-') => {
+                format!("invalid argument {value:?} for \"detcdutl completion\"")
+            }
+            (kind, _) => {
+                let cause = error.source().map_or_else(|| kind.to_string(), ToString::to_string);
+                format!("invalid argument {value:?} for {flag:?} flag: {cause}")
+            }
+        };
+        Failure::new(1, message)
+    }
+}
+
+/// `--rev` of `--rev <REV>`.
+fn flag_name(usage: &str) -> &str {
+    usage.split([' ', '[']).next().unwrap_or(usage)
+}
+
+/// The argument of a command that takes exactly one.
+pub fn only<T>(arguments: &[T]) -> Result<&T, Failure> {
+    match arguments {
+        [argument] => Ok(argument),
+        _ => Err(Failure::new(1, format!("accepts 1 arg(s), received {}", arguments.len()))),
+    }
+}
+
+/// The same for the `snapshot` commands, which have their own text and exit code.
+pub fn snapshot_file<'a>(command: &str, files: &'a [String]) -> Result<&'a String, Failure> {
+    only(files)
+        .map_err(|_| Failure::new(128, format!("snapshot {command} requires exactly one argument")))
+}
+
+pub fn signed(text: &str) -> Result<i64, String> {
+    value::parse_int(text).map_err(|error| unparsable("ParseInt", text, error))
+}
+
+pub fn unsigned(text: &str) -> Result<u64, String> {
+    value::parse_uint(text).map_err(|error| unparsable("ParseUint", text, error))
+}
+
+pub fn boolean(text: &str) -> Result<bool, String> {
+    value::parse_bool(text).ok_or_else(|| unparsable("ParseBool", text, NumberError::Syntax))
+}
+
+fn unparsable(function: &str, text: &str, error: NumberError) -> String {
+    let cause = match error {
+        NumberError::Syntax => "invalid syntax",
+        NumberError::Range => "value out of range",
+    };
+    format!("strconv.{function}: parsing {text:?}: {cause}")
+}

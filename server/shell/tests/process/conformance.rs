@@ -10,9 +10,11 @@
 //! GET /health                     any other request
 //! ctl get a -w json               what etcdctl prints: see `ctl.rs`
 //! grpc te= /etcdserverpb.KV/Put {...}    a call over gRPC, with header fields of its own
+//! first /v3/election/observe {...}       the first message of a JSON stream that does not end
 //! hear w 2                        a line about the stream `w`: see `grpc.rs`
 //! ```
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
 use base64::Engine as _;
@@ -24,7 +26,7 @@ use serde_json::Value;
 
 use super::ctl::printed;
 use super::grpc::Client;
-use super::member::{Cluster, Member, Scratch, detcd};
+use super::member::{Cluster, Member, Scratch, detcd, send};
 
 /// What differs from one process or machine to the next, and what stands for it.
 const VARYING: &[(&str, &str)] = &[
@@ -42,6 +44,11 @@ const VARYING: &[(&str, &str)] = &[
     (r#""ID" ?: ?\d{10,}[,\n]"TTL""#, r#""ID":DRAWN,"TTL""#),
     (r#""[Ll]ease" ?: ?\d{10,}"#, r#""lease":DRAWN"#),
     (r"(drawn/|ZHJhd24v)[\w/+=]+", "DRAWN"),
+    // etcd answers a write before it counts it as applied. etcdctl is slow enough to compare this.
+    (r#""raftAppliedIndex":"\d+""#, r#""raftAppliedIndex":RECENT"#),
+    // A snapshot's pages are laid out differently. Its last message is a SHA-256 digest.
+    (r#""blob":"[\w/+]{43}=""#, r#""blob":DIGEST"#),
+    (r#""blob":"[\w/+=]+""#, r#""blob":PAGES"#),
     // How a program was called, and Go's allocator.
     (r#""cmdline":\[[^\]]*\]"#, r#""cmdline":WORDS"#),
     (r#""memstats":\{.*\},"raft.status""#, r#""raft.status""#),
@@ -128,12 +135,23 @@ fn unchunked(mut body: &str) -> Option<String> {
     }
 }
 
-/// The status, the type and the body of an answer. JSON has its fields in order.
+/// Sorted header fields. Framing depends on the length of the body, and so on etcd's random spaces.
+fn header_fields(head: &str) -> String {
+    let fields = head.lines().skip(1).filter_map(|line| line.split_once(": "));
+    let mut fields: Vec<String> = fields
+        .filter(|(name, _)| !["Date", "Content-Length", "Transfer-Encoding"].contains(name))
+        // Listed in `differences`.
+        .filter(|(name, _)| *name != "X-Content-Type-Options")
+        .map(|(name, value)| format!("{name}: {value}"))
+        .collect();
+    fields.sort_unstable();
+    fields.join(" | ")
+}
+
+/// The status, the header fields and the body of an answer. JSON has its fields in order.
 fn shown(answer: &str) -> String {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer, ""));
     let status = head.lines().next().unwrap_or_default();
-    let kind = head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-type:"));
-    let kind = kind.and_then(|line| line.split_once(": ")).map_or("", |(_, kind)| kind);
     let joined = unchunked(body);
     let body = joined.as_deref().unwrap_or(body);
     let body = match serde_json::from_str::<Value>(body) {
@@ -146,7 +164,7 @@ fn shown(answer: &str) -> String {
         }
         Err(_) => body.to_owned(),
     };
-    format!("{status} ({kind}) {body}")
+    format!("{status} ({}) {body}", header_fields(head))
 }
 
 /// How calls are made that the gateway offers. Each is made in both ways, to clusters of their own.
@@ -174,6 +192,9 @@ impl Asker<'_> {
         }
         if let Some(told) = self.grpc.converse(line) {
             return told;
+        }
+        if let Some(call) = line.strip_prefix("first ") {
+            return self.first_message(call);
         }
         let limit = line.strip_prefix("within ").and_then(|rest| rest.split_once(' '));
         let (limit, line) = limit.map_or((None, line), |(limit, rest)| (Some(limit), rest));
@@ -203,6 +224,18 @@ impl Asker<'_> {
              Content-Length: {length}\r\n\r\n{body}"
         );
         self.member.exchange(&request).map_or_else(|| "no answer".to_owned(), |said| shown(&said))
+    }
+
+    fn first_message(&self, call: &str) -> String {
+        let (path, body) = call.split_once(' ').expect("a path and a message");
+        let length = body.len();
+        let request =
+            format!("POST {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n{body}");
+        let stream = BufReader::new(send(self.member.client_port, request));
+        let mut lines = stream.lines().map_while(Result::ok);
+        let head: Vec<String> = lines.by_ref().take_while(|line| !line.is_empty()).collect();
+        let message = lines.find(|line| line.starts_with('{')).expect("a message arrives");
+        shown(&format!("{}\r\n\r\n{message}", head.join("\r\n")))
     }
 
     /// The token of somebody whose password is the usual one.
@@ -256,12 +289,18 @@ fn wanted_differences() -> Vec<(&'static str, &'static str)> {
     here.collect()
 }
 
-/// Compares one file's requests.
+/// Compares one file's requests. A line `flag --name=value` configures the member, where
+/// `[experimental-]` is a prefix that only 3.5 needs. `since 3.6 ` before a line skips it with 3.5.
 fn compare(name: &str, way: Way, text: &str) {
     let minor = peers::minor();
     let Some(etcd) = peers::tool(name, "etcd", &minor) else { return };
     let Some(ctl) = peers::tool(name, "etcdctl", &minor) else { return };
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = lines.filter(|line| !line.starts_with("flag "));
+    let lines = lines.filter_map(|line| match line.strip_prefix("since 3.6 ") {
+        Some(rest) => (minor != "3.5").then_some(rest),
+        None => Some(line),
+    });
     let calls = ["/v3/", "as ", "within "];
     let is_asked =
         |line: &String| way == Way::Json || calls.iter().any(|start| line.starts_with(start));
@@ -270,6 +309,9 @@ fn compare(name: &str, way: Way, text: &str) {
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     // Somebody logs in for many of the lines.
     cluster.flags = vec!["--bcrypt-cost=4".to_owned()];
+    let prefix = if minor == "3.5" { "experimental-" } else { "" };
+    let flags = text.lines().filter_map(|line| line.strip_prefix("flag "));
+    cluster.flags.extend(flags.map(|flag| flag.replace("[experimental-]", prefix)));
     let theirs = answers(&etcd, &ctl, &cluster, way, &lines);
     let ours = answers(&detcd(), &ctl, &cluster, way, &lines);
     let wanted = wanted_differences();
@@ -298,13 +340,14 @@ macro_rules! files {
 }
 
 files! { Way::Json, "conformance-":
-    cluster contests etcdctl grpc http keys leases ranges streams transactions users
+    cluster contests etcdctl grpc http keys kubernetes leases mirror progress ranges snapshots
+    streams transactions users
 }
 
 mod over_grpc {
     use super::{Way, compare};
 
-    files! { Way::Grpc, "conformance-grpc-": cluster contests keys leases transactions users }
+    files! { Way::Grpc, "conformance-grpc-": cluster contests keys leases snapshots transactions users }
 }
 
 #[test]

@@ -3,16 +3,22 @@
 //! ```text
 //! txn | input ;put a 1;;;         what it reads, with `;` for the end of a line
 //! watch a | head 3                so many lines of a command that does not end by itself
+//! make-mirror SELF | until get b  runs until the second command prints something, which counts
 //! ```
+//!
+//! `SELF` stands for the endpoints.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use super::member::{PATIENCE, lines_of};
 
 /// How it ended, and what it said.
 pub fn printed(ctl: &Path, endpoints: &str, line: &str) -> String {
+    let line = &line.replace("SELF", endpoints);
+    let (line, probe) = line.split_once(" | until ").unwrap_or((line, ""));
     let (line, input) = line.split_once(" | input ").unwrap_or((line, ""));
     let (arguments, head) = line.split_once(" | head ").unwrap_or((line, ""));
     let mut child = Command::new(ctl)
@@ -30,6 +36,16 @@ pub fn printed(ctl: &Path, endpoints: &str, line: &str) -> String {
         let lines = lines_of(&mut child);
         first.extend((0..count).map(|_| lines.recv_timeout(PATIENCE).expect(line) + "\n"));
         child.kill().expect("it was started here");
+    }
+    if !probe.is_empty() {
+        let began = Instant::now();
+        // The first line is the exit status.
+        while first.lines().count() < 2 && began.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(50));
+            first = printed(ctl, endpoints, probe);
+        }
+        child.kill().expect("it was started here");
+        assert!(first.lines().count() >= 2, "{line} has no effect");
     }
     let output = child.wait_with_output().expect("it was started here");
     let said = [output.stdout, output.stderr].concat();

@@ -14,6 +14,7 @@ mod metrics;
 mod migrate;
 mod peer_port;
 mod ports;
+mod recovery;
 mod settings;
 mod tokens;
 mod traces;

@@ -314,8 +314,10 @@ impl HttpConnection {
         if std::mem::replace(&mut self.has_begun, true) {
             return;
         }
-        let mut fields = vec![JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        fields.extend(cors(self.origin.as_deref()));
+        // A refusal has no gRPC metadata.
+        let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
+        let fields = if status == 200 { &fields[..] } else { &[JSON] };
+        let fields = with_own(fields, self.origin.as_deref(), self.is_last && self.takes_chunks);
         match form {
             Form::Chunks => h1::chunked_response(&mut self.output, status, &fields),
             Form::Lines => h1::endless_response(&mut self.output, status, &fields),

@@ -20,6 +20,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-clients
 languages=" python node go java rust "
 without=
 only=
+scheme=http
 servers=()
 failed=()
 work=$(mktemp -d)
@@ -76,12 +77,19 @@ get() {
 }
 
 # serve SERVER: runs it with an empty directory, and again whenever a program has killed it. Its
-# process is named in $work/pid.
+# process is named in $work/pid. With `scheme=https` its certificate is $work/cert.pem.
 serve() {
-    local client peer
+    local client peer tls=()
     free_port
     endpoint=127.0.0.1:$port
-    client=http://$endpoint
+    client=$scheme://$endpoint
+    if [ "$scheme" = https ]; then
+        # Not --auto-tls: etcd generates a P-521 key, which grpcio does not accept.
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=server \
+            -addext subjectAltName=IP:127.0.0.1 -keyout "$work/key.pem" -out "$work/cert.pem" \
+            2>"$work/log" || { cat "$work/log" >&2; exit 3; }
+        tls=(--cert-file "$work/cert.pem" --key-file "$work/key.pem")
+    fi
     free_port
     peer=http://127.0.0.1:$port
     rm -rf "$work/data"
@@ -93,7 +101,7 @@ serve() {
             "$1" --data-dir "$work/data" --auth-token-ttl 2 --initial-cluster "default=$peer" \
                 --listen-client-urls "$client" --advertise-client-urls "$client" \
                 --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
-                >>"$work/server.log" 2>&1 &
+                ${tls[@]+"${tls[@]}"} >>"$work/server.log" 2>&1 &
             echo $! >"$work/pid"
             # Bash says on its own who was killed.
             { wait || true; } 2>/dev/null
@@ -104,7 +112,7 @@ serve() {
     keeper=$!
     for _ in $(seq 300); do
         # Until a cluster has decided on its version it refuses all calls.
-        ! curl --silent "$client/version" | grep -q '"etcdcluster":"[0-9]' || return 0
+        ! curl --silent --insecure "$client/version" | grep -q '"etcdcluster":"[0-9]' || return 0
         sleep 0.1
     done
     echo "clients: $1 does not serve:" >&2

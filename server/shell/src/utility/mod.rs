@@ -5,7 +5,7 @@ mod usage;
 
 use std::fs::{File, TryLockError};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -256,9 +256,11 @@ impl Arguments {
 }
 
 /// Waits until a database is unlocked or the timeout expires. Opening it then reports any error.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "waits for a real process")]
 fn wait_for_lock(path: &str, timeout_nanos: i64) {
     let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-    let (began, timeout) = (Instant::now(), Duration::from_nanos(timeout_nanos.max(0) as u64));
+    let (began, timeout) =
+        (std::time::Instant::now(), Duration::from_nanos(timeout_nanos.max(0) as u64));
     while File::open(path).is_ok_and(is_locked) && (timeout_nanos == 0 || began.elapsed() < timeout)
     {
         std::thread::sleep(Duration::from_millis(50));

@@ -119,6 +119,8 @@ fn only_in_full(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
         stages.command("clients", libraries.args(languages.flat_map(|it| ["--without", it])));
     }
+    let mut hostile = Command::new(scenarios::built("examples/hostile"));
+    stages.command("hostile clients", hostile.arg(scenarios::built("detcd")));
     stages.command("fuzz targets", &mut fuzz(root));
     // Its folder says how it is compiled.
     let mut madsim = cargo(&root.join("tests/madsim"));

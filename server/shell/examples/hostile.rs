@@ -1,5 +1,6 @@
 //! What becomes of a server while clients mean no good, and of another client meanwhile: how much
-//! memory the server takes, and how long puts wait.
+//! memory the server takes, and how long puts wait. Fails if the server dies, the other client is
+//! not served, or memory exceeds a bound.
 //!
 //! ```sh
 //! cargo build --release -p detcd-shell --bins
@@ -32,14 +33,24 @@ const SLOW: usize = 200;
 const VALUE_BYTES: usize = 1 << 20;
 const VALUES: usize = 16;
 
+/// Far above what is measured, and below what buffering every slow reader's answer would take.
+const MEMORY_MIB_MAX: u64 = 1536;
+
+const FRAME_BYTES: usize = 16_384;
+
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RESET: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const WINDOW_UPDATE: u8 = 8;
+const CONTINUATION: u8 = 9;
+const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 /// The header fields of a call: `:method: POST`, `:scheme: http`, and two without compression.
 const WATCH: &[u8] = b"\x83\x86\x04\x19/etcdserverpb.Watch/Watch\x0f\x10\x10application/grpc";
+const RANGE: &[u8] = b"\x83\x86\x04\x16/etcdserverpb.KV/Range\x01\x01a\x0f\x10\x10application/grpc";
 
 /// A server that ends with the program.
 struct Server {
@@ -78,7 +89,9 @@ impl Server {
     }
 
     fn connect(&self) -> io::Result<TcpStream> {
-        TcpStream::connect(("127.0.0.1", self.port))
+        let stream = TcpStream::connect(("127.0.0.1", self.port))?;
+        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+        Ok(stream)
     }
 
     /// A connection on which a client has begun to speak HTTP/2.
@@ -114,7 +127,6 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// Puts a value through the JSON gateway; both are base64 already.
 fn put(stream: &mut TcpStream, key: &str, value: &str) -> io::Result<()> {
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
     let body = format!(r#"{{"key":"{key}AAA","value":"{value}"}}"#);
     let length = body.len();
     let head = format!("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
@@ -137,7 +149,7 @@ struct Seen {
 
 /// Lets somebody act for a while, and tells what was seen meanwhile. What `act` returns is held
 /// until the end.
-fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) {
+fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) -> io::Result<()> {
     let seen = Arc::new(Mutex::new(Seen::default()));
     let is_over = Arc::new(AtomicBool::new(false));
     let witness = {
@@ -174,17 +186,23 @@ fn observe<T>(name: &str, server: &Arc<Server>, act: impl FnOnce(Instant) -> T) 
     let (half, most, worst) = (wait(50), wait(99), seen.waits.last().copied().unwrap_or_default());
     println!(
         "{name:<28} {mib:>5} MiB   {count:>5} puts, {failures} failed: median {half:.1?}, \
-         \
          p99 {most:.1?}, max {worst:.1?}"
     );
     thread::sleep(Duration::from_millis(500));
+    let problem = match server.put("a", "") {
+        Err(error) => format!("the server no longer answers: {error}"),
+        Ok(()) if failures > 0 || count == 0 => "another client was not served".to_owned(),
+        Ok(()) if mib > MEMORY_MIB_MAX => format!("memory exceeds {MEMORY_MIB_MAX} MiB"),
+        Ok(()) => return Ok(()),
+    };
+    Err(io::Error::other(format!("{name}: {problem}")))
 }
 
 fn idle(server: &Server) -> Vec<TcpStream> {
     let mut streams: Vec<TcpStream> =
         (0..IDLE).map_while(|_| server.connect_http2().ok()).collect();
     // All are served: each is told the server's settings.
-    let told = streams.iter_mut().filter_map(|stream| stream.read(&mut [0; 9]).ok()).count();
+    let told = streams.iter_mut().map_while(|stream| stream.read(&mut [0; 9]).ok()).count();
     println!("  {told} of {IDLE} connections stand");
     streams
 }
@@ -201,6 +219,73 @@ fn slow_readers(server: &Server) -> Vec<TcpStream> {
         Some(stream)
     };
     (0..SLOW).map_while(reader).collect()
+}
+
+/// The same over gRPC, with windows so large that only the socket holds the server back.
+fn slow_grpc_readers(server: &Server) -> Vec<TcpStream> {
+    let window = (1_u32 << 30).to_be_bytes();
+    let ask = [
+        frame(HEADERS, END_HEADERS, 1, RANGE),
+        frame(WINDOW_UPDATE, 0, 0, &window),
+        frame(WINDOW_UPDATE, 0, 1, &window),
+        frame(DATA, END_STREAM, 1, b"\0\0\0\0\x06\x0a\x01\0\x12\x01\0"),
+    ];
+    let reader = |_| {
+        let mut stream = server.connect_http2().ok()?;
+        stream.write_all(&ask.concat()).ok()?;
+        Some(stream)
+    };
+    let mut streams: Vec<TcpStream> = (0..SLOW).map_while(reader).collect();
+    let last = streams.last_mut().expect("the server accepts connections");
+    last.read_exact(&mut [0; FRAME_BYTES]).expect("a large answer begins");
+    streams
+}
+
+/// Sends a start and then a filler without end, on a new connection whenever it is refused.
+fn endless(end: Instant, connect: impl Fn() -> io::Result<TcpStream>, start: &[u8], filler: &[u8]) {
+    let mut connections = 0;
+    while Instant::now() < end {
+        let Ok(mut stream) = connect() else { continue };
+        connections += 1;
+        let _ = stream.set_write_timeout(Some(Duration::from_secs(1)));
+        let _ = stream.write_all(start);
+        while Instant::now() < end && stream.write_all(filler).is_ok() {}
+    }
+    println!("  connections used: {connections}");
+}
+
+/// Headers and messages that exceed every limit.
+fn oversized(server: &Arc<Server>) -> io::Result<()> {
+    let (http1, http2) = (|| server.connect(), || server.connect_http2());
+    let filler = [b'a'; FRAME_BYTES];
+    let start = b"GET /health HTTP/1.1\r\nHost: a\r\nA: ";
+    observe("huge headers, HTTP/1.1", server, |end| endless(end, http1, start, &filler))?;
+    let start = frame(HEADERS, 0, 1, RANGE);
+    let fields = frame(CONTINUATION, 0, 1, &b"\0\x01a\x04aaaa".repeat(FRAME_BYTES / 8));
+    observe("huge headers, HTTP/2", server, |end| endless(end, http2, &start, &fields))?;
+    let start = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 4000000000\r\n\r\n{\"";
+    observe("oversized requests, JSON", server, |end| endless(end, http1, start, &filler))?;
+    let start =
+        [frame(HEADERS, END_HEADERS, 1, RANGE), frame(DATA, 0, 1, b"\0\xff\0\0\0")].concat();
+    let data = frame(DATA, 0, 1, &filler);
+    observe("oversized requests, gRPC", server, |end| endless(end, http2, &start, &data))
+}
+
+/// Frames of every type with arbitrary flags, streams, lengths and payloads, one per connection.
+fn malformed(server: &Server, end: Instant) {
+    let mut count = 0_u64;
+    while Instant::now() < end {
+        let Ok(mut stream) = server.connect_http2() else { continue };
+        count += 1;
+        let noise = count.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().repeat(2);
+        let payload = &noise[usize::from(noise[3] % 17)..];
+        let bad = frame(noise[0] % 11, noise[1], u32::from(noise[2] % 4), payload);
+        let _ = stream.write_all(&[frame(HEADERS, END_HEADERS, 1, RANGE), bad].concat());
+        // Some frames are legal or only reset the stream, and the connection stays open.
+        let _ = stream.set_read_timeout(Some(Duration::from_millis(5)));
+        let _ = io::copy(&mut stream, &mut io::sink());
+    }
+    println!("  {count} connections");
 }
 
 /// They send a request's head byte by byte.
@@ -230,7 +315,7 @@ fn flood(server: &Server, end: Instant, frames: impl Fn(u32) -> Vec<u8>) {
             }
         }
     }
-    println!("  sent away {connections} times");
+    println!("  connections used: {connections}");
 }
 
 fn main() -> io::Result<()> {
@@ -238,20 +323,22 @@ fn main() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: limit, maximum: limit })?;
     let server = Arc::new(Server::start(&program)?);
-    observe("nobody else", &server, |_| ());
-    observe("idle connections", &server, |_| idle(&server));
+    observe("nobody else", &server, |_| ())?;
+    observe("idle connections", &server, |_| idle(&server))?;
     let value = "YWFh".repeat(VALUE_BYTES / 4);
     (0..VALUES).try_for_each(|number| server.put(&format!("{number:04}c"), &value))?;
-    observe("slow readers", &server, |_| slow_readers(&server));
-    observe("slow writers", &server, |end| slow_writers(&server, end));
-    observe("pings", &server, |end| flood(&server, end, |_| frame(PING, 0, 0, &[0; 8])));
+    observe("slow readers", &server, |_| slow_readers(&server))?;
+    observe("slow gRPC readers", &server, |_| slow_grpc_readers(&server))?;
+    observe("malformed HTTP/2", &server, |end| malformed(&server, end))?;
+    oversized(&server)?;
+    observe("slow writers", &server, |end| slow_writers(&server, end))?;
+    observe("pings", &server, |end| flood(&server, end, |_| frame(PING, 0, 0, &[0; 8])))?;
     observe("resets", &server, |end| {
         flood(&server, end, |number| {
             let stream = number * 2 + 1;
             [frame(HEADERS, END_HEADERS, stream, WATCH), frame(RESET, 0, stream, &[0, 0, 0, 8])]
                 .concat()
         });
-    });
-    observe("nobody else any more", &server, |_| ());
-    Ok(())
+    })?;
+    observe("nobody else any more", &server, |_| ())
 }

@@ -198,6 +198,8 @@ impl Sockets {
     pub fn write(&mut self, node: &mut Node, now: Now) {
         let mut writable = node.take_touched();
         writable.append(&mut self.writable);
+        // Many large answers share a turn, or peers would wait for all of them.
+        let share = (4 * TURN_BYTES / writable.len().max(4)).max(READ_BYTES);
         for number in writable {
             let Some(socket) = self.sockets.get_mut(&number) else { continue };
             if socket.is_lingering {
@@ -222,7 +224,7 @@ impl Sockets {
                         node.wrote(number, written, now);
                         self.dials.succeeded(number);
                         total += written;
-                        if total > TURN_BYTES {
+                        if total > share {
                             self.writable.insert(number);
                             break None;
                         }

@@ -43,6 +43,7 @@ use crate::peer;
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const TEXT: (&str, &str) = ("Content-Type", "text/plain; charset=utf-8");
+const NO_SNIFF: (&str, &str) = ("X-Content-Type-Options", "nosniff");
 
 /// How the messages of a stream are told apart.
 #[derive(Debug)]
@@ -199,7 +200,7 @@ impl HttpConnection {
             let host = head.field("Host").unwrap_or_default();
             let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
             if let Some(text) = refusal {
-                return self.answer(421, &[TEXT], &text);
+                return self.answer(421, &[TEXT, NO_SNIFF], &text);
             }
             if method == "OPTIONS" {
                 return self.answer(200, &[], "");
@@ -225,10 +226,10 @@ impl HttpConnection {
         }
         let is_version = has_methods && path == "/version";
         if figures.is_none() && !is_version && health.is_none() {
-            return self.answer(404, &[TEXT], "404 page not found\n");
+            return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
         }
         if method != "GET" {
-            return self.answer(405, &[TEXT, ("Allow", "GET")], "Method Not Allowed\n");
+            return self.answer(405, &[TEXT, NO_SNIFF, ("Allow", "GET")], "Method Not Allowed\n");
         }
         if let Some(figures) = figures {
             self.exchange = Some(Exchange::MetricsRequest { wanted: figures, is_asked: false });
@@ -239,7 +240,7 @@ impl HttpConnection {
                 self.exchange = Some(Exchange::Version);
                 inputs.push(Input::PeerCall { id: CallId(self.id()), call: PeerCall::Version });
             }
-            Some(Err((status, text))) => self.answer(status, &[TEXT], &text),
+            Some(Err((status, text))) => self.answer(status, &[TEXT, NO_SNIFF], &text),
             Some(Ok(health)) => self.ask_health(health, inputs),
         }
     }
@@ -248,7 +249,9 @@ impl HttpConnection {
         match health.next() {
             None => {
                 let (status, text) = health.told();
-                self.answer(status, &[TEXT], &text);
+                // Only a passing `/health`, which is JSON in spite of its type, may be sniffed.
+                let is_json = status == 200 && text.starts_with('{');
+                self.answer(status, if is_json { &[TEXT] } else { &[TEXT, NO_SNIFF] }, &text);
             }
             Some(request) => {
                 self.sequence += 1;
@@ -335,8 +338,10 @@ impl HttpConnection {
         if std::mem::replace(&mut self.has_begun, true) {
             return;
         }
-        let mut fields = vec![JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
-        fields.extend(cors(self.origin.as_deref()));
+        // A refusal has no gRPC metadata.
+        let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
+        let fields = if status == 200 { &fields[..] } else { &[JSON] };
+        let fields = with_own(fields, self.origin.as_deref(), self.is_last && self.takes_chunks);
         match form {
             Form::Chunks => h1::chunked_response(&mut self.output, status, &fields),
             Form::Lines => h1::endless_response(&mut self.output, status, &fields),
@@ -466,7 +471,7 @@ impl HttpConnection {
                     let text = peer::version(server, cluster, self.settings.grpc.compat);
                     self.answer(200, &[JSON], &text);
                 }
-                _ => self.answer(503, &[TEXT], "Service Unavailable\n"),
+                _ => self.answer(503, &[TEXT, NO_SNIFF], "Service Unavailable\n"),
             }
         }
     }
@@ -540,7 +545,7 @@ impl HttpConnection {
     /// The gateway has nothing here.
     fn lost(&mut self, status: u16, code: Code, text: &'static str) {
         match self.settings.grpc.compat {
-            CompatVersion::V3_5 => self.answer(status, &[TEXT], &format!("{text}\n")),
+            CompatVersion::V3_5 => self.answer(status, &[TEXT, NO_SNIFF], &format!("{text}\n")),
             _ => self.fail(status, &Status::new(code, text)),
         }
     }

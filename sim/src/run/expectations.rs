@@ -27,8 +27,7 @@ impl Runner<'_> {
         let mut concrete = expect.clone();
         match &mut concrete {
             Expect::Exits { targets, code, log, within } => {
-                let places = self.name_targets(targets)?;
-                for place in places {
+                for place in self.name_targets(targets)? {
                     self.expect_exit(place, *code, log.as_deref(), within.unwrap_or(WITHIN))?;
                 }
             }

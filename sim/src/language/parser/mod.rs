@@ -24,7 +24,7 @@ use crate::seed::RandomSource;
 use cursor::{Cursor, Parsed};
 
 /// Words that may follow a member's name, and so cannot be one.
-const RESERVED: [&str; 22] = [
+const RESERVED: [&str; 23] = [
     "clients",
     "never",
     "freeze",

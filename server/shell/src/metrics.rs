@@ -37,12 +37,15 @@ fn metrics() -> String {
         page.one("process_resident_memory_bytes", "gauge", bytes);
     }
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
-        page.one("process_open_fds", "gauge", open.count());
+        let count = open.count();
+        page.one("process_open_fds", "gauge", count);
+        page.described("os_fd_used", "gauge", "Open file descriptors.", count);
     }
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
     if let Some(limit) = limit.and_then(|line| line.split_whitespace().next()) {
         page.one("process_max_fds", "gauge", limit);
+        page.described("os_fd_limit", "gauge", "The limit on file descriptors.", limit);
     }
     if let Some(time) = cpu_time("self") {
         page.one("process_cpu_seconds_total", "counter", time.as_secs_f64());

@@ -178,6 +178,11 @@ impl Server {
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let Applied { answer, lines, consequence } = self.state.apply(command, &by);
+        match &answer {
+            Ok(Some(Response::LeaseGrant(_))) => self.lease_counts.granted += 1,
+            Ok(Some(Response::LeaseRevoke(_))) => self.lease_counts.revoked += 1,
+            _ => {}
+        }
         out.spend(self.state.store.take_units());
         out.extend_lines(lines);
         if let Some(consequence) = consequence {

@@ -61,6 +61,7 @@ impl Server {
         }
         let expired = self.state.lessor.expired(now.monotonic, SCAN_LIMIT);
         out.spend(expired.len() as u64);
+        self.lease_counts.expired += expired.len() as u64;
         let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
         if is_reckless && self.leadership.is_doubtful() {
             self.maintenance.lease_scan.stale.extend(&expired);

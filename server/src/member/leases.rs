@@ -328,7 +328,7 @@ impl Server {
                 self.propose_checkpoint(&[(task.lease, 0)]);
                 self.set_stage(id, Stage::Clearing);
             }
-            Question::Renew => match self.state.lessor.renew(task.lease, now.monotonic) {
+            Question::Renew => match self.renew_counted(task.lease, now.monotonic) {
                 Ok(ttl_seconds) => {
                     self.lease_finish(id, Answer::Renewed(ttl_seconds), now, out);
                 }

@@ -29,6 +29,7 @@ mod lease_expiry;
 mod leases;
 mod logins;
 mod maintenance;
+mod metrics;
 mod observers;
 mod peer_table;
 mod peers;
@@ -124,6 +125,7 @@ struct Server {
     config: Config,
     identity: Identity,
     ids: identity::RequestIds,
+    lease_counts: metrics::LeaseCounts,
 
     // The cluster.
     consensus: consensus::Consensus,

@@ -10,6 +10,8 @@ use crate::time::Monotonic;
 pub(super) struct PeerTable {
     known: BTreeSet<MemberId>,
     active_since: BTreeMap<MemberId, Monotonic>,
+    /// How often each peer was lost, for the metrics.
+    pub disconnects: BTreeMap<MemberId, u64>,
 }
 
 impl PeerTable {
@@ -20,6 +22,7 @@ impl PeerTable {
 
     /// The transport does not talk to somebody any more.
     pub fn remove(&mut self, peer: MemberId) {
+        self.disconnects.remove(&peer);
         self.known.remove(&peer);
         self.lost(peer);
     }
@@ -41,6 +44,9 @@ impl PeerTable {
 
     /// Somebody cannot be reached any more.
     pub fn lost(&mut self, peer: MemberId) {
+        if self.active_since().contains_key(&peer) {
+            *self.disconnects.entry(peer).or_default() += 1;
+        }
         self.active_since.remove(&peer);
     }
 

@@ -31,6 +31,10 @@ pub(super) struct Reads<W> {
     /// Until when a planted defect answers without asking.
     pub leased_until: Wall,
     defect: Planted,
+    /// Answers that came too late, and rounds that timed out.
+    pub slow: u64,
+    /// Rounds that a change of leader ended.
+    pub failed: u64,
 }
 
 #[derive(Debug)]
@@ -63,7 +67,16 @@ impl<W> Reads<W> {
     pub(super) fn new(request_timeout: Duration, defect: Planted) -> Reads<W> {
         let leased_until = Wall::default();
         let waiting = Batch::new();
-        Reads { request_timeout, next: 0, waiting, round: None, leased_until, defect }
+        Reads {
+            request_timeout,
+            next: 0,
+            waiting,
+            round: None,
+            leased_until,
+            defect,
+            slow: 0,
+            failed: 0,
+        }
     }
 
     /// Adds a reader to the next round. The reader's number is what it can be forgotten by.
@@ -117,6 +130,7 @@ impl<W> Reads<W> {
                 round.confirmed.get_or_insert(index);
             }
             _ => {
+                self.slow += 1;
                 out.push(Output::LogLine(LogLine::new(
                     Level::Warn,
                     "ignored out-of-date read index response; local node read indexes queueing up \
@@ -158,6 +172,10 @@ impl<W> Reads<W> {
             return Vec::new();
         }
         let round = self.round.take().expect("checked above");
+        match error {
+            ApiError::Timeout => self.slow += 1,
+            _ => self.failed += 1,
+        }
         let mut actions = vec![ReadAction::Fail(round.batch, error)];
         actions.extend(self.start(now));
         actions

@@ -290,6 +290,7 @@ impl Server {
                 self.reply(id, result, out);
             }
             ReadWaiter::Range(id, _, range) => {
+                self.state.store.counts.add_range();
                 self.start_work(WorkWaiter::Client(id), Job::Range(range), out);
             }
             ReadWaiter::Txn(id, _, txn) => {

@@ -21,6 +21,7 @@ use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange};
 use super::leadership::Leadership;
 use super::logins::{Login, Logins};
 use super::maintenance::Maintenance;
+use super::metrics::LeaseCounts;
 use super::peer_table::PeerTable;
 use super::pending_requests::{WaitReason, Waiting};
 use super::persistence::DatabaseQueue;
@@ -226,6 +227,7 @@ impl Server {
             leadership: Leadership::new(now.monotonic),
             ending: Shutdown::default(),
             pace: Pace::default(),
+            lease_counts: LeaseCounts::default(),
             config,
         };
         if let Some(recovered) = recovered {

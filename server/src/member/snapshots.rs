@@ -401,6 +401,7 @@ impl Server {
             out.push(Output::LogLine(line));
         }
         let before = std::mem::replace(&mut self.state, recovered.state);
+        self.state.store.counts = before.store.counts.clone();
         self.state.note_rows();
         if let Some(version) = self.state.membership.cluster_version()
             && let Err(stop) = check_downgrade(self.config.compat, version)

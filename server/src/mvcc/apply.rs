@@ -88,6 +88,9 @@ impl Store {
     pub fn delete_leased(&mut self, keys: &[Bytes]) {
         let execution = self.begin();
         self.spend(keys.len() as u64);
+        let before = self.counts.operations();
+        self.counts.deletes += keys.len() as u64;
+        self.counts.end_txn(before);
         for key in keys {
             if self.is_live(key) {
                 self.record(execution, key, None);
@@ -112,7 +115,9 @@ impl Store {
         path.rewind();
         let size = request.compare.len() + request.success.len() + request.failure.len();
         let execution = Execution { shares_values: size <= SHARED_TXN_SIZE_MAX, ..execution };
+        let before = self.counts.operations();
         let response = self.execute_txn(request, &mut path, lessor, execution);
+        self.counts.end_txn(before);
         Ok(pb::TxnResponse { header: self.state.header(), ..response })
     }
 
@@ -160,6 +165,7 @@ impl Store {
             return self.reread(&before, execution);
         }
         let mut units = 0;
+        self.counts.add_range();
         let response = range::range(&self.state, request, &mut units);
         self.spend(units);
         response.expect("ranges are checked before the transaction executes")
@@ -171,6 +177,7 @@ impl Store {
         lessor: &mut Lessor,
         execution: Execution,
     ) -> pb::PutResponse {
+        self.counts.puts += 1;
         let wants_previous = request.prev_kv && execution.is_answered;
         let needs_previous = wants_previous || request.ignore_value || request.ignore_lease;
         let previous =
@@ -205,6 +212,7 @@ impl Store {
         lessor: &mut Lessor,
         execution: Execution,
     ) -> pb::DeleteRangeResponse {
+        self.counts.deletes += 1;
         let mut response = pb::DeleteRangeResponse::default();
         for key in self.live_keys(KeyRange::new(&request.key, &request.range_end)) {
             if request.prev_kv && execution.is_answered {
@@ -269,6 +277,8 @@ impl Store {
         let newest = history.as_deref().map(History::newest);
         let change = make(newest);
         let replaced = newest.filter(|newest| !newest.is_delete()).map_or(0, Change::digest);
+        self.live_count += u64::from(!change.is_delete());
+        self.live_count -= u64::from(newest.is_some_and(|newest| !newest.is_delete()));
         match history {
             Some(history) => history.push(change.clone()),
             None => self.state.keys.insert(History::new(change.clone())),

@@ -9,6 +9,7 @@
 mod apply;
 mod change;
 mod compaction;
+mod counts;
 mod footprint;
 mod hash;
 mod history;

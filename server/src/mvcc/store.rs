@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::change::Change;
 use super::compaction::Compaction;
+use super::counts::StoreCounts;
 use super::footprint::Footprint;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
@@ -36,6 +37,9 @@ pub struct Store {
     pub(super) footprint: Footprint,
     pub(super) written: WrittenLog,
     units: Cell<u64>,
+    /// How many keys exist now.
+    pub(crate) live_count: u64,
+    pub(crate) counts: StoreCounts,
 }
 
 impl Default for Store {
@@ -57,6 +61,8 @@ impl Store {
             footprint: Footprint::default(),
             written: WrittenLog::default(),
             units: Cell::new(0),
+            live_count: 0,
+            counts: StoreCounts::default(),
         }
     }
 
@@ -90,6 +96,7 @@ impl Store {
     /// Answers a range request from the current state; the header has only the revision.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
         let mut units = 0;
+        self.counts.add_range();
         let response = range::range(&self.state, request, &mut units);
         self.spend(units);
         response
@@ -99,6 +106,11 @@ impl Store {
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         let mut units = 0;
         let response = txn::read(&self.state, request, &mut units);
+        if let Ok(response) = &response {
+            let before = self.counts.operations();
+            self.counts.add_ranges_of(response);
+            self.counts.end_txn(before);
+        }
         self.spend(units);
         response
     }
@@ -138,6 +150,7 @@ impl Store {
             let written = &mut self.written;
             let mut forget = |change: &Change| {
                 footprint.remove(change);
+                self.counts.compacted += 1;
                 written.add(|| Written::Removed(change.revision(), change.is_delete()));
             };
             let (visited, is_done) = compaction.advance(&mut self.state, left, defect, &mut forget);

@@ -13,6 +13,7 @@ use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
 use crate::http::{Access, Bridge, HttpConnection};
 use crate::ids;
+use crate::tally::Tally;
 
 /// What waits for a client that does not read, before nothing more is heard of it.
 pub(crate) const OUTPUT_MAX: usize = 1 << 20;
@@ -134,6 +135,15 @@ impl ClientConnection {
             }
             Speaks::Http(http) => http.counts.take(),
             Speaks::Unknown(_) | Speaks::InVain(_) => Default::default(),
+        }
+    }
+
+    /// Its counters, once its protocol is known.
+    pub(crate) fn tally(&mut self) -> Option<&mut Tally> {
+        match &mut self.speaks {
+            Speaks::Grpc(grpc) => Some(&mut grpc.tally),
+            Speaks::Http(http) => Some(&mut http.counts.tally),
+            Speaks::Unknown(_) | Speaks::InVain(_) => None,
         }
     }
 

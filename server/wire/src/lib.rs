@@ -9,5 +9,6 @@ mod http;
 pub mod ids;
 pub mod node;
 pub mod peer;
+mod tally;
 #[cfg(feature = "tls")]
 pub mod tls;

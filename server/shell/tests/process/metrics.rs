@@ -44,9 +44,12 @@ fn page(member: &Member) -> String {
 
 /// The types and series on a page, without values and without who is who.
 fn shapes(page: &str) -> BTreeSet<String> {
-    let varying = r#"(To|From|server_id|server_version)="[^"]*"| [-+.e\d]+$"#;
+    let varying = r#"(To|From|Local|Remote|server_id|server_version)="[^"]*"| [-+.e\d]+$"#;
     let varying = Regex::new(varying).expect("it is one");
-    page.lines().map(|line| varying.replace_all(line, "$1").into_owned()).collect()
+    page.lines()
+        .filter(|line| !line.starts_with("# HELP"))
+        .map(|line| varying.replace_all(line, "$1").into_owned())
+        .collect()
 }
 
 #[test]
@@ -63,10 +66,15 @@ fn figures_are_named_as_those_of_etcd() {
             client.call(&format!(r#"/etcdserverpb.{method} {{"key":"YQ=="}}"#));
         }
         client.call("/etcdserverpb.Lease/LeaseKeepAlive {}");
+        member.get("/readyz");
         client.converse("begin health /grpc.health.v1.Health/Watch {}");
         client.converse("finish health");
         client.converse("hear health 1");
         member.wait_until(|member| page(member).contains("round_trip_time_seconds_bucket"));
+    }
+    let alarm = r#"/etcdserverpb.Maintenance/Alarm {"action":1,"memberID":"1","alarm":1}"#;
+    for member in &members[..2] {
+        Client::connect(member.client_port).call(alarm);
     }
     members[2].kill();
     let failed = Regex::new(r"peer_sent_failures_total\S+ [1-9]").expect("it is one");
@@ -81,6 +89,79 @@ fn figures_are_named_as_those_of_etcd() {
     for name in ASKED_FOR {
         assert!(ours.iter().any(|line| line.split('{').next() == Some(name)), "{name} is missing");
     }
+    let differences = include_str!("../conformance/differences");
+    for name in include_str!("../conformance/metrics").lines().skip(1) {
+        let is_in = |page: &BTreeSet<String>| {
+            page.iter().any(|line| line.starts_with(&format!("# TYPE {name} ")))
+        };
+        let is_listed = differences.contains(&format!("\nmetric {name} => "));
+        let is_newer = peers::minor() == "3.5" && !is_in(&theirs);
+        assert!(is_in(&ours) != is_listed || is_newer, "{name} must be either served or listed");
+    }
+}
+
+fn ranges(member: &Member) -> u64 {
+    let page = page(member);
+    let count = page.lines().find_map(|line| line.strip_prefix("etcd_mvcc_range_total "));
+    count.expect("it is served").parse().expect("a number")
+}
+
+/// Series whose values depend on nothing but the requests.
+const COMPARED: &str = concat!(
+    "^(etcd_mvcc_(put|delete|txn)_total|etcd_cluster_version|etcd_server_(health|feature)",
+    "|etcd_debugging_mvcc_(keys|events|compact_rev|db_compaction_keys)|etcd_disk_defrag",
+    "|etcd_debugging_(server_)?lease_(granted|renewed|revoked|expired)",
+    r"|\w+_(defrag|hash)_duration_seconds_count|grpc_server_msg_.*etcdserverpb)",
+);
+
+#[test]
+fn counters_equal_those_of_etcd_after_the_same_requests() {
+    let Some(etcd) = peers::etcd("counters_equal_those_of_etcd") else { return };
+    let compared = Regex::new(COMPARED).expect("it is one");
+    // Since 3.6 etcd lists the groups of gates, and counts a stream's end as a message.
+    let skipped = Regex::new("AllAlpha|AllBeta|msg_received.*LeaseKeepAlive").expect("it is one");
+    let [theirs, ours] = [etcd, detcd()].map(|program| {
+        let scratch = Scratch::new("counters");
+        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_ready();
+        let mut watcher = Client::connect(member.client_port);
+        watcher.converse(r#"begin w /etcdserverpb.Watch/Watch {"create_request":{"key":"YQ=="}}"#);
+        watcher.converse("hear w 1");
+        let client = Client::connect(member.client_port);
+        for call in [
+            r#"Lease/LeaseGrant {"ID":"1","TTL":"60"}"#,
+            r#"Lease/LeaseGrant {"ID":"2","TTL":"1"}"#,
+            r#"Lease/LeaseKeepAlive {"ID":"1"}"#,
+            r#"KV/Put {"key":"YQ=="}"#,
+            r#"KV/Put {"key":"YQ=="}"#,
+            r#"KV/Put {"key":"Yg==","lease":"1"}"#,
+            r#"KV/Txn {"success":[{"request_put":{"key":"Yw=="}},{"request_put":{"key":"ZA=="}}]}"#,
+            r#"KV/DeleteRange {"key":"Yw=="}"#,
+            r#"Lease/LeaseRevoke {"ID":"1"}"#,
+            r#"KV/Compact {"revision":"4","physical":true}"#,
+            "Maintenance/Hash {}",
+            "Maintenance/Defragment {}",
+        ] {
+            client.call(&format!("/etcdserverpb.{call}"));
+        }
+        // Counted apart, because etcd also reads for itself.
+        let before = ranges(&member);
+        client.call(r#"/etcdserverpb.KV/Range {"key":"YQ=="}"#);
+        client.call(r#"/etcdserverpb.KV/Range {"key":"YQ==","range_end":"eg=="}"#);
+        assert_eq!(ranges(&member) - before, 2, "{program:?}");
+        watcher.converse("hear w 2");
+        for path in ["/health", "/livez", "/readyz"] {
+            member.get(path);
+        }
+        member.wait_until(|member| page(member).contains("lease_revoked_total 2"));
+        let page = page(&member);
+        page.lines()
+            .filter(|line| compared.is_match(line) && !skipped.is_match(line))
+            .map(str::to_owned)
+            .collect::<BTreeSet<_>>()
+    });
+    assert!(ours.contains("etcd_mvcc_put_total 5"), "{ours:#?}");
+    assert!(theirs == ours, "etcd {:#?}\ndetcd {:#?}", &theirs - &ours, &ours - &theirs);
 }
 
 #[test]

@@ -41,6 +41,16 @@ pub(super) fn gate_replacing(flag: &str) -> Option<&'static str> {
     GATES.iter().find(|gate| gate.forerunner == flag).map(|gate| gate.name)
 }
 
+impl crate::config::Config {
+    /// The feature gates of its version: name, stage, and whether it is on.
+    pub fn feature_gates(&self) -> impl Iterator<Item = (&str, &str, bool)> {
+        GATES.iter().filter(|gate| gate.first <= self.compat).map(|gate| {
+            let stage = if gate.is_alpha { "ALPHA" } else { "BETA" };
+            (gate.name, stage, gate.default != self.flags.switched.contains(&gate.name))
+        })
+    }
+}
+
 /// Which features are on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Features {

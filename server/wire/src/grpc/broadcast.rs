@@ -57,6 +57,11 @@ pub struct SharedResponses {
 }
 
 impl SharedResponses {
+    /// How many responses each recipient gets.
+    pub(super) fn count(&self) -> u64 {
+        self.all.len() as u64
+    }
+
     /// The responses and their lengths, for a recipient that needs them as JSON or compressed.
     pub fn items(&self, watch_id: i64) -> impl Iterator<Item = (StreamItem, u64)> {
         self.all.iter().map(move |(response, _)| {

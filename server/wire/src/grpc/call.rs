@@ -42,6 +42,8 @@ pub(super) struct Call {
     /// The type of the answer.
     pub kind: Cow<'static, str>,
     messages: Messages,
+    /// Messages of the client that are not yet counted in the metrics.
+    pub received: u64,
     /// The member knows of it.
     pub is_asked: bool,
     /// The client compresses, and is answered alike.
@@ -86,6 +88,7 @@ impl Call {
             traced: None,
             kind: answer_type(head),
             messages: Messages::default(),
+            received: 0,
             is_asked: false,
             compresses,
             has_begun: false,
@@ -138,6 +141,7 @@ impl Call {
                     None => break,
                 },
             };
+            self.received += 1;
             if let Method::HealthCheck | Method::HealthWatch = self.method {
                 // Who asks again is not heard.
                 if std::mem::replace(&mut self.is_asked, true) {

@@ -46,6 +46,7 @@ pub use crate::h2::Fields;
 use crate::h2::{self, ErrorCode, Event, Head, Limits};
 use crate::http::Bridge;
 use crate::ids;
+use crate::tally::Tally;
 
 /// What a request may have beyond the largest that is proposed.
 const OVERHEAD_BYTES: usize = 512 * 1024;
@@ -119,6 +120,7 @@ pub struct GrpcConnection {
     /// Calls that began, and those that ended, since somebody took them.
     pub started: Vec<&'static str>,
     pub handled: Vec<Handled>,
+    pub(crate) tally: Tally,
     /// What traces tell of those that ended.
     pub traced: Vec<(Handled, Traced)>,
 }
@@ -141,6 +143,7 @@ impl GrpcConnection {
             silence: KeepAliveState::New,
             started: Vec::new(),
             handled: Vec::new(),
+            tally: Tally::default(),
             traced: Vec::new(),
         }
     }
@@ -176,7 +179,13 @@ impl GrpcConnection {
         self.http.resume(&mut events);
         if let Some(bridge) = self.bridge.as_mut().filter(|bridge| !bridge.is_empty()) {
             bridge.flush(&mut self.http, &mut events, inputs);
-            bridge.sweep(|id| self.http.is_open(id), &mut self.started, &mut self.handled, inputs);
+            bridge.sweep(
+                |id| self.http.is_open(id),
+                &mut self.started,
+                &mut self.handled,
+                &mut self.tally,
+                inputs,
+            );
         }
         self.handle(&mut events, now_ns, inputs);
         self.events = events;
@@ -185,7 +194,7 @@ impl GrpcConnection {
     /// The socket is gone: nobody waits for anything.
     pub fn close(&mut self, inputs: &mut Vec<Input>) {
         if let Some(bridge) = &mut self.bridge {
-            bridge.sweep(|_| false, &mut self.started, &mut self.handled, inputs);
+            bridge.sweep(|_| false, &mut self.started, &mut self.handled, &mut self.tally, inputs);
         }
         while let Some((stream, call)) = self.calls.pop() {
             self.ended(&call, Code::Cancelled);
@@ -331,6 +340,7 @@ impl GrpcConnection {
         let Some(call) = self.calls.get_mut(stream) else { return };
         let before = call.unfinished();
         let mut taken = call.take(data, is_last, id, max_bytes, inputs);
+        self.tally.of(call.method.path()).received += std::mem::take(&mut call.received);
         let unfinished = call.unfinished();
         self.calls.unfinished = self.calls.unfinished + unfinished - before;
         if self.calls.unfinished > self.kept_max() {
@@ -342,6 +352,7 @@ impl GrpcConnection {
             Ok(Taken::All) => self.say_goodbye(stream, inputs),
             Ok(Taken::Health { answer, is_last }) => {
                 let Some(mut call) = self.calls.remove(stream) else { return };
+                self.tally.of(call.method.path()).sent += 1;
                 self.send(stream, call.begin_answer(), answer.into());
                 match is_last {
                     true => self.end(stream, &call, Status::OK),
@@ -378,6 +389,7 @@ impl GrpcConnection {
                 self.end(stream, &call, Status::new(Code::Unavailable, text));
             }
             Ok(response) => {
+                self.tally.of(call.method.path()).sent += 1;
                 let answer = methods::answer(response, call.compresses);
                 self.send(stream, call.begin_answer(), answer);
                 self.end(stream, &call, Status::OK);
@@ -392,6 +404,7 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
+        self.tally.of(call.method.path()).sent += 1;
         let message = methods::item(item, call.compresses);
         call.owes(message.len() as u64, bytes);
         let (fields, is_done) = (call.begin_answer(), call.answered());
@@ -415,6 +428,7 @@ impl GrpcConnection {
                 .items(to.watch_id)
                 .for_each(|(item, bytes)| self.item(to.stream, &item, bytes, inputs));
         };
+        self.tally.of(call.method.path()).sent += shared.count();
         let parts = shared.messages(to.watch_id);
         call.owes(parts.iter().map(|part| part.len() as u64).sum(), to.bytes);
         (self.pinged_ns, self.strikes) = (None, 0);

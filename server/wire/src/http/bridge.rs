@@ -11,6 +11,7 @@ use crate::client::{ClientSettings, PortRole};
 use crate::grpc::Handled;
 use crate::h1::{HEAD_MAX, Head, Malformed, Message, Reader, Start};
 use crate::h2::{self, ErrorCode, Event};
+use crate::tally::Tally;
 
 /// Requests at a time: each may hold a body, and all are visited whenever the socket has room.
 const PAGES_MAX: usize = 250;
@@ -184,11 +185,12 @@ impl Bridge {
     }
 
     /// Drops the requests whose streams have ended, and collects the calls of all.
-    pub fn sweep(
+    pub(crate) fn sweep(
         &mut self,
         is_open: impl Fn(u32) -> bool,
         started: &mut Vec<&'static str>,
         handled: &mut Vec<Handled>,
+        tally: &mut Tally,
         inputs: &mut Vec<Input>,
     ) {
         self.pages.retain(|stream, page| {
@@ -198,6 +200,7 @@ impl Bridge {
             let calls = page.http.counts.take();
             started.extend(calls.0);
             handled.extend(calls.1);
+            tally.add(&std::mem::take(&mut page.http.counts.tally));
             is_open(*stream)
         });
     }

@@ -3,6 +3,7 @@
 use detcd::api::Code;
 
 use crate::grpc::Handled;
+use crate::tally::Tally;
 
 /// The calls of a connection, for the metrics.
 #[derive(Debug, Default)]
@@ -10,12 +11,25 @@ pub struct CallCounts {
     open: Option<&'static str>,
     started: Vec<&'static str>,
     handled: Vec<Handled>,
+    pub(crate) tally: Tally,
 }
 
 impl CallCounts {
     pub(super) fn start(&mut self, method: &'static str) {
         self.open = Some(method);
         self.started.push(method);
+    }
+
+    pub(super) fn received(&mut self) {
+        if let Some(method) = self.open {
+            self.tally.of(method).received += 1;
+        }
+    }
+
+    pub(super) fn sent(&mut self) {
+        if let Some(method) = self.open {
+            self.tally.of(method).sent += 1;
+        }
     }
 
     /// Ends the open call, if there is one.

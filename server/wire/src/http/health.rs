@@ -3,6 +3,8 @@
 use detcd::api::{CallError, Request, Response};
 use detcd::proto::etcdserverpb as pb;
 
+use crate::tally::Checked;
+
 /// Which question is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -146,6 +148,17 @@ impl Health {
             (true, false) => (200, "ok\n".to_owned()),
             (false, _) => (503, lines + "\n"),
         }
+    }
+
+    /// What the metrics count of a question that was answered with `status`.
+    pub fn results(&self, status: u16) -> Vec<Checked> {
+        let endpoint = match self.kind {
+            Kind::Health => return vec![("health", "", status == 200)],
+            Kind::Live => "livez",
+            Kind::Ready => "readyz",
+        };
+        let wanted = checks(self.kind).iter().filter(|check| self.is_wanted(check));
+        wanted.map(|check| (endpoint, *check, self.check(check).is_ok())).collect()
     }
 
     fn check(&self, name: &str) -> Result<(), String> {

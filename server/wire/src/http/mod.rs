@@ -249,6 +249,7 @@ impl HttpConnection {
         match health.next() {
             None => {
                 let (status, text) = health.told();
+                self.counts.tally.checks.extend(health.results(status));
                 // Only a passing `/health`, which is JSON in spite of its type, may be sniffed.
                 let is_json = status == 200 && text.starts_with('{');
                 self.answer(status, if is_json { &[TEXT] } else { &[TEXT, NO_SNIFF] }, &text);
@@ -305,6 +306,7 @@ impl HttpConnection {
         self.counts.start(gateway.method);
         match method {
             Method::Unary(unary) => {
+                self.counts.received();
                 let message = messages.into_iter().next().unwrap_or_default();
                 let request = Box::new((unary.decode)(message).expect("it was encoded here"));
                 inputs.push(Input::Request { id: RequestId(self.id()), request, options });
@@ -349,11 +351,12 @@ impl HttpConnection {
         }
     }
 
-    fn pass_on(&self, method: &Streaming, messages: Vec<Bytes>, inputs: &mut Vec<Input>) {
+    fn pass_on(&mut self, method: &Streaming, messages: Vec<Bytes>, inputs: &mut Vec<Input>) {
         let id = StreamId(self.id());
         for message in messages {
             let message = Box::new((method.decode)(message).expect("it was encoded here"));
             inputs.push(Input::StreamMessage { id, message });
+            self.counts.received();
         }
     }
 
@@ -436,6 +439,7 @@ impl HttpConnection {
     }
 
     fn call_answered(&mut self, gateway: &Gateway, response: &Response) {
+        self.counts.sent();
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
         if let Response::Range(range) = response
@@ -486,6 +490,7 @@ impl HttpConnection {
         // A body that holds questions has ended with them; a client that watches waits for more.
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.sent += bytes;
+        self.counts.sent();
         self.write_message(&text);
         self.unanswered = self.unanswered.saturating_sub(1);
         if is_finite && self.unanswered == 0 {

@@ -165,7 +165,13 @@ impl Clients {
             client.close(inputs);
             let address = self.addresses.remove(&number);
             note_calls(&mut client, address, now_ns, metrics, &mut self.traced);
+            metrics.collect(client.tally());
         }
+    }
+
+    /// Moves what the connections have counted into the metrics.
+    pub fn collect(&mut self, metrics: &mut Metrics) {
+        self.clients.values_mut().for_each(|client| metrics.collect(client.tally()));
     }
 
     /// The figures that a client waits for, once.
@@ -255,6 +261,9 @@ fn note_calls(
     metrics: &mut Metrics,
     traces: &mut Vec<EndedCall>,
 ) {
+    if let Some(tally) = client.tally() {
+        metrics.take_checks(tally);
+    }
     let (started, handled) = client.take_calls();
     // The calls of a turn are mostly alike, and the counters are many.
     started.chunk_by(PartialEq::eq).for_each(|run| metrics.started(run[0], run.len()));

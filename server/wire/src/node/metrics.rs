@@ -1,5 +1,5 @@
 //! Figures of the process in Prometheus' text form, under etcd's names (contract-api.md, section
-//! 8.5): those that its dashboards and alerts rest on.
+//! 8.5).
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -7,12 +7,15 @@ use std::time::Duration;
 
 use detcd::api::Code;
 use detcd::config::{CompatVersion, Config};
+use detcd::driver::disk::{DatabaseDone, LogDone};
 use detcd::id::MemberId;
 use detcd::member::Member;
-use detcd::member::io::Role;
+use detcd::member::io::{Output, Role, StreamItem};
+use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::Monotonic;
 
 use crate::grpc::{Handled, method_paths};
+use crate::tally::{Checked, Tally};
 
 /// The limits that Prometheus' libraries take when nothing is said.
 const USUAL_LIMITS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
@@ -68,9 +71,9 @@ pub struct Metrics {
     /// How long they took, by method, where they are timed.
     handling: BTreeMap<&'static str, Histogram>,
     /// The log was written and synced.
-    pub wal_fsync: Histogram,
+    wal_fsync: Histogram,
     /// The database was.
-    pub commit: Histogram,
+    commit: Histogram,
     /// Bytes from clients.
     pub received_bytes: u64,
     /// Bytes to them.
@@ -79,6 +82,17 @@ pub struct Metrics {
     leader_changes: u64,
     /// Requests that the cluster did not get done in time.
     pub failed_proposals: u64,
+    messages: Tally,
+    /// Events sent to watchers.
+    events: u64,
+    checks: BTreeMap<Checked, u64>,
+    /// The last result of each check, by endpoint and name.
+    last_checks: BTreeMap<(&'static str, &'static str), bool>,
+    /// Defragmentations that are queued or running.
+    defrags: Vec<DatabaseTaskId>,
+    defrag: Histogram,
+    hash: Histogram,
+    snapshot_save: Histogram,
 }
 
 /// What passed between two members.
@@ -115,13 +129,70 @@ impl Metrics {
     /// Series begin at zero, or a rate would miss the first call. As in etcd, those of locks and
     /// elections do not.
     pub fn new(compat: CompatVersion) -> Metrics {
-        let mut metrics = Metrics::default();
+        let mut metrics = Metrics {
+            defrag: Histogram::new(Duration::from_millis(100), 13),
+            hash: Histogram::new(Duration::from_millis(10), 15),
+            ..Metrics::default()
+        };
         for path in method_paths(compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
+            metrics.messages.of(path);
             metrics.calls.extend(CODES.map(|(code, _)| ((path, code), 0)));
             metrics.handling.insert(path, Histogram::of_calls());
         }
         metrics
+    }
+
+    /// Takes all that a connection has counted.
+    pub(super) fn collect(&mut self, tally: Option<&mut Tally>) {
+        let Some(tally) = tally else { return };
+        self.take_checks(tally);
+        self.messages.add(&std::mem::take(tally));
+    }
+
+    /// Takes the results of its health checks.
+    pub(super) fn take_checks(&mut self, tally: &mut Tally) {
+        for checked @ (endpoint, name, has_passed) in tally.checks.drain(..) {
+            *self.checks.entry(checked).or_default() += 1;
+            self.last_checks.insert((endpoint, name), has_passed);
+        }
+    }
+
+    /// Counts an output of the member.
+    pub fn observe(&mut self, output: &Output) {
+        match output {
+            Output::StreamItem { item, .. } => self.events += event_count(item),
+            Output::Broadcast(all) => {
+                self.events += (all.response.events.len() * all.recipients.len()) as u64;
+            }
+            Output::DatabaseTask { id, task: DatabaseTask::Defragment } => self.defrags.push(*id),
+            _ => {}
+        }
+    }
+
+    /// A job of the log's worker took so long.
+    pub fn log_done(&mut self, done: &LogDone, took: Duration) {
+        match done {
+            LogDone::Written { .. } => self.wal_fsync.add(took),
+            LogDone::Saved(_) => self.snapshot_save.add(took),
+            LogDone::Purged => {}
+        }
+    }
+
+    /// A job of the database's worker took so long.
+    pub fn database_done(&mut self, done: &DatabaseDone, took: Duration) {
+        match done {
+            DatabaseDone::Committed(_) => self.commit.add(took),
+            DatabaseDone::Answered(id, answer) => {
+                self.defrags.retain(|other| other != id);
+                match answer {
+                    DatabaseAnswer::Defragmented(_) => self.defrag.add(took),
+                    DatabaseAnswer::Hash(_) => self.hash.add(took),
+                    DatabaseAnswer::Failed(_) => {}
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Calls began.
@@ -165,6 +236,9 @@ impl Metrics {
         page.one("etcd_network_client_grpc_received_bytes_total", "counter", self.received_bytes);
         page.one("etcd_network_client_grpc_sent_bytes_total", "counter", self.sent_bytes);
         self.calls(&mut page);
+        self.storage(&mut page, member);
+        self.health(&mut page);
+        cluster(&mut page, member, config);
         if config.flags.text("metrics") == "extensive" {
             let name = "grpc_server_handling_seconds";
             page.about(name, "histogram");
@@ -212,7 +286,60 @@ impl Metrics {
         page.line("etcd_server_id", &[("server_id", &id)], 1);
     }
 
+    fn storage(&self, page: &mut Page, member: &Member) {
+        for (kind, samples) in [("counter", member.counters()), ("gauge", member.gauges())] {
+            for (name, help, value) in samples {
+                page.described(name, kind, help, value);
+            }
+        }
+        let name = "etcd_debugging_mvcc_compact_revision";
+        page.described(name, "gauge", "The last compaction's revision.", member.compact_revision());
+        let name = "etcd_debugging_mvcc_events_total";
+        page.described(name, "counter", "Events sent to watchers.", self.events);
+        let is_busy = u8::from(!self.defrags.is_empty());
+        page.described("etcd_disk_defrag_inflight", "gauge", "1 while defragmenting.", is_busy);
+        for (name, help, histogram) in [
+            ("etcd_disk_backend_defrag_duration_seconds", "Time to defragment.", &self.defrag),
+            ("etcd_mvcc_hash_duration_seconds", "Time to hash the database.", &self.hash),
+            ("etcd_snap_fsync_duration_seconds", "Time to save a snapshot.", &self.snapshot_save),
+        ] {
+            page.family(name, "histogram", help);
+            page.distribution(name, &[], histogram);
+        }
+    }
+
+    fn health(&self, page: &mut Page) {
+        for (name, help, has_passed) in [
+            ("etcd_server_health_success", "Requests for /health that passed.", true),
+            ("etcd_server_health_failures", "Requests for /health that failed.", false),
+        ] {
+            let count = self.checks.get(&("health", "", has_passed)).unwrap_or(&0);
+            page.described(name, "counter", help, count);
+        }
+        let last = self.last_checks.iter().filter(|(key, _)| key.0 != "health");
+        let rows = last.map(|(&(endpoint, check), &is_ok)| ([check, endpoint], u64::from(is_ok)));
+        let help = "1 if the check passed when it last ran.";
+        page.table("etcd_server_healthcheck", "gauge", help, ["name", "type"], rows);
+        let all = self.checks.iter().filter(|(key, _)| key.0 != "health");
+        let rows = all.map(|(&(endpoint, check, is_ok), &count)| {
+            ([check, if is_ok { "success" } else { "error" }, endpoint], count)
+        });
+        let (help, labels) = ("Checks run, by result.", ["name", "status", "type"]);
+        page.table("etcd_server_healthchecks_total", "counter", help, labels, rows);
+    }
+
     fn calls(&self, page: &mut Page) {
+        let (received, sent) =
+            (self.messages.by_path(|it| it.received), self.messages.by_path(|it| it.sent));
+        for (name, help, counts) in [
+            ("grpc_server_msg_received_total", "Messages from clients.", received),
+            ("grpc_server_msg_sent_total", "Messages to clients.", sent),
+        ] {
+            page.family(name, "counter", help);
+            for (path, count) in counts {
+                page.line(name, &method_labels(path), count);
+            }
+        }
         let name = "grpc_server_started_total";
         page.about(name, "counter");
         for (path, count) in &self.started {
@@ -225,6 +352,33 @@ impl Metrics {
                 [&[("grpc_code", CODES[*code as usize].1)], &method_labels(path)[..]].concat();
             page.line(name, &labels, count);
         }
+    }
+}
+
+fn event_count(item: &StreamItem) -> u64 {
+    if let StreamItem::Watch(response) = item { response.events.len() as u64 } else { 0 }
+}
+
+fn cluster(page: &mut Page, member: &Member, config: &Config) {
+    let Some(own) = member.id() else { return };
+    let rows = member.cluster_version().map(|version| ([version.short()], 1));
+    page.table("etcd_cluster_version", "gauge", "The agreed version.", ["cluster_version"], rows);
+    let rows = config.feature_gates().map(|(name, stage, is_on)| ([name, stage], u64::from(is_on)));
+    page.table("etcd_server_feature_enabled", "gauge", "1 if it is on.", ["name", "stage"], rows);
+    let rows =
+        member.alarms().into_iter().filter(|_| config.compat >= CompatVersion::V3_6).map(|alarm| {
+            ([alarm.alarm().as_str_name().to_owned(), MemberId(alarm.member_id).to_string()], 1)
+        });
+    let labels = ["alarm_type", "server_id"];
+    page.table("etcd_debugging_server_alarms", "gauge", "Active alarms.", labels, rows);
+    let (peers, labels) = (member.peer_activity(), ["Local", "Remote"]);
+    let rows = peers.iter().map(|&(id, is_active, _)| ([own, id], u64::from(is_active)));
+    page.table("etcd_network_active_peers", "gauge", "1 while connected.", labels, rows);
+    let rows = peers.iter().map(|&(id, _, lost)| ([own, id], lost));
+    page.table("etcd_network_disconnected_peers_total", "counter", "Times lost.", labels, rows);
+    if config.compat >= CompatVersion::V3_6 {
+        let rows = member.members().into_iter().map(|info| ([own, info.id], 1));
+        page.table("etcd_network_known_peers", "gauge", "The cluster's members.", labels, rows);
     }
 }
 
@@ -272,6 +426,36 @@ impl Page {
         let labels =
             if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
         writeln!(self.0, "{name}{labels} {value}").expect("a string grows");
+    }
+
+    fn family(&mut self, name: &str, kind: &str, help: &str) {
+        writeln!(self.0, "# HELP {name} {help}").expect("a string grows");
+        self.about(name, kind);
+    }
+
+    /// A metric with labels; left out while it has no series.
+    fn table<const N: usize>(
+        &mut self,
+        name: &str,
+        kind: &str,
+        help: &str,
+        labels: [&str; N],
+        rows: impl IntoIterator<Item = ([impl Display; N], u64)>,
+    ) {
+        for (place, (values, value)) in rows.into_iter().enumerate() {
+            if place == 0 {
+                self.family(name, kind, help);
+            }
+            let values = values.map(|value| value.to_string());
+            let pairs: [_; N] = std::array::from_fn(|at| (labels[at], values[at].as_str()));
+            self.line(name, &pairs, value);
+        }
+    }
+
+    /// A metric without labels, with a help text.
+    pub fn described(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
+        self.family(name, kind, help);
+        self.line(name, &[], value);
     }
 
     /// A figure by itself.

@@ -298,6 +298,7 @@ impl Node {
         let peers = (&self.peers.traffic, &self.peers.prober.round_trips);
         let text = match wanted {
             MetricsRequest::Metrics => {
+                self.clients.collect(&mut self.metrics);
                 self.metrics.text(member, &self.config, peers, now.monotonic) + process
             }
             MetricsRequest::Variables => variables::text(member, process),
@@ -453,6 +454,7 @@ impl Node {
     }
 
     fn take(&mut self, output: Output, now: Now) {
+        self.metrics.observe(&output);
         match output {
             Output::Reply { id, result } => {
                 self.metrics.failed_proposals += u64::from(is_late(&result));
@@ -535,18 +537,14 @@ impl Node {
     /// The log's worker is done with a job, which took so long.
     pub fn log_done(&mut self, done: Result<LogDone, Failure>, took: Duration, now: Now) {
         self.is_log_busy = false;
-        if matches!(done, Ok(LogDone::Written { .. })) {
-            self.metrics.wal_fsync.add(took);
-        }
+        done.iter().for_each(|done| self.metrics.log_done(done, took));
         self.done(done, DiskQueue::log_done, now);
     }
 
     /// The database's worker is.
     pub fn database_done(&mut self, done: Result<DatabaseDone, Failure>, took: Duration, now: Now) {
         self.is_database_busy = false;
-        if matches!(done, Ok(DatabaseDone::Committed(_))) {
-            self.metrics.commit.add(took);
-        }
+        done.iter().for_each(|done| self.metrics.database_done(done, took));
         self.done(done, DiskQueue::database_done, now);
     }
 

@@ -1,0 +1,78 @@
+//! What a member contributes to `/metrics`. Nothing here decides anything.
+
+use super::{Member, Server};
+use crate::id::MemberId;
+use crate::lease::{LeaseId, RenewError};
+use crate::time::Monotonic;
+use crate::version::Version;
+
+/// Counters of lease operations since the process began.
+#[derive(Debug, Default)]
+pub(super) struct LeaseCounts {
+    pub granted: u64,
+    pub renewed: u64,
+    pub revoked: u64,
+    pub expired: u64,
+}
+
+impl Server {
+    pub(super) fn renew_counted(&mut self, id: LeaseId, now: Monotonic) -> Result<i64, RenewError> {
+        self.state.lessor.renew(id, now).inspect(|_| self.lease_counts.renewed += 1)
+    }
+}
+
+/// A name, a help text and a value.
+type Sample = (&'static str, &'static str, u64);
+
+impl Member {
+    /// Its counters under etcd's names, with help texts.
+    pub fn counters(&self) -> Vec<Sample> {
+        let Some(server) = self.running() else { return Vec::new() };
+        let (store, leases) = (&server.state.store.counts, &server.lease_counts);
+        let reads = &server.waiting.reads;
+        vec![
+            ("etcd_mvcc_put_total", "Puts applied.", store.puts),
+            ("etcd_mvcc_delete_total", "Deletes applied.", store.deletes),
+            ("etcd_mvcc_range_total", "Ranges read.", store.ranges.get()),
+            ("etcd_mvcc_txn_total", "Transactions of several operations.", store.txns.get()),
+            ("etcd_debugging_mvcc_db_compaction_keys_total", "Versions removed.", store.compacted),
+            ("etcd_debugging_lease_granted_total", "Leases granted.", leases.granted),
+            ("etcd_debugging_lease_renewed_total", "Renewals as the leader.", leases.renewed),
+            ("etcd_debugging_lease_revoked_total", "Leases revoked.", leases.revoked),
+            ("etcd_debugging_server_lease_expired_total", "Expiries proposed.", leases.expired),
+            ("etcd_server_slow_read_indexes_total", "Stale or timed-out read indexes.", reads.slow),
+            ("etcd_server_read_indexes_failed_total", "Lost to a leader change.", reads.failed),
+        ]
+    }
+
+    /// Its gauges that `stats` does not have, in the same form.
+    pub fn gauges(&self) -> Vec<Sample> {
+        let Some(server) = self.running() else { return Vec::new() };
+        let (store, slow) = (&server.state.store, server.hub.counts().unsynced as u64);
+        vec![
+            ("etcd_debugging_mvcc_keys_total", "Keys that exist now.", store.live_count),
+            ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind.", slow),
+        ]
+    }
+
+    /// The last compaction's revision, -1 before any.
+    pub fn compact_revision(&self) -> i64 {
+        self.running().map_or(-1, |server| server.state.store.compact_revision())
+    }
+
+    /// The cluster's version, once it is decided.
+    pub fn cluster_version(&self) -> Option<&Version> {
+        self.running()?.state.membership.cluster_version()
+    }
+
+    /// Its peers: whether each is connected, and how often it was disconnected.
+    pub fn peer_activity(&self) -> Vec<(MemberId, bool, u64)> {
+        let Some(server) = self.running() else { return Vec::new() };
+        let table = &server.peer_table;
+        let disconnects = |id| table.disconnects.get(&id).copied().unwrap_or(0);
+        table
+            .all()
+            .map(|id| (id, table.active_since().contains_key(&id), disconnects(id)))
+            .collect()
+    }
+}

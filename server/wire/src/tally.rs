@@ -1,0 +1,51 @@
+//! What a client's connection counts for itself. The metrics add it up only when they are read and
+//! when the connection closes, so a message costs no lookup by name.
+
+use std::collections::BTreeMap;
+
+/// Messages of one method.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MessageCounts {
+    pub received: u64,
+    pub sent: u64,
+}
+
+/// Counters of one connection, or the sum of several.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tally {
+    /// By the address of a method's path; a path may be there under several addresses.
+    pub methods: Vec<(&'static str, MessageCounts)>,
+    /// Taken every turn, because their order matters.
+    pub checks: Vec<Checked>,
+}
+
+impl Tally {
+    pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
+        let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
+        let place = found.unwrap_or_else(|| {
+            self.methods.push((path, MessageCounts::default()));
+            self.methods.len() - 1
+        });
+        &mut self.methods[place].1
+    }
+
+    pub fn add(&mut self, other: &Tally) {
+        self.checks.extend(&other.checks);
+        for (path, counts) in &other.methods {
+            let sum = self.of(path);
+            sum.received += counts.received;
+            sum.sent += counts.sent;
+        }
+    }
+
+    pub fn by_path(&self, count: fn(&MessageCounts) -> u64) -> BTreeMap<&'static str, u64> {
+        let mut sums = BTreeMap::new();
+        for (path, counts) in &self.methods {
+            *sums.entry(*path).or_default() += count(counts);
+        }
+        sums
+    }
+}
+
+/// The result of one health check: the endpoint, the check's name, and whether it passed.
+pub(crate) type Checked = (&'static str, &'static str, bool);

@@ -78,6 +78,24 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     let mut compile = cargo(root);
     compile.args(["build", "--workspace", "--bins", "--tests", "--examples"]);
     stages.command("build", &mut compile);
+    match scope {
+        Scope::Change => {
+            with_processes(root, scope, peers, &mut stages);
+            scenarios::in_the_loop(root, scope, &mut stages);
+        }
+        Scope::Full => stages.side_by_side(
+            |stages| {
+                with_processes(root, scope, peers, stages);
+                with_clients(root, peers, options, stages);
+            },
+            |stages| without_processes(root, options, stages),
+        ),
+    }
+    report(stages)
+}
+
+/// The tests, and the scenarios with real servers.
+fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
     let mut test = cargo(root);
     test.args(["test", "--workspace"]);
     if peers == Peers::Needed {
@@ -97,30 +115,31 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
         let mut h2spec = Command::new(root.join("scripts/h2spec.sh"));
         stages.command("h2spec", h2spec.arg(scenarios::built("examples/h2spec")));
     }
-    scenarios::in_the_loop(root, scope, &mut stages);
-    scenarios::with_detcd(root, scope, &mut stages);
+    scenarios::with_detcd(root, scope, stages);
     if peers == Peers::Needed {
-        scenarios::with_peers(root, scope, &mut stages);
+        scenarios::with_peers(root, scope, stages);
     }
-    if scope == Scope::Full {
-        only_in_full(root, peers, options, &mut stages);
-    }
-    report(stages)
 }
 
-/// The stages that no single change waits for.
-fn only_in_full(root: &Path, peers: Peers, options: Options<'_>, stages: &mut Stages) {
-    scenarios::planted(root, stages);
+/// An API server, client libraries and hostile clients, which no single change waits for.
+fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut Stages) {
+    let detcd = scenarios::built("detcd");
     if peers == Peers::Needed {
         let kubernetes = root.join("scripts/kubernetes.sh");
-        stages.command("kubernetes", &mut Command::new(&kubernetes));
+        stages.command("kubernetes", Command::new(&kubernetes).args(detcd.parent()));
         stages.command("kubernetes 3.7", Command::new(&kubernetes).args(["--etcd", "3.7"]));
         let mut libraries = Command::new(root.join("scripts/clients.sh"));
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
-        stages.command("clients", libraries.args(languages.flat_map(|it| ["--without", it])));
+        libraries.args(languages.flat_map(|it| ["--without", it]));
+        stages.command("clients", libraries.arg(&detcd).args(scenarios::etcd(root, "3.6")));
     }
-    let mut hostile = Command::new(scenarios::built("examples/hostile"));
-    stages.command("hostile clients", hostile.arg(scenarios::built("detcd")));
+    stages.command("hostile", Command::new(scenarios::built("examples/hostile")).arg(detcd));
+}
+
+/// What a full run does that does not depend on real time.
+fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
+    scenarios::planted(root, stages);
+    scenarios::in_the_loop(root, Scope::Full, stages);
     stages.command("fuzz targets", &mut fuzz(root));
     // Its folder says how it is compiled.
     let mut madsim = cargo(&root.join("tests/madsim"));

@@ -81,9 +81,7 @@ pub fn in_the_loop(root: &Path, scope: Scope, stages: &mut Stages) {
 
 /// Tests the tester: every planted defect must be found.
 pub fn planted(root: &Path, stages: &mut Stages) {
-    let mut planted = cargo(root);
-    planted.args(["run", "--quiet", "--release", "--bin", "detsim", "--features", "planted"]);
-    stages.command("planted", planted.args(["--", "planted"]));
+    stages.command("planted", detsim(root, Scope::Full).arg("planted"));
 }
 
 /// Runs them with processes of our own.
@@ -137,16 +135,17 @@ pub fn with_peers(root: &Path, scope: Scope, stages: &mut Stages) {
 }
 
 fn with_servers(root: &Path, scope: Scope, servers: &[&str], scenarios: &[&str]) -> Command {
-    let mut run = detsim(root, scope);
-    // Real processes wait more than they work.
-    run.args(["run", "--seed", "1", "--jobs", "8", "--world", "process"]);
+    // Real processes wait more than they work, so an optimised harness would gain nothing.
+    let mut run = detsim(root, Scope::Change);
+    let jobs = if scope == Scope::Full { "12" } else { "8" };
+    run.args(["run", "--seed", "1", "--jobs", jobs, "--world", "process"]);
     run.args(servers.iter().flat_map(|server| ["--server", server]));
     run.args(scenarios);
     run
 }
 
 /// The path of a server that `peers.sh` has found or built before.
-fn etcd(root: &Path, version: &str) -> Option<String> {
+pub fn etcd(root: &Path, version: &str) -> Option<String> {
     let mut peers = Command::new(root.join("scripts/peers.sh"));
     let output = peers.args(["--no-build", version]).output().ok()?;
     let lines = String::from_utf8(output.stdout).ok()?;
@@ -155,7 +154,7 @@ fn etcd(root: &Path, version: &str) -> Option<String> {
 }
 
 /// The `detsim` command: as it was built with the tests, or optimised where many seeds pay for the
-/// build.
+/// build. Planted defects are inert unless a scenario names them, so one such build serves all.
 fn detsim(root: &Path, scope: Scope) -> Command {
     if scope == Scope::Change {
         let mut detsim = Command::new(built("detsim"));
@@ -163,6 +162,6 @@ fn detsim(root: &Path, scope: Scope) -> Command {
         return detsim;
     }
     let mut detsim = cargo(root);
-    detsim.args(["run", "--quiet", "--release", "--bin", "detsim", "--"]);
+    detsim.args(["run", "--quiet", "--release", "--bin", "detsim", "--features", "planted", "--"]);
     detsim
 }

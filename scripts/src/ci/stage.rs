@@ -72,12 +72,14 @@ pub struct Stages {
     /// Those before the one of this name are left out.
     from: Option<String>,
     done: Vec<Stage>,
+    /// Commands get only the processor time that others leave.
+    is_background: bool,
 }
 
 impl Stages {
     /// All stages, or those from the one of a name on.
     pub fn new(from: Option<&str>) -> Stages {
-        Stages { from: from.map(str::to_owned), done: Vec::new() }
+        Stages { from: from.map(str::to_owned), ..Stages::default() }
     }
 
     /// Whether the stage of a name is run.
@@ -94,7 +96,30 @@ impl Stages {
 
     /// Runs a command as a stage.
     pub fn command(&mut self, name: &str, line: &mut Command) {
-        self.add(name, || command(name, line));
+        match self.is_background {
+            true => self.add(name, || command(name, &mut niced(line))),
+            false => self.add(name, || command(name, line)),
+        }
+    }
+
+    /// Runs stages that compute in the background of stages that mostly wait. While the stage to
+    /// begin with has not come, one series follows the other.
+    #[allow(clippy::disallowed_methods, reason = "stages are processes, outside of any run")]
+    pub fn side_by_side(
+        &mut self,
+        waiting: impl FnOnce(&mut Stages),
+        computing: impl FnOnce(&mut Stages) + Send,
+    ) {
+        if self.from.is_some() {
+            waiting(self);
+            return computing(self);
+        }
+        let mut background = Stages { is_background: true, ..Stages::default() };
+        std::thread::scope(|scope| {
+            scope.spawn(|| computing(&mut background));
+            waiting(self);
+        });
+        self.done.append(&mut background.done);
     }
 
     /// Runs a function as a stage.
@@ -125,6 +150,15 @@ fn command(name: &str, command: &mut Command) -> Stage {
     Stage { name: name.to_owned(), ending, took: began.elapsed(), tests }
 }
 
+/// The same command at the lowest priority.
+fn niced(command: &Command) -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    nice.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
+    nice
+}
+
 fn function(name: &str, run: impl FnOnce() -> Ending) -> Stage {
     println!("\n== {name}");
     let began = Instant::now();
@@ -140,10 +174,10 @@ fn words(command: &Command) -> String {
 fn follow(command: &mut Command, tests: &mut Tally) -> std::io::Result<Ending> {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn()?;
     let output = child.stdout.take().expect("it is piped");
-    let mut ours = std::io::stdout().lock();
     for line in BufReader::new(output).split(b'\n') {
         let line = line?;
         tests.read(&String::from_utf8_lossy(&line));
+        let mut ours = std::io::stdout().lock();
         ours.write_all(&line)?;
         ours.write_all(b"\n")?;
     }
@@ -181,6 +215,19 @@ mod tests {
         assert_eq!(endings(Some("second")), Ok(vec![left_out, Ending::Passed]));
         let unknown = "there is no stage \"third\" among these: first, second";
         assert_eq!(run(Some("third")).unwrap_err(), unknown);
+    }
+
+    #[test]
+    fn a_failure_in_the_background_counts() {
+        let mut stages = Stages::default();
+        let mut fails = Command::new("sh");
+        fails.args(["-c", "exit $CODE"]).env("CODE", "3");
+        stages.side_by_side(
+            |stages| stages.function("waits", || Ending::Passed),
+            |stages| stages.command("computes", &mut fails),
+        );
+        let endings: Vec<_> = stages.finish().unwrap().into_iter().map(|it| it.ending).collect();
+        assert_eq!(endings, [Ending::Passed, Ending::Failed("exit status: 3".to_owned())]);
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use detcd::api::Code;
+use detcd::api::{Code, Response};
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::disk::{DatabaseDone, LogDone};
 use detcd::id::MemberId;
 use detcd::member::Member;
-use detcd::member::io::{Output, Role, StreamItem};
+use detcd::member::io::{Note, Output, PeerAnswer, Role, StreamItem};
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::Monotonic;
 
@@ -80,6 +80,9 @@ pub struct Metrics {
     pub sent_bytes: u64,
     leader: u64,
     leader_changes: u64,
+    is_leader: bool,
+    /// Learners promoted while this member led.
+    promotions: u64,
     /// Requests that the cluster did not get done in time.
     pub failed_proposals: u64,
     messages: Tally,
@@ -166,6 +169,13 @@ impl Metrics {
                 self.events += (all.response.events.len() * all.recipients.len()) as u64;
             }
             Output::DatabaseTask { id, task: DatabaseTask::Defragment } => self.defrags.push(*id),
+            Output::Note(Note::Role { role, .. }) => self.is_leader = *role == Role::Leader,
+            Output::Reply { result, .. } if matches!(**result, Ok(Response::MemberPromote(_))) => {
+                self.promotions += u64::from(self.is_leader);
+            }
+            Output::PeerAnswer { result: Ok(PeerAnswer::Promoted(_)), .. } => {
+                self.promotions += u64::from(self.is_leader);
+            }
             _ => {}
         }
     }
@@ -279,6 +289,8 @@ impl Metrics {
         }
         page.one("etcd_server_leader_changes_seen_total", "counter", self.leader_changes);
         page.one("etcd_server_proposals_failed_total", "counter", self.failed_proposals);
+        let name = "etcd_server_learner_promote_successes";
+        page.described(name, "counter", "Learners promoted as the leader.", self.promotions);
         page.about("etcd_server_version", "gauge");
         page.line("etcd_server_version", &[("server_version", config.compat.server_version())], 1);
         let id = member.id().map(|id| id.to_string()).unwrap_or_default();

@@ -12,6 +12,7 @@ mod discovery;
 mod event_sources;
 mod files;
 mod log;
+mod metered;
 mod metrics;
 mod notify;
 mod process;

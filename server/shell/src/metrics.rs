@@ -9,6 +9,8 @@ use detcd_wire::node::Page;
 use rustix::param::clock_ticks_per_second;
 use rustix::process::{Resource, getrlimit};
 
+use crate::metered;
+
 /// What the process adds to the figures that somebody asked for.
 pub fn figures(wanted: MetricsRequest) -> String {
     match wanted {
@@ -30,9 +32,10 @@ fn variables() -> String {
     format!("\"cmdline\": {arguments},\n\"file_descriptor_limit\": {files},\n")
 }
 
-/// What the system says of the process; nothing where it does not.
+/// The disk's measurements, and as much as the system says of the process.
 fn metrics() -> String {
     let mut page = Page::default();
+    metered::write(&mut page);
     if let Some(bytes) = resident_bytes("self") {
         page.one("process_resident_memory_bytes", "gauge", bytes);
     }

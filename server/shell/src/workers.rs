@@ -30,6 +30,7 @@ use crate::clock::Clock;
 use crate::collector::Collector;
 use crate::discovery;
 use crate::files::{self, locate};
+use crate::metered;
 use crate::profile;
 use crate::srv;
 
@@ -217,7 +218,7 @@ fn keep_database(
     let settings = OpenSettings { engine: Some(Rc::new(engine)), wal: WalSettings::ETCD, locate };
     wait_for_lock(config, mailbox);
     let mut lines = Vec::new();
-    let opened = match open::open(&files::disk(), config, &settings, &mut lines) {
+    let opened = match open::open(&metered::disk(files::disk()), config, &settings, &mut lines) {
         Ok(opened) => opened,
         Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };

@@ -3,11 +3,17 @@
 
 use std::collections::BTreeMap;
 
+/// The API version of a client that states none, or none that is fit for a label.
+pub(crate) const UNKNOWN_VERSION: &str = "unknown";
+const VERSION_BYTES_MAX: usize = 32;
+
 /// Messages of one method.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MessageCounts {
     pub received: u64,
     pub sent: u64,
+    /// Malformed or too large; each ends its call.
+    pub unreadable: u64,
 }
 
 /// Counters of one connection, or the sum of several.
@@ -17,9 +23,26 @@ pub(crate) struct Tally {
     pub methods: Vec<(&'static str, MessageCounts)>,
     /// Taken every turn, because their order matters.
     pub checks: Vec<Checked>,
+    pub unary_calls: u64,
+    pub stream_calls: u64,
+    /// As the first of those calls stated it.
+    pub api_version: Option<String>,
 }
 
 impl Tally {
+    /// Counts a call. A connection has one client library, so `version` is read only once.
+    pub fn call<'a>(&mut self, is_stream: bool, version: impl FnOnce() -> Option<&'a [u8]>) {
+        if self.unary_calls + self.stream_calls == 0 {
+            self.api_version = version()
+                .filter(|it| it.len() <= VERSION_BYTES_MAX && it.iter().all(u8::is_ascii_graphic))
+                .map(|it| String::from_utf8_lossy(it).into_owned());
+        }
+        match is_stream {
+            false => self.unary_calls += 1,
+            true => self.stream_calls += 1,
+        }
+    }
+
     pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
         let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
         let place = found.unwrap_or_else(|| {
@@ -31,10 +54,13 @@ impl Tally {
 
     pub fn add(&mut self, other: &Tally) {
         self.checks.extend(&other.checks);
+        self.unary_calls += other.unary_calls;
+        self.stream_calls += other.stream_calls;
         for (path, counts) in &other.methods {
             let sum = self.of(path);
             sum.received += counts.received;
             sum.sent += counts.sent;
+            sum.unreadable += counts.unreadable;
         }
     }
 

@@ -2,12 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
 
+use detcd::proto::raftpb;
+use prost::Message as _;
 use regex::Regex;
 use scripts::peers;
 
 use super::grpc::Client;
 use super::member::{Cluster, Member, Scratch, both_servers, detcd, send};
+use super::peer_port::{answer, cluster_id, introduction};
 
 /// What etcd's dashboards and alerts ask for (contract-api.md, section 8.5).
 const ASKED_FOR: &[&str] = &[
@@ -34,6 +39,15 @@ const ASKED_FOR: &[&str] = &[
     "grpc_server_started_total",
     "process_resident_memory_bytes",
     "process_start_time_seconds",
+];
+
+/// Absent until their first event, which other tests here bring about.
+const AFTER_EVENTS: &[&str] = &[
+    "etcd_network_peer_received_failures_total",
+    "etcd_network_server_stream_failures_total",
+    "etcd_network_snapshot_receive_*",
+    "etcd_network_snapshot_send_*",
+    "etcd_server_learner_promote_failures",
 ];
 
 /// A member's page. The older protocol has no chunks.
@@ -91,11 +105,14 @@ fn figures_are_named_as_those_of_etcd() {
     }
     let differences = include_str!("../conformance/differences");
     for name in include_str!("../conformance/metrics").lines().skip(1) {
+        if AFTER_EVENTS.contains(&name) {
+            continue;
+        }
         let is_in = |page: &BTreeSet<String>| {
             page.iter().any(|line| line.starts_with(&format!("# TYPE {name} ")))
         };
         let is_listed = differences.contains(&format!("\nmetric {name} => "));
-        let is_newer = peers::minor() == "3.5" && !is_in(&theirs);
+        let is_newer = peers::minor() != "3.7" && !is_in(&theirs);
         assert!(is_in(&ours) != is_listed || is_newer, "{name} must be either served or listed");
     }
 }
@@ -111,7 +128,8 @@ const COMPARED: &str = concat!(
     "^(etcd_mvcc_(put|delete|txn)_total|etcd_cluster_version|etcd_server_(health|feature)",
     "|etcd_debugging_mvcc_(keys|events|compact_rev|db_compaction_keys)|etcd_disk_defrag",
     "|etcd_debugging_(server_)?lease_(granted|renewed|revoked|expired)",
-    r"|\w+_(defrag|hash)_duration_seconds_count|grpc_server_msg_.*etcdserverpb)",
+    "|etcd_server_client_requests|etcd_server_request_duration_seconds_count.*(Put|Txn|Del|Comp)",
+    r"|\w+_(defrag|hash|hash_rev|backend_snapshot)_duration_seconds_count|grpc_server_msg_.*etcdserverpb)",
 );
 
 #[test]
@@ -122,7 +140,9 @@ fn counters_equal_those_of_etcd_after_the_same_requests() {
     let skipped = Regex::new("AllAlpha|AllBeta|msg_received.*LeaseKeepAlive").expect("it is one");
     let [theirs, ours] = [etcd, detcd()].map(|program| {
         let scratch = Scratch::new("counters");
-        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags.push("--metrics=extensive".to_owned());
+        let mut member = cluster.start(0, &program);
         member.wait_until_ready();
         let mut watcher = Client::connect(member.client_port);
         watcher.converse(r#"begin w /etcdserverpb.Watch/Watch {"create_request":{"key":"YQ=="}}"#);
@@ -140,10 +160,16 @@ fn counters_equal_those_of_etcd_after_the_same_requests() {
             r#"Lease/LeaseRevoke {"ID":"1"}"#,
             r#"KV/Compact {"revision":"4","physical":true}"#,
             "Maintenance/Hash {}",
+            "Maintenance/HashKV {}",
+            "Maintenance/Snapshot {}",
+            "KV/Txn {}",
             "Maintenance/Defragment {}",
         ] {
             client.call(&format!("/etcdserverpb.{call}"));
         }
+        Client::connect(member.client_port)
+            .call("client-api-version=3.4 /etcdserverpb.Maintenance/Status {}");
+        member.post("/v3/maintenance/status", "{}");
         // Counted apart, because etcd also reads for itself.
         let before = ranges(&member);
         client.call(r#"/etcdserverpb.KV/Range {"key":"YQ=="}"#);
@@ -193,4 +219,159 @@ fn gateway_calls_count_as_grpc_calls() {
             });
         }
     }
+}
+
+/// The sum of the series that begin with a prefix.
+fn sum(member: &Member, prefix: &str) -> f64 {
+    let value = |line: &str| line.strip_prefix(prefix)?.rsplit(' ').next()?.parse::<f64>().ok();
+    page(member).lines().filter_map(value).sum()
+}
+
+fn wait_for(member: &mut Member, prefix: &str, expected: f64) {
+    println!("waiting for {prefix} {expected}");
+    member.wait_until(|member| sum(member, prefix) == expected);
+}
+
+/// A leader, and a member that joined with a snapshot and was promoted after one refusal.
+fn leader_and_newcomer(scratch: &Scratch, program: &Path) -> ([Member; 2], String) {
+    let mut cluster = Cluster::new(scratch, &["n0", "n1"]);
+    let founder = format!("--initial-cluster=n0={}", cluster.peer_url(0));
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
+    cluster.flags = [
+        "--strict-reconfig-check=false",
+        "--election-timeout=5000",
+        "--snapshot-count=5",
+        &founder,
+        &format!("--{prefix}snapshot-catchup-entries=1"),
+    ]
+    .map(str::to_owned)
+    .to_vec();
+    let mut leader = cluster.start(0, program);
+    leader.wait_until_ready();
+    let url = cluster.peer_url(1);
+    let added = leader
+        .post("/v3/cluster/member/add", &format!(r#"{{"peerURLs":["{url}"],"isLearner":true}}"#));
+    let id = Regex::new(r#""ID":\s*"\d+""#).expect("it is one").find(&added).expect(&added);
+    let id = format!("{{{}}}", id.as_str());
+    leader.post("/v3/cluster/member/promote", &id);
+    leader.wait_until(|leader| {
+        leader.post("/v3/kv/put", r#"{"key":"YQ=="}"#);
+        sum(leader, "etcd_snap_fsync_duration_seconds_count") >= 2.0
+    });
+    cluster
+        .flags
+        .extend([format!("{founder},n1={url}"), "--initial-cluster-state=existing".to_owned()]);
+    let mut newcomer = cluster.start(1, program);
+    newcomer.wait_until_it_says("serving client traffic");
+    leader.wait_until(|leader| leader.post("/v3/cluster/member/promote", &id).contains("members"));
+    wait_for(&mut newcomer, "etcd_server_is_learner", 0.0);
+    ([leader, newcomer], id)
+}
+
+#[test]
+fn snapshot_transfers_and_promotions_are_counted() {
+    let compared = Regex::new("etcd_network_snapshot_|learner_promote").expect("it is one");
+    let all = both_servers("snapshot_transfers_and_promotions_are_counted").map(|program| {
+        println!("{program:?}");
+        let scratch = Scratch::new("transfer-counts");
+        let ([mut leader, mut newcomer], id) = leader_and_newcomer(&scratch, &program);
+        leader.post("/v3/cluster/member/promote", &id);
+        wait_for(&mut leader, "etcd_server_learner_promote_successes", 1.0);
+        wait_for(
+            &mut leader,
+            r#"etcd_server_learner_promote_failures{Reason="membership: can"#,
+            1.0,
+        );
+        wait_for(&mut leader, "etcd_network_snapshot_send_inflights_total", 0.0);
+        let sent = sum(&leader, "etcd_network_snapshot_send_success");
+        assert!(sent >= 1.0 && sum(&newcomer, "etcd_snap_db_fsync_duration_seconds_sum") > 0.0);
+        for (name, expected) in [
+            ("etcd_network_snapshot_receive_success", sent),
+            ("etcd_snap_db_save_total_duration_seconds_count", sent),
+            ("etcd_network_snapshot_receive_inflights_total", 0.0),
+            ("etcd_server_snapshot_apply_in_progress_total", 0.0),
+            ("etcd_server_learner_promote_successes", 0.0),
+        ] {
+            wait_for(&mut newcomer, name, expected);
+        }
+        let mut series = shapes(&(page(&leader) + &page(&newcomer)));
+        series.retain(|line| compared.is_match(line));
+
+        if program == detcd() {
+            newcomer.post("/v3/cluster/member/promote", r#"{"ID":"1"}"#);
+            wait_for(
+                &mut leader,
+                r#"etcd_server_learner_promote_failures{Reason="membership: ID"#,
+                1.0,
+            );
+            wait_for(&mut newcomer, "etcd_server_learner_promote_failures", 0.0);
+        }
+        let late = "etcd_server_heartbeat_send_failures_total";
+        let before = sum(&leader, late);
+        // A linearizable read takes a heartbeat, from which the pause is measured.
+        leader.post("/v3/kv/range", r#"{"key":"YQ=="}"#);
+        leader.signal("-STOP");
+        std::thread::sleep(Duration::from_millis(400));
+        leader.signal("-CONT");
+        leader.wait_until(|leader| sum(leader, late) > before);
+        series
+    });
+    let all: Vec<_> = all.collect();
+    assert_eq!(all.first(), all.last());
+}
+
+#[test]
+fn broken_messages_and_transfers_are_counted() {
+    for program in both_servers("broken_messages_and_transfers_are_counted") {
+        println!("{program:?}");
+        let scratch = Scratch::new("failure-counts");
+        let mut member = Cluster::new(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_ready();
+        let cluster = cluster_id(&member);
+        answer(&member, "POST /raft", &cluster, "?");
+        wait_for(&mut member, "etcd_network_peer_received_failures_total{From=", 1.0);
+        answer(&member, "POST /raft/snapshot", "1", "");
+        let failures = "etcd_network_snapshot_receive_failures";
+        wait_for(&mut member, &format!(r#"{failures}{{From="UNKNOWN_SNAPSHOT_SENDER"}}"#), 1.0);
+
+        let metadata = raftpb::SnapshotMetadata { index: Some(99), ..Default::default() };
+        let message = raftpb::Message {
+            r#type: Some(raftpb::MessageType::MsgSnap as i32),
+            from: Some(9),
+            snapshot: Some(raftpb::Snapshot { metadata: Some(metadata), ..Default::default() }),
+            ..Default::default()
+        }
+        .encode_to_vec();
+        let head = format!(
+            "POST /raft/snapshot HTTP/1.1\r\nContent-Length: 999\r\n{}",
+            introduction(&cluster)
+        );
+        let length = (message.len() as u64).to_be_bytes();
+        let upload = send(member.peer_port, [head.as_bytes(), &length, &message].concat());
+        wait_for(&mut member, "etcd_network_snapshot_receive_inflights_total", 1.0);
+        drop(upload);
+        wait_for(&mut member, "etcd_network_snapshot_receive_inflights_total", 0.0);
+        wait_for(&mut member, &format!(r#"{failures}{{From="9"}}"#), 1.0);
+
+        Client::connect(member.client_port).call("/etcdserverpb.Watch/Watch raw:AAAAAAH/");
+        let name = r#"etcd_network_server_stream_failures_total{API="watch",Type="receive"}"#;
+        // See `differences`.
+        if program == detcd() {
+            wait_for(&mut member, name, 1.0);
+        }
+    }
+}
+
+#[test]
+fn log_bytes_are_counted() {
+    let scratch = Scratch::new("log-bytes");
+    let mut member = Cluster::new(&scratch, &["n1"]).start(0, &detcd());
+    member.wait_until_ready();
+    let client = Client::connect(member.client_port);
+    let call = format!(r#"/etcdserverpb.KV/DeleteRange {{"key":"{}"}}"#, "YWFh".repeat(10_000));
+    for _ in 0..3 {
+        client.call(&call);
+    }
+    let bytes = sum(&member, "etcd_disk_wal_write_bytes_total");
+    assert!((90_000.0..93_000.0).contains(&bytes), "{bytes}");
 }

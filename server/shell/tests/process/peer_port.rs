@@ -11,7 +11,7 @@ use super::ask;
 use super::member::{Cluster, Member, Scratch, both_servers, detcd, send};
 
 /// The fields of a member of a cluster, with the end of the head.
-fn introduction(cluster: &str) -> String {
+pub fn introduction(cluster: &str) -> String {
     format!(
         "Host: a\r\nX-Server-Version: {}.0\r\nX-Min-Cluster-Version: 3.0.0\r\n\
          X-Server-From: 9\r\nX-Etcd-Cluster-ID: {cluster}\r\n\r\n",
@@ -19,7 +19,7 @@ fn introduction(cluster: &str) -> String {
     )
 }
 
-fn answer(member: &Member, line: &str, cluster: &str, body: &str) -> Message {
+pub fn answer(member: &Member, line: &str, cluster: &str, body: &str) -> Message {
     let fields = format!("Content-Length: {}\r\n{}", body.len(), introduction(cluster));
     let request = format!("{line} HTTP/1.1\r\nConnection: close\r\n{fields}{body}");
     let mut stream = send(member.peer_port, request);
@@ -33,7 +33,7 @@ fn answer(member: &Member, line: &str, cluster: &str, body: &str) -> Message {
     }
 }
 
-fn cluster_id(member: &Member) -> String {
+pub fn cluster_id(member: &Member) -> String {
     let members = answer(member, "GET /members", "", "");
     members.head.field("X-Etcd-Cluster-ID").expect("it has one").to_owned()
 }

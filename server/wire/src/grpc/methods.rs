@@ -45,6 +45,11 @@ pub enum Method {
 }
 
 impl Method {
+    /// Whether either side may send several messages.
+    pub(crate) fn is_stream(self) -> bool {
+        matches!(self, Method::Streaming(_) | Method::HealthWatch)
+    }
+
     /// Its path.
     pub fn path(self) -> &'static str {
         match self {

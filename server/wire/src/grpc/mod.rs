@@ -321,6 +321,8 @@ impl GrpcConnection {
         call.deadline_ns = timeout_ns.map(|timeout_ns| now_ns.saturating_add(timeout_ns));
         inputs.extend(call.open(StreamId(self.id(stream))));
         self.started.push(call.method.path());
+        self.tally
+            .call(call.method.is_stream(), || head.field("client-api-version").map(|it| &**it));
         self.calls.insert(stream, call);
         if is_whole {
             self.data(stream, Bytes::new(), true, inputs);
@@ -361,6 +363,7 @@ impl GrpcConnection {
             }
             Err(status) => {
                 let Some(call) = self.calls.remove(stream) else { return };
+                self.tally.of(call.method.path()).unreadable += 1;
                 inputs.extend(given_up(id, &call));
                 self.end(stream, &call, status);
             }

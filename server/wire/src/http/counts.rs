@@ -2,7 +2,7 @@
 
 use detcd::api::Code;
 
-use crate::grpc::Handled;
+use crate::grpc::{Handled, Method};
 use crate::tally::Tally;
 
 /// The calls of a connection, for the metrics.
@@ -15,9 +15,10 @@ pub struct CallCounts {
 }
 
 impl CallCounts {
-    pub(super) fn start(&mut self, method: &'static str) {
-        self.open = Some(method);
-        self.started.push(method);
+    pub(super) fn start(&mut self, method: Method) {
+        self.open = Some(method.path());
+        self.started.push(method.path());
+        self.tally.call(method.is_stream(), || None);
     }
 
     pub(super) fn received(&mut self) {

@@ -303,7 +303,7 @@ impl HttpConnection {
             Ok(messages) => messages,
             Err(status) => return self.fail(http_status(status.code), &status),
         };
-        self.counts.start(gateway.method);
+        self.counts.start(method);
         match method {
             Method::Unary(unary) => {
                 self.counts.received();

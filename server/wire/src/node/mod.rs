@@ -29,7 +29,7 @@ use detcd::storage::backend::Failure;
 use detcd::storage::database::SnapshotTask;
 use detcd::time::Now;
 
-pub use self::metrics::Page;
+pub use self::metrics::{Histogram, Page};
 pub use self::peers::{PeerConnections, PeerContext, UNREADABLE};
 
 use self::clients::Clients;
@@ -142,7 +142,7 @@ impl Node {
             clients: Clients::new(&config),
             traces: Traces::of(&config),
             peers: PeerConnections::new(config.dial_timeout().as_nanos() as u64),
-            metrics: Metrics::new(config.compat),
+            metrics: Metrics::new(&config),
             config,
             member: None,
             last_peer: 0,
@@ -295,7 +295,7 @@ impl Node {
         now: Now,
     ) {
         let Some(member) = &self.member else { return };
-        let peers = (&self.peers.traffic, &self.peers.prober.round_trips);
+        let peers = (&self.peers.counts, &self.peers.prober.round_trips);
         let text = match wanted {
             MetricsRequest::Metrics => {
                 self.clients.collect(&mut self.metrics);
@@ -384,6 +384,7 @@ impl Node {
             }
             let mut outputs = std::mem::take(&mut self.outputs);
             for input in self.inputs.drain(..) {
+                self.metrics.input(&input, now.monotonic);
                 member.gather(now, input, &mut outputs);
             }
             if is_due {
@@ -454,7 +455,7 @@ impl Node {
     }
 
     fn take(&mut self, output: Output, now: Now) {
-        self.metrics.observe(&output);
+        self.metrics.output(&output, now.monotonic);
         match output {
             Output::Reply { id, result } => {
                 self.metrics.failed_proposals += u64::from(is_late(&result));

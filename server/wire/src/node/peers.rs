@@ -26,7 +26,7 @@ use self::databases::{Outgoing, Upload};
 use self::probing::{Probe, Prober};
 use self::writing::Unsent;
 use super::NodeAction;
-use super::metrics::Traffic;
+use super::metrics::PeerCounts;
 use crate::h1::{self, Head, Message, Reader, Start};
 use crate::ids;
 use crate::peer::{self, Asked, Envelope, StreamReader, StreamWriter};
@@ -130,7 +130,7 @@ pub struct PeerConnections {
     /// How long a connection may take.
     dial_timeout_ns: u64,
     /// What passed between this member and others.
-    pub(super) traffic: BTreeMap<MemberId, Traffic>,
+    pub(super) counts: PeerCounts,
     /// How far they are away.
     pub(super) prober: Prober,
 }
@@ -145,7 +145,7 @@ impl PeerConnections {
             delayed: Vec::new(),
             touched: BTreeSet::new(),
             dial_timeout_ns,
-            traffic: BTreeMap::new(),
+            counts: PeerCounts::default(),
             prober: Prober::default(),
         }
     }
@@ -258,7 +258,7 @@ impl PeerConnections {
             PeerAction::Close(stream) => drop(self.forget(around, stream)),
             PeerAction::Tell(input) => {
                 if let Input::PeerUnreachable(to) | Input::MessageLost(to) = *input {
-                    self.traffic.entry(to).or_default().sent_failures += 1;
+                    self.counts.traffic.entry(to).or_default().sent_failures += 1;
                 }
                 around.inputs.push(*input);
             }
@@ -312,6 +312,9 @@ impl PeerConnections {
         let length = start.len() + database.map_or(0, |database| database.size_bytes as usize);
         h1::request_head(&mut request, ("POST", target, host_of(url)), &fields, length);
         request.extend_from_slice(&start);
+        if database.is_some() {
+            self.counts.sent_snapshots.begin(number, message.to(), around.now.monotonic);
+        }
         let database = database.map(|database| Outgoing::new(database.pin));
         let limits = (self.dial_timeout_ns, Some(answer_ns));
         self.connect(around, url, Purpose::Post(number), (request, database), limits);
@@ -375,8 +378,9 @@ impl PeerConnections {
                 Some(Upload::Database(id)) => {
                     self.inbound.remove(&id);
                     around.disk.abandon(id);
+                    self.counts.received_snapshots.end(id.0, false, around.now.monotonic);
                 }
-                Some(Upload::Begun { id, .. }) => drop(self.inbound.remove(&id)),
+                Some(Upload::Begun { id, from, .. }) => self.undecodable_snapshot(id, from),
                 Some(Upload::Unwanted) | None => {}
             },
             Role::Idle { .. } | Role::Closing => {}
@@ -406,6 +410,7 @@ impl PeerConnections {
         number: u64,
         result: Result<(), Option<DialRefusal>>,
     ) {
+        self.counts.sent_snapshots.end(number, result.is_ok(), around.now.monotonic);
         // Somebody who has given up is told nothing.
         self.change(around, |peers, out| {
             peers.posted(number, result, out);
@@ -472,7 +477,7 @@ impl PeerConnections {
                     let is_over = reader.body(input, body).map_err(|error| error.to_string())?;
                     if body.len() > before {
                         *heard_ns = around.now_ns();
-                        let traffic = self.traffic.entry(*from).or_default();
+                        let traffic = self.counts.traffic.entry(*from).or_default();
                         traffic.received_bytes += (body.len() - before) as u64;
                     }
                     while let Some(message) =
@@ -534,7 +539,10 @@ impl PeerConnections {
         };
         let idle = self.connections.iter().filter(|(_, connection)| is_idle(&connection.role));
         for number in idle.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.forget(around, number);
+            let role = self.forget(around, number).map(|connection| connection.role);
+            if let Some(Role::Client { purpose: Purpose::Post(post), .. }) = role {
+                self.counts.sent_snapshots.end(post, false, around.now.monotonic);
+            }
         }
     }
 }

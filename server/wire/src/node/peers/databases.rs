@@ -121,6 +121,13 @@ impl PeerConnections {
         }
     }
 
+    /// Drops a snapshot whose raft message is malformed or cut off.
+    pub(super) fn undecodable_snapshot(&mut self, id: CallId, from: MemberId) {
+        self.inbound.remove(&id);
+        *self.counts.undecodable.entry(from).or_default() += 1;
+        self.counts.received_snapshots.fail(Some(from));
+    }
+
     fn take_part(
         &mut self,
         around: &mut PeerContext<'_>,
@@ -136,6 +143,7 @@ impl PeerConnections {
                 match peer::read_snapshot(&mut start) {
                     Ok(None) if !is_last => return Upload::Begun { id, from, start },
                     Ok(Some(message)) => {
+                        self.counts.received_snapshots.begin(id.0, from, around.now.monotonic);
                         let line = around.disk.receive(Incoming { id, from, message });
                         around.orders.push(NodeAction::LogLine(line));
                         (id, start.freeze())
@@ -146,7 +154,7 @@ impl PeerConnections {
                             if matches!(start.len(), 0 | 8) { "EOF" } else { "unexpected EOF" };
                         let early = || format!("failed to decode raft message ({end})");
                         let text = unread.err().unwrap_or_else(early);
-                        self.inbound.remove(&id);
+                        self.undecodable_snapshot(id, from);
                         self.answer(number, |out| peer::error(out, 400, &text));
                         return Upload::Unwanted;
                     }

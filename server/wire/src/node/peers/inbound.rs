@@ -127,6 +127,9 @@ impl PeerConnections {
         let is_known = !matches!(asked, Asked::Stream(_)) || self.peers.knows(from);
         let result = result.and(if is_known { Ok(()) } else { Err(DialRefusal::SenderNotFound) });
         if let Err(refusal) = result {
+            if matches!(asked, Asked::Snapshot) {
+                self.counts.received_snapshots.fail(None);
+            }
             return self.answer(connection, |out| peer::refuse(out, refusal));
         }
         match asked {
@@ -137,9 +140,12 @@ impl PeerConnections {
                     self.change(around, |peers, out| peers.reached(from, out));
                     self.answer(connection, |out| h1::response(out, 204, &[], b""));
                 }
-                Err(_) => self.answer(connection, |out| {
-                    peer::error(out, 400, "error unmarshalling raft message");
-                }),
+                Err(_) => {
+                    *self.counts.undecodable.entry(from).or_default() += 1;
+                    self.answer(connection, |out| {
+                        peer::error(out, 400, "error unmarshalling raft message");
+                    });
+                }
             },
             Asked::Snapshot if self.connections.contains_key(&connection) => {
                 self.inbound.insert(id, Inbound { connection, asked: Some((asked, from)), body });
@@ -173,6 +179,7 @@ impl PeerConnections {
 
     /// Whether the database of a peer's snapshot is on the disk.
     pub(super) fn received(&mut self, around: &mut PeerContext<'_>, id: CallId, is_saved: bool) {
+        self.counts.received_snapshots.end(id.0, is_saved, around.now.monotonic);
         let Some(inbound) = self.inbound.remove(&id) else { return };
         match (is_saved, inbound.asked) {
             (true, Some((_, from))) => {

@@ -122,3 +122,19 @@ fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
     let (_, orders) = side.with(PeerConnections::tick);
     assert!(matches!(orders[..], [.., NodeAction::Close(1), NodeAction::Close(2)]));
 }
+
+#[test]
+fn snapshots_that_time_out_or_are_given_up_count_as_failures() {
+    let shows = |side: &Side, name: &str, value: u64| {
+        let mut page = crate::node::Page::default();
+        side.connections.counts.sent_snapshots.write(&mut page, "send", "To");
+        page.0.contains(&format!("send_{name}{{To=\"2\"}} {value}\n"))
+    };
+    let mut side = Side::new();
+    side.send_snapshot();
+    assert!(shows(&side, "inflights_total", 1));
+    assert!(side.has_failed_by(3 * SECOND_NS));
+    side.send_snapshot();
+    side.with(|peers, around| peers.give_up_snapshot(around, PinId(7)));
+    assert!(shows(&side, "inflights_total", 0) && shows(&side, "failures", 2));
+}

@@ -61,7 +61,7 @@ impl PeerConnections {
         writer.write(message, &mut frame);
         unsent.write(&frame, output);
         *spoke_ns = now_ns;
-        self.traffic.entry(*to).or_default().sent_bytes += frame.len() as u64;
+        self.counts.traffic.entry(*to).or_default().sent_bytes += frame.len() as u64;
         self.touched.insert(stream);
         true
     }

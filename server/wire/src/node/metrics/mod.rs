@@ -1,65 +1,30 @@
 //! Figures of the process in Prometheus' text form, under etcd's names (contract-api.md, section
 //! 8.5).
 
+mod background;
+mod page;
+mod requests;
+mod transfers;
+
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use detcd::api::{Code, Response};
+use detcd::api::Code;
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::disk::{DatabaseDone, LogDone};
 use detcd::id::MemberId;
 use detcd::member::Member;
-use detcd::member::io::{Note, Output, PeerAnswer, Role, StreamItem};
+use detcd::member::io::{Input, Output, Role, StreamItem};
 use detcd::storage::database::{DatabaseAnswer, DatabaseTask, DatabaseTaskId};
 use detcd::time::Monotonic;
 
+pub use self::page::{Histogram, Page};
+pub use self::transfers::Transfers;
+
+use self::background::Background;
+use self::requests::Requests;
 use crate::grpc::{Handled, method_paths};
 use crate::tally::{Checked, Tally};
-
-/// The limits that Prometheus' libraries take when nothing is said.
-const USUAL_LIMITS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
-
-/// How long something took.
-#[derive(Clone, Debug)]
-pub struct Histogram {
-    /// Limits, and how often it took no longer.
-    buckets: Vec<(Duration, u64)>,
-    count: u64,
-    sum: Duration,
-}
-
-impl Default for Histogram {
-    /// As etcd has them for disks.
-    fn default() -> Histogram {
-        Histogram::new(Duration::from_millis(1), 14)
-    }
-}
-
-impl Histogram {
-    /// With so many buckets, by powers of two.
-    pub fn new(first: Duration, buckets: usize) -> Histogram {
-        Histogram::with_limits((0..buckets).map(|place| first * (1 << place)))
-    }
-
-    fn of_calls() -> Histogram {
-        Histogram::with_limits(USUAL_LIMITS_MS.map(Duration::from_millis))
-    }
-
-    fn with_limits(limits: impl IntoIterator<Item = Duration>) -> Histogram {
-        let buckets = limits.into_iter().map(|limit| (limit, 0)).collect();
-        Histogram { buckets, count: 0, sum: Duration::ZERO }
-    }
-
-    /// It took so long once more.
-    pub fn add(&mut self, took: Duration) {
-        for (limit, bucket) in &mut self.buckets {
-            *bucket += u64::from(took <= *limit);
-        }
-        self.count += 1;
-        self.sum += took;
-    }
-}
 
 /// What is counted as it happens.
 #[derive(Debug, Default)]
@@ -80,9 +45,6 @@ pub struct Metrics {
     pub sent_bytes: u64,
     leader: u64,
     leader_changes: u64,
-    is_leader: bool,
-    /// Learners promoted while this member led.
-    promotions: u64,
     /// Requests that the cluster did not get done in time.
     pub failed_proposals: u64,
     messages: Tally,
@@ -96,6 +58,8 @@ pub struct Metrics {
     defrag: Histogram,
     hash: Histogram,
     snapshot_save: Histogram,
+    requests: Requests,
+    background: Background,
 }
 
 /// What passed between two members.
@@ -105,6 +69,16 @@ pub struct Traffic {
     pub sent_bytes: u64,
     /// Messages that were lost, and connections that broke.
     pub sent_failures: u64,
+}
+
+/// What the peer transport counts.
+#[derive(Debug, Default)]
+pub struct PeerCounts {
+    pub traffic: BTreeMap<MemberId, Traffic>,
+    /// Posted messages that could not be decoded, by sender.
+    pub undecodable: BTreeMap<MemberId, u64>,
+    pub sent_snapshots: Transfers,
+    pub received_snapshots: Transfers,
 }
 
 /// All codes with Go's names, in the order of their numbers.
@@ -131,13 +105,15 @@ const CODES: [(Code, &str); 17] = [
 impl Metrics {
     /// Series begin at zero, or a rate would miss the first call. As in etcd, those of locks and
     /// elections do not.
-    pub fn new(compat: CompatVersion) -> Metrics {
+    pub fn new(config: &Config) -> Metrics {
         let mut metrics = Metrics {
             defrag: Histogram::new(Duration::from_millis(100), 13),
             hash: Histogram::new(Duration::from_millis(10), 15),
+            requests: Requests::new(config),
+            background: Background::new(config),
             ..Metrics::default()
         };
-        for path in method_paths(compat).filter(|path| !path.starts_with("/v3")) {
+        for path in method_paths(config.compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
             metrics.messages.of(path);
             metrics.calls.extend(CODES.map(|(code, _)| ((path, code), 0)));
@@ -150,6 +126,7 @@ impl Metrics {
     pub(super) fn collect(&mut self, tally: Option<&mut Tally>) {
         let Some(tally) = tally else { return };
         self.take_checks(tally);
+        self.requests.collect(tally);
         self.messages.add(&std::mem::take(tally));
     }
 
@@ -161,21 +138,22 @@ impl Metrics {
         }
     }
 
+    /// Counts an input of the member.
+    pub fn input(&mut self, input: &Input, now: Monotonic) {
+        self.requests.input(input, now);
+        self.background.input(input, now);
+    }
+
     /// Counts an output of the member.
-    pub fn observe(&mut self, output: &Output) {
+    pub fn output(&mut self, output: &Output, now: Monotonic) {
+        self.requests.output(output, now);
+        self.background.output(output, now);
         match output {
             Output::StreamItem { item, .. } => self.events += event_count(item),
             Output::Broadcast(all) => {
                 self.events += (all.response.events.len() * all.recipients.len()) as u64;
             }
             Output::DatabaseTask { id, task: DatabaseTask::Defragment } => self.defrags.push(*id),
-            Output::Note(Note::Role { role, .. }) => self.is_leader = *role == Role::Leader,
-            Output::Reply { result, .. } if matches!(**result, Ok(Response::MemberPromote(_))) => {
-                self.promotions += u64::from(self.is_leader);
-            }
-            Output::PeerAnswer { result: Ok(PeerAnswer::Promoted(_)), .. } => {
-                self.promotions += u64::from(self.is_leader);
-            }
             _ => {}
         }
     }
@@ -193,6 +171,7 @@ impl Metrics {
     pub fn database_done(&mut self, done: &DatabaseDone, took: Duration) {
         match done {
             DatabaseDone::Committed(_) => self.commit.add(took),
+            DatabaseDone::Installed => self.background.installed(),
             DatabaseDone::Answered(id, answer) => {
                 self.defrags.retain(|other| other != id);
                 match answer {
@@ -236,7 +215,7 @@ impl Metrics {
         &self,
         member: &Member,
         config: &Config,
-        (peers, round_trips): (&BTreeMap<MemberId, Traffic>, &BTreeMap<MemberId, Histogram>),
+        (peers, round_trips): (&PeerCounts, &BTreeMap<MemberId, Histogram>),
         now: Monotonic,
     ) -> String {
         let mut page = Page::default();
@@ -248,6 +227,8 @@ impl Metrics {
         self.calls(&mut page);
         self.storage(&mut page, member);
         self.health(&mut page);
+        self.requests.write(&mut page);
+        self.background.write(&mut page);
         cluster(&mut page, member, config);
         if config.flags.text("metrics") == "extensive" {
             let name = "grpc_server_handling_seconds";
@@ -256,7 +237,12 @@ impl Metrics {
                 page.distribution(name, &method_labels(path), histogram);
             }
         }
-        traffic(&mut page, peers);
+        traffic(&mut page, &peers.traffic);
+        peers.sent_snapshots.write(&mut page, "send", "To");
+        peers.received_snapshots.write(&mut page, "receive", "From");
+        let name = "etcd_network_peer_received_failures_total";
+        let rows = peers.undecodable.iter().map(|(peer, count)| ([peer], *count));
+        page.table(name, "counter", "Posted messages that could not be decoded.", ["From"], rows);
         let name = "etcd_network_peer_round_trip_time_seconds";
         page.about(name, "histogram");
         for (peer, histogram) in round_trips {
@@ -289,8 +275,6 @@ impl Metrics {
         }
         page.one("etcd_server_leader_changes_seen_total", "counter", self.leader_changes);
         page.one("etcd_server_proposals_failed_total", "counter", self.failed_proposals);
-        let name = "etcd_server_learner_promote_successes";
-        page.described(name, "counter", "Learners promoted as the leader.", self.promotions);
         page.about("etcd_server_version", "gauge");
         page.line("etcd_server_version", &[("server_version", config.compat.server_version())], 1);
         let id = member.id().map(|id| id.to_string()).unwrap_or_default();
@@ -315,8 +299,7 @@ impl Metrics {
             ("etcd_mvcc_hash_duration_seconds", "Time to hash the database.", &self.hash),
             ("etcd_snap_fsync_duration_seconds", "Time to save a snapshot.", &self.snapshot_save),
         ] {
-            page.family(name, "histogram", help);
-            page.distribution(name, &[], histogram);
+            page.timed(name, help, histogram);
         }
     }
 
@@ -352,6 +335,16 @@ impl Metrics {
                 page.line(name, &method_labels(path), count);
             }
         }
+        let unreadable = self.messages.by_path(|it| it.unreadable);
+        let rows = [
+            ("/etcdserverpb.Lease/LeaseKeepAlive", "lease-keepalive"),
+            ("/etcdserverpb.Watch/Watch", "watch"),
+        ];
+        let rows = rows.into_iter().filter_map(|(path, api)| {
+            Some(([api, "receive"], *unreadable.get(path).filter(|count| **count > 0)?))
+        });
+        let name = "etcd_network_server_stream_failures_total";
+        page.table(name, "counter", "Streams ended by a bad message.", ["API", "Type"], rows);
         let name = "grpc_server_started_total";
         page.about(name, "counter");
         for (path, count) in &self.started {
@@ -423,102 +416,9 @@ fn method_labels(path: &str) -> [(&'static str, &str); 3] {
     [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)]
 }
 
-/// A page of figures.
-#[derive(Debug, Default)]
-pub struct Page(pub String);
-
-impl Page {
-    fn about(&mut self, name: &str, kind: &str) {
-        writeln!(self.0, "# TYPE {name} {kind}").expect("a string grows");
-    }
-
-    fn line(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
-        let labels: Vec<String> =
-            labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
-        let labels =
-            if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        writeln!(self.0, "{name}{labels} {value}").expect("a string grows");
-    }
-
-    fn family(&mut self, name: &str, kind: &str, help: &str) {
-        writeln!(self.0, "# HELP {name} {help}").expect("a string grows");
-        self.about(name, kind);
-    }
-
-    /// A metric with labels; left out while it has no series.
-    fn table<const N: usize>(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        labels: [&str; N],
-        rows: impl IntoIterator<Item = ([impl Display; N], u64)>,
-    ) {
-        for (place, (values, value)) in rows.into_iter().enumerate() {
-            if place == 0 {
-                self.family(name, kind, help);
-            }
-            let values = values.map(|value| value.to_string());
-            let pairs: [_; N] = std::array::from_fn(|at| (labels[at], values[at].as_str()));
-            self.line(name, &pairs, value);
-        }
-    }
-
-    /// A metric without labels, with a help text.
-    pub fn described(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
-        self.family(name, kind, help);
-        self.line(name, &[], value);
-    }
-
-    /// A figure by itself.
-    pub fn one(&mut self, name: &str, kind: &str, value: impl Display) {
-        self.about(name, kind);
-        self.line(name, &[], value);
-    }
-
-    fn histogram(&mut self, name: &str, histogram: &Histogram) {
-        self.about(name, "histogram");
-        self.distribution(name, &[], histogram);
-    }
-
-    fn distribution(&mut self, name: &str, labels: &[(&str, &str)], histogram: &Histogram) {
-        let bucket = format!("{name}_bucket");
-        let mut line = |limit: &str, count| {
-            self.line(&bucket, &[labels, &[("le", limit)]].concat(), count);
-        };
-        for (limit, count) in &histogram.buckets {
-            // A limit is a label: `as_secs_f64` rounds twice, and it would not be etcd's.
-            line(&(limit.as_nanos() as f64 / 1e9).to_string(), *count);
-        }
-        line("+Inf", histogram.count);
-        self.line(&format!("{name}_sum"), labels, histogram.sum.as_secs_f64());
-        self.line(&format!("{name}_count"), labels, histogram.count);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_histogram_counts_what_is_below_each_limit() {
-        let mut histogram = Histogram::default();
-        histogram.add(Duration::from_micros(1_500));
-        histogram.add(Duration::from_secs(100));
-        let mut page = Page::default();
-        page.histogram("h", &histogram);
-        for line in [
-            "# TYPE h histogram",
-            r#"h_bucket{le="0.001"} 0"#,
-            r#"h_bucket{le="0.002"} 1"#,
-            r#"h_bucket{le="8.192"} 1"#,
-            r#"h_bucket{le="+Inf"} 2"#,
-            "h_sum 100.0015",
-            "h_count 2",
-        ] {
-            assert!(page.0.lines().any(|said| said == line), "{line} is missing:\n{}", page.0);
-        }
-    }
 
     #[test]
     fn calls_are_told_apart_by_method_and_code() {

@@ -1,0 +1,165 @@
+//! Metrics of single file operations. Storage has no clock, and a worker's job covers much more
+//! than one operation, so they are taken at the disk. Only log segments and incoming databases are
+//! wrapped.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Duration;
+
+use detcd::storage::disk::{Disk, File, Mapped, Path};
+use detcd_wire::node::{Histogram, Page};
+
+use crate::clock::Clock;
+
+static LOG_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// How long incoming databases took to sync, and to save as a whole.
+static INCOMING: LazyLock<Mutex<[Histogram; 2]>> = LazyLock::new(|| {
+    Mutex::new([Histogram::default(), Histogram::new(Duration::from_millis(100), 10)])
+});
+
+/// The same disk, measured.
+pub fn disk(inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
+    Arc::new(MeteredDisk(inner))
+}
+
+/// Adds the measurements to a page.
+pub fn write(page: &mut Page) {
+    let bytes = LOG_BYTES.load(Ordering::Relaxed);
+    page.described("etcd_disk_wal_write_bytes_total", "gauge", "Bytes written to the log.", bytes);
+    let [sync, save] = &*INCOMING.lock().unwrap_or_else(PoisonError::into_inner);
+    page.timed("etcd_snap_db_fsync_duration_seconds", "Time to sync a peer's database.", sync);
+    page.timed("etcd_snap_db_save_total_duration_seconds", "Time to save a peer's database.", save);
+}
+
+#[derive(Debug)]
+struct MeteredDisk(Arc<dyn Disk>);
+
+#[derive(Debug)]
+enum Kind {
+    Segment,
+    /// With the time since its creation.
+    Incoming(Clock),
+}
+
+#[derive(Debug)]
+struct MeteredFile {
+    file: Box<dyn File>,
+    kind: Kind,
+}
+
+/// Segments are created as `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
+fn wrap(file: Box<dyn File>, path: &Path) -> Box<dyn File> {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    let number = |digits: Option<&str>| digits?.parse::<u64>().ok();
+    let kind = if name.ends_with(".wal") || number(name.strip_suffix(".tmp")).is_some() {
+        Kind::Segment
+    } else if number(name.strip_prefix("tmp")).is_some_and(|it| it > 0) {
+        Kind::Incoming(Clock::start())
+    } else {
+        return file;
+    };
+    Box::new(MeteredFile { file, kind })
+}
+
+impl Disk for MeteredDisk {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(wrap(self.0.open(path)?, path))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(wrap(self.0.create(path)?, path))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.create_dir_all(path)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.0.remove(path)
+    }
+
+    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_dir_all(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.sync_dir(path)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<String>> {
+        self.0.list(path)
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        self.0.exists(path)
+    }
+}
+
+impl File for MeteredFile {
+    fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write_at(offset, data)?;
+        if let Kind::Segment = self.kind {
+            LOG_BYTES.fetch_add(data.len() as u64, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        let Kind::Incoming(age) = self.kind else { return self.file.sync_data() };
+        let began = Clock::start();
+        self.file.sync_data()?;
+        let [sync, save] = &mut *INCOMING.lock().unwrap_or_else(PoisonError::into_inner);
+        sync.add(began.elapsed());
+        save.add(age.elapsed());
+        Ok(())
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buffer)
+    }
+
+    fn set_len(&mut self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn try_lock(&mut self) -> io::Result<()> {
+        self.file.try_lock()
+    }
+
+    fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
+        self.file.map(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::storage::log::{LogNumber, LogWrite};
+    use detcd::storage::wal::{Wal, WalSettings};
+
+    use super::*;
+    use crate::files;
+
+    #[test]
+    fn later_segments_are_counted_like_the_first() {
+        let dir =
+            format!("{}/detcd-metered-{}", std::env::temp_dir().display(), std::process::id());
+        let settings = WalSettings { segment_bytes: 4096, ..WalSettings::ETCD };
+        // Each segment begins with the metadata, which alone fills it.
+        let mut wal =
+            Wal::create(disk(files::disk()), &dir, settings, vec![1; 5_000].into()).unwrap();
+        let save = LogWrite::Save { entries: Vec::new(), hard_state: None, sync: true };
+        wal.append(LogNumber(1), &save).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
+        assert!((10_000..10_200).contains(&LOG_BYTES.load(Ordering::Relaxed)));
+    }
+}

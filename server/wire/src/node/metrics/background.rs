@@ -1,0 +1,90 @@
+//! Metrics of a member's background work: heartbeats, hashes and snapshots.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detcd::config::Config;
+use detcd::id::MemberId;
+use detcd::member::io::{Input, Note, Output};
+use detcd::member::work::{Job, WorkId};
+use detcd::proto::raftpb::MessageType;
+use detcd::storage::database::{PinId, SnapshotTask};
+use detcd::storage::log::LogWrite;
+use detcd::time::Monotonic;
+
+use super::page::{Histogram, Page};
+
+#[derive(Debug, Default)]
+pub(super) struct Background {
+    heartbeat_interval: Duration,
+    /// The last one to each peer since the role changed.
+    heartbeats: BTreeMap<MemberId, Monotonic>,
+    late_heartbeats: u64,
+    hashing: BTreeMap<WorkId, Monotonic>,
+    hashes: Histogram,
+    pinned: BTreeMap<PinId, Monotonic>,
+    pins: Histogram,
+    /// Snapshots that raft accepted and whose databases are not in place yet.
+    installing: u64,
+}
+
+impl Background {
+    pub fn new(config: &Config) -> Background {
+        Background {
+            heartbeat_interval: Duration::from_millis(config.heartbeat_interval_ms),
+            hashes: Histogram::new(Duration::from_millis(10), 15),
+            pins: Histogram::new(Duration::from_millis(10), 17),
+            ..Background::default()
+        }
+    }
+
+    pub fn input(&mut self, input: &Input, now: Monotonic) {
+        if let Input::WorkDone(done) = input
+            && let Some(began) = self.hashing.remove(&done.id)
+            && done.result.is_ok()
+        {
+            self.hashes.add(now.since(began));
+        }
+    }
+
+    pub fn output(&mut self, output: &Output, now: Monotonic) {
+        match output {
+            Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {
+                let last = self.heartbeats.insert(*to, now).unwrap_or(now);
+                self.late_heartbeats += u64::from(now.since(last) > 2 * self.heartbeat_interval);
+            }
+            Output::Note(Note::Role { .. }) => self.heartbeats.clear(),
+            Output::Work(work) if matches!(work.job, Job::HashKv(_)) => {
+                self.hashing.insert(work.id, now);
+            }
+            Output::Snapshot(SnapshotTask::Pin(pin)) => {
+                self.pinned.insert(*pin, now);
+            }
+            Output::Snapshot(SnapshotTask::Unpin(pin)) => {
+                if let Some(began) = self.pinned.remove(pin) {
+                    self.pins.add(now.since(began));
+                }
+            }
+            Output::Log(staged) if matches!(staged.write(), LogWrite::Snapshot(_)) => {
+                self.installing += 1;
+            }
+            _ => {}
+        }
+    }
+
+    pub fn installed(&mut self) {
+        self.installing -= 1;
+    }
+
+    pub fn write(&self, page: &mut Page) {
+        let name = "etcd_server_heartbeat_send_failures_total";
+        let help = "Heartbeats sent more than two intervals after the last.";
+        page.described(name, "counter", help, self.late_heartbeats);
+        let name = "etcd_server_snapshot_apply_in_progress_total";
+        page.described(name, "gauge", "1 while installing a snapshot.", self.installing.min(1));
+        let name = "etcd_mvcc_hash_rev_duration_seconds";
+        page.timed(name, "Time to hash the keys at a revision.", &self.hashes);
+        let name = "etcd_disk_backend_snapshot_duration_seconds";
+        page.timed(name, "Time the database was pinned for a peer or a client.", &self.pins);
+    }
+}

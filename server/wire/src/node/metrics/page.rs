@@ -1,0 +1,157 @@
+//! Histograms, and Prometheus' text format.
+
+use std::fmt::{Display, Write};
+use std::time::Duration;
+
+/// The limits that Prometheus' libraries take when nothing is said.
+const USUAL_LIMITS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
+
+/// How long something took.
+#[derive(Clone, Debug)]
+pub struct Histogram {
+    /// Limits, and how often it took no longer.
+    buckets: Vec<(Duration, u64)>,
+    pub(super) count: u64,
+    sum: Duration,
+}
+
+impl Default for Histogram {
+    /// As etcd has them for disks.
+    fn default() -> Histogram {
+        Histogram::new(Duration::from_millis(1), 14)
+    }
+}
+
+impl Histogram {
+    /// With so many buckets, by powers of two.
+    pub fn new(first: Duration, buckets: usize) -> Histogram {
+        Histogram::with_limits((0..buckets).map(|place| first * (1 << place)))
+    }
+
+    pub(super) fn of_calls() -> Histogram {
+        Histogram::with_limits(USUAL_LIMITS_MS.map(Duration::from_millis))
+    }
+
+    fn with_limits(limits: impl IntoIterator<Item = Duration>) -> Histogram {
+        let buckets = limits.into_iter().map(|limit| (limit, 0)).collect();
+        Histogram { buckets, count: 0, sum: Duration::ZERO }
+    }
+
+    /// It took so long once more.
+    pub fn add(&mut self, took: Duration) {
+        for (limit, bucket) in &mut self.buckets {
+            *bucket += u64::from(took <= *limit);
+        }
+        self.count += 1;
+        self.sum += took;
+    }
+}
+
+/// A page of figures.
+#[derive(Debug, Default)]
+pub struct Page(pub String);
+
+impl Page {
+    pub(super) fn about(&mut self, name: &str, kind: &str) {
+        writeln!(self.0, "# TYPE {name} {kind}").expect("a string grows");
+    }
+
+    pub(super) fn line(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
+        let labels: Vec<String> =
+            labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+        let labels =
+            if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        writeln!(self.0, "{name}{labels} {value}").expect("a string grows");
+    }
+
+    pub(super) fn family(&mut self, name: &str, kind: &str, help: &str) {
+        writeln!(self.0, "# HELP {name} {help}").expect("a string grows");
+        self.about(name, kind);
+    }
+
+    /// A metric with labels; left out while it has no series.
+    pub(super) fn table<const N: usize>(
+        &mut self,
+        name: &str,
+        kind: &str,
+        help: &str,
+        labels: [&str; N],
+        rows: impl IntoIterator<Item = ([impl Display; N], u64)>,
+    ) {
+        for (place, (values, value)) in rows.into_iter().enumerate() {
+            if place == 0 {
+                self.family(name, kind, help);
+            }
+            let values = values.map(|value| value.to_string());
+            let pairs: [_; N] = std::array::from_fn(|at| (labels[at], values[at].as_str()));
+            self.line(name, &pairs, value);
+        }
+    }
+
+    /// A metric without labels, with a help text.
+    pub fn described(&mut self, name: &str, kind: &str, help: &str, value: impl Display) {
+        self.family(name, kind, help);
+        self.line(name, &[], value);
+    }
+
+    /// A histogram without labels, with a help text.
+    pub fn timed(&mut self, name: &str, help: &str, histogram: &Histogram) {
+        self.family(name, "histogram", help);
+        self.distribution(name, &[], histogram);
+    }
+
+    /// A figure by itself.
+    pub fn one(&mut self, name: &str, kind: &str, value: impl Display) {
+        self.about(name, kind);
+        self.line(name, &[], value);
+    }
+
+    pub(super) fn histogram(&mut self, name: &str, histogram: &Histogram) {
+        self.about(name, "histogram");
+        self.distribution(name, &[], histogram);
+    }
+
+    pub(super) fn distribution(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        histogram: &Histogram,
+    ) {
+        let bucket = format!("{name}_bucket");
+        let mut line = |limit: &str, count| {
+            self.line(&bucket, &[labels, &[("le", limit)]].concat(), count);
+        };
+        for (limit, count) in &histogram.buckets {
+            // A limit is a label: `as_secs_f64` rounds twice, and it would not be etcd's.
+            line(&(limit.as_nanos() as f64 / 1e9).to_string(), *count);
+        }
+        line("+Inf", histogram.count);
+        self.line(&format!("{name}_sum"), labels, histogram.sum.as_secs_f64());
+        self.line(&format!("{name}_count"), labels, histogram.count);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_histogram_counts_what_is_below_each_limit() {
+        let mut histogram = Histogram::default();
+        histogram.add(Duration::from_micros(1_500));
+        histogram.add(Duration::from_secs(100));
+        let mut page = Page::default();
+        page.histogram("h", &histogram);
+        for line in [
+            "# TYPE h histogram",
+            r#"h_bucket{le="0.001"} 0"#,
+            r#"h_bucket{le="0.002"} 1"#,
+            r#"h_bucket{le="8.192"} 1"#,
+            r#"h_bucket{le="+Inf"} 2"#,
+            "h_sum 100.0015",
+            "h_count 2",
+        ] {
+            assert!(page.0.lines().any(|said| said == line), "{line} is missing:\n{}", page.0);
+        }
+    }
+}

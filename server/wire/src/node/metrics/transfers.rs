@@ -1,0 +1,62 @@
+//! Metrics of snapshot transfers between members.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detcd::id::MemberId;
+use detcd::time::Monotonic;
+
+use super::page::{Histogram, Page};
+
+/// The transfers of one direction. As in etcd, a series appears with its first event.
+#[derive(Debug, Default)]
+pub struct Transfers {
+    /// The peer and the start of each, by the number of its request.
+    active: BTreeMap<u64, (MemberId, Monotonic)>,
+    in_flight: BTreeMap<MemberId, u64>,
+    succeeded: BTreeMap<MemberId, Histogram>,
+    failed: BTreeMap<Option<MemberId>, u64>,
+}
+
+impl Transfers {
+    pub fn begin(&mut self, request: u64, peer: MemberId, now: Monotonic) {
+        self.active.insert(request, (peer, now));
+        *self.in_flight.entry(peer).or_default() += 1;
+    }
+
+    /// Ignores a request that is not an active transfer.
+    pub fn end(&mut self, request: u64, is_ok: bool, now: Monotonic) {
+        let Some((peer, began)) = self.active.remove(&request) else { return };
+        *self.in_flight.entry(peer).or_default() -= 1;
+        if is_ok {
+            let new = || Histogram::new(Duration::from_millis(100), 10);
+            self.succeeded.entry(peer).or_insert_with(new).add(now.since(began));
+        } else {
+            self.fail(Some(peer));
+        }
+    }
+
+    /// Counts a failure; without a peer if the request's headers were refused.
+    pub fn fail(&mut self, peer: Option<MemberId>) {
+        *self.failed.entry(peer).or_default() += 1;
+    }
+
+    pub fn write(&self, page: &mut Page, direction: &str, label: &str) {
+        let name = |suffix| format!("etcd_network_snapshot_{direction}_{suffix}");
+        let rows = self.in_flight.iter().map(|(peer, count)| ([peer], *count));
+        page.table(&name("inflights_total"), "gauge", "Transfers under way.", [label], rows);
+        let rows = self.succeeded.iter().map(|(peer, histogram)| ([peer], histogram.count));
+        page.table(&name("success"), "counter", "Transfers completed.", [label], rows);
+        let rows = self.failed.iter().map(|(peer, count)| {
+            ([peer.map_or("UNKNOWN_SNAPSHOT_SENDER".to_owned(), |id| id.to_string())], *count)
+        });
+        page.table(&name("failures"), "counter", "Transfers that failed.", [label], rows);
+        let name = name("total_duration_seconds");
+        if !self.succeeded.is_empty() {
+            page.family(&name, "histogram", "Time that completed transfers took.");
+        }
+        for (peer, histogram) in &self.succeeded {
+            page.distribution(&name, &[(label, &peer.to_string())], histogram);
+        }
+    }
+}

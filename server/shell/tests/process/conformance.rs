@@ -259,6 +259,10 @@ fn answers(
         .collect();
     let mut member = cluster.start(0, program);
     member.wait_until_ready();
+    // etcd raises its database's version a little later; 3.5 has none.
+    let settled = format!(r#""storage":"{}.0""#, peers::minor());
+    member
+        .wait_until(|member| peers::minor() == "3.5" || member.get("/version").contains(&settled));
     let grpc = Client::connect(member.client_port);
     let mut asker = Asker { member: &member, ctl, way, grpc };
     let answer = |line: &String| {

@@ -17,7 +17,7 @@ use crate::tally::Tally;
 const PAGES_MAX: usize = 250;
 
 /// The fields of responses that mean something in HTTP/2.
-const FIELDS: [&str; 8] = [
+const FIELDS: [&str; 9] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
     "access-control-allow-origin",
@@ -26,6 +26,7 @@ const FIELDS: [&str; 8] = [
     "content-length",
     "content-type",
     "grpc-metadata-content-type",
+    "x-content-type-options",
 ];
 
 /// A request and its response.

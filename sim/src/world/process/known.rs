@@ -31,7 +31,7 @@ const KNOWN: [(std::ops::RangeInclusive<u32>, KnownDefect); 5] = [
         },
     ),
     (
-        0..=6,
+        0..=7,
         KnownDefect {
             bypass: Bypass::Exit("failed to find local ID in cluster members"),
             what: "a removed member crashes on the next request instead of shutting down \

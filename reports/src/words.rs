@@ -406,7 +406,7 @@ mod tests {
     use crate::record::{ClientId, Header, OpId, Put, Time};
 
     fn get(key: &str, end: &[u8]) -> Call {
-        let range_end = Blob(bytes::Bytes::copy_from_slice(end));
+        let range_end = Blob(end.into());
         Call::Range(Range { key: Blob::text(key), range_end, ..Range::default() })
     }
 
@@ -425,7 +425,7 @@ mod tests {
         assert_eq!(blob(&long), format!("{}… (200 bytes)", "x".repeat(60)));
         assert_eq!(blob(&Blob::text("")), "\"\"");
         assert_eq!(blob(&Blob::text("a \u{202e}\"")), "\"a \\u{202e}\\\"\"");
-        assert_eq!(blob(&Blob(bytes::Bytes::from_static(&[0xff, 1]))), "\\xff01 (2 bytes)");
+        assert_eq!(blob(&Blob::short(&[0xff, 1])), "\\xff01 (2 bytes)");
     }
 
     #[test]

@@ -73,6 +73,7 @@ impl RaftMessage {
     }
 
     /// The message type, as etcd names it.
+    #[inline]
     pub fn kind(&self) -> raftpb::MessageType {
         raftpb::MessageType::try_from(self.0.msg_type as i32)
             .expect("raft-rs numbers its messages as etcd does")
@@ -94,8 +95,9 @@ impl RaftMessage {
     }
 
     /// The index of the snapshot that it carries, 0 without one.
+    #[inline]
     pub fn snapshot_index(&self) -> u64 {
-        self.0.get_snapshot().get_metadata().index
+        self.0.snapshot.as_ref().map_or(0, |snapshot| snapshot.get_metadata().index)
     }
 
     /// Whether the message is a rejection.
@@ -120,8 +122,8 @@ impl RaftMessage {
 
     /// Attaches the v2 store with the members, which etcd before 3.7 needs in addition to the
     /// snapshot's database.
-    pub(crate) fn add_members(&mut self, image: String) {
-        self.0.mut_snapshot().data = image.into();
+    pub(crate) fn add_members(&mut self, image: Bytes) {
+        self.0.mut_snapshot().data = image;
     }
 
     pub(crate) fn mark_of(snapshot: &eraftpb::Snapshot) -> SnapshotMark {
@@ -134,10 +136,11 @@ impl RaftMessage {
     }
 
     /// The approximate encoded size.
+    #[inline]
     pub fn wire_bytes(&self) -> usize {
         48 + self.0.entries.iter().map(|entry| entry.data.len() + 16).sum::<usize>()
             + self.0.context.len()
-            + self.0.get_snapshot().data.len()
+            + self.0.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len())
     }
 
     /// Converts to etcd's `raftpb.Message`, with every scalar present, as etcd does up to 3.6.

@@ -278,7 +278,7 @@ fn binary_and_long_values_are_shown() {
 fn run_put(history: &mut History, op: crate::record::OpId, bytes: &'static [u8]) {
     let operation = &mut history.run.history.operations[op.0 as usize];
     if let crate::record::Call::Put(put) = &mut operation.call {
-        put.value = Blob(bytes::Bytes::from_static(bytes));
+        put.value = Blob(bytes.into());
     }
 }
 

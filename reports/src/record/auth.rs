@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::call::Blob;
+use super::blob::Blob;
 
 /// A request about users and roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,94 +1,10 @@
 //! Client operations and their replies: etcd's API in the harness's own types.
 
-use std::cmp::Ordering;
-
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthCall;
+use super::blob::Blob;
 use super::maintenance::{AlarmEntry, DowngradeAction};
-
-/// A key or a value. Serialised as text when it is UTF-8.
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub struct Blob(pub Bytes);
-
-/// Bytewise order. Comparisons are frequent and keys differ early, so compare a prefix first.
-impl Ord for Blob {
-    #[inline]
-    fn cmp(&self, other: &Blob) -> Ordering {
-        let (one, other) = (&self.0[..], &other.0[..]);
-        beginning(one).cmp(&beginning(other)).then_with(|| one.cmp(other))
-    }
-}
-
-impl PartialOrd for Blob {
-    #[inline]
-    fn partial_cmp(&self, other: &Blob) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-/// The first eight bytes as a big-endian number, zero-padded.
-#[inline]
-fn beginning(bytes: &[u8]) -> u64 {
-    if let Some(first) = bytes.first_chunk::<8>() {
-        u64::from_be_bytes(*first)
-    } else if let (Some(first), Some(last)) = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {
-        // The two chunks overlap by `8 - len` bytes.
-        let overlap = 8 * (8 - bytes.len() as u32);
-        let last = u64::from(u32::from_be_bytes(*last)) << overlap;
-        (u64::from(u32::from_be_bytes(*first)) << 32) | last
-    } else {
-        let place = |(at, byte): (usize, &u8)| u64::from(*byte) << (56 - 8 * at);
-        bytes.iter().enumerate().map(place).fold(0, |sum, part| sum | part)
-    }
-}
-
-impl Blob {
-    /// From text.
-    pub fn text(text: &str) -> Blob {
-        Blob(Bytes::copy_from_slice(text.as_bytes()))
-    }
-
-    /// Whether it has no bytes.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-impl std::fmt::Debug for Blob {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "\"{}\"", self.0.escape_ascii())
-    }
-}
-
-impl Serialize for Blob {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match std::str::from_utf8(&self.0) {
-            Ok(text) if !text.starts_with("\\x") => serializer.serialize_str(text),
-            _ => {
-                let hex: String = self.0.iter().map(|byte| format!("{byte:02x}")).collect();
-                serializer.serialize_str(&format!("\\x{hex}"))
-            }
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Blob {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Blob, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let Some(hex) = text.strip_prefix("\\x") else {
-            return Ok(Blob(Bytes::from(text)));
-        };
-        let digits: Option<Vec<u8>> = (0..hex.len())
-            .step_by(2)
-            .map(|at| hex.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok()))
-            .collect();
-        digits
-            .map(|bytes| Blob(Bytes::from(bytes)))
-            .ok_or_else(|| serde::de::Error::custom("\\x must be followed by hexadecimal pairs"))
-    }
-}
 
 /// `sort_target` of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -541,31 +457,6 @@ impl Call {
             | Call::Defragment
             | Call::Foreign { .. } => false,
             Call::Downgrade { action, .. } => *action == DowngradeAction::Validate,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn blobs_are_ordered_by_their_bytes() {
-        let mut texts: Vec<Vec<u8>> = vec![Vec::new()];
-        for length in 1..=10 {
-            for (at, byte) in (0..length).flat_map(|at| [0, 1, 0x7f, 0xff].map(|byte| (at, byte))) {
-                for fill in [0, 1, 0xff] {
-                    let mut text = vec![fill; length];
-                    text[at] = byte;
-                    texts.push(text);
-                }
-            }
-        }
-        for one in &texts {
-            for other in &texts {
-                let blobs = [one, other].map(|text| Blob(Bytes::copy_from_slice(text)));
-                assert_eq!(blobs[0].cmp(&blobs[1]), one.cmp(other), "{one:?} {other:?}");
-            }
         }
     }
 }

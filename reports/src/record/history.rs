@@ -192,3 +192,10 @@ pub struct History {
     /// When the run ended.
     pub ended: Time,
 }
+
+impl History {
+    /// Reads a history as it stands in a record. The error names line and column.
+    pub fn from_json(text: &str) -> serde_json::Result<History> {
+        serde_json::from_str(text)
+    }
+}

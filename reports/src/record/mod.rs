@@ -2,6 +2,7 @@
 //! were seen to do, and the verdict. Independent of the server: checkers know only these types.
 
 mod auth;
+mod blob;
 mod call;
 mod certainty;
 mod history;
@@ -12,6 +13,7 @@ mod raft;
 mod run;
 
 pub use auth::*;
+pub use blob::*;
 pub use call::*;
 pub use certainty::*;
 pub use history::*;

@@ -119,6 +119,17 @@ pub struct RunRecord {
 }
 
 impl RunRecord {
+    /// The record as JSON. Use this and `from_json` instead of `serde_json`, whose generic code
+    /// would be compiled again in each crate, and for each kind of reader.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a record is plain data with text for keys")
+    }
+
+    /// Reads what `to_json` wrote. The error names line and column.
+    pub fn from_json(text: &str) -> serde_json::Result<RunRecord> {
+        serde_json::from_str(text)
+    }
+
     /// An empty record with a passing verdict.
     pub fn of(scenario: &str, seed: u64) -> RunRecord {
         RunRecord {

@@ -22,7 +22,7 @@ const REAL: &[&str] = &[
     "server/shell/",
     "server/src/shell/",
     "sim/src/world/process/",
-    "sim/src/cli/",
+    "sim/cli/",
     "scripts/",
     "tests/",
 ];
@@ -54,7 +54,7 @@ const BANS: &[Ban] = &[
         rule: "entropy",
         words: &["thread_rng", "rand::rng", "rand::random", "OsRng", "getrandom", "from_entropy"],
         within: EVERYWHERE,
-        except: &["server/shell/", "server/src/shell/", "sim/src/cli/"],
+        except: &["server/shell/", "server/src/shell/", "sim/cli/"],
         instead: "entropy is a seed: derive a ChaCha stream by name from the run's seed",
     },
     Ban {
@@ -88,14 +88,14 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "independence",
         words: &["detcd"],
-        within: &["sim/src/model/", "sim/src/check/", "sim/src/objects/", "reports/src/"],
+        within: &["sim/checkers/", "reports/src/"],
         except: &[],
         instead: "checkers share no code with the server: use `detsim_reports::record` types",
     },
     Ban {
         rule: "prose",
         words: &["incident.what"],
-        within: &["sim/src/check/", "sim/src/swarm/"],
+        within: &["sim/checkers/", "sim/src/swarm/"],
         except: &[],
         instead: "an incident's text is for humans: use its marks, and add one if none fits",
     },
@@ -112,7 +112,9 @@ const BANS: &[Ban] = &[
 const MANIFESTS: &[(&str, &[&str])] = &[
     ("server/Cargo.toml", &["detsim", "detsim-reports", "detcd-wire", "detcd-shell"]),
     ("server/wire/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
+    ("server/tls/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
     ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
+    ("sim/checkers/Cargo.toml", &["detcd", "detcd-wire"]),
     ("reports/Cargo.toml", &["detcd", "detsim"]),
 ];
 

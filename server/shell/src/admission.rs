@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use detcd::config::flags::Settings;
 use detcd::report::{Level, LogLine};
+use detcd_tls::{Lookup, Session, checks_address};
 use detcd_wire::node::Port;
-use detcd_wire::tls::{Lookup, Session, checks_address};
 use dns_lookup::{lookup_addr, lookup_host};
 
 use crate::self_signed::Side;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use detcd::config::flags::{TABLE, file_flags, parse};
 use detcd::config::{CompatVersion, Config};
 use detcd::report::{Level, LogLine};
-use detcd_wire::tls::lacks_ciphers;
+use detcd_tls::lacks_ciphers;
 
 /// The usage text, also shown for invalid arguments.
 pub const USAGE: &str = "\

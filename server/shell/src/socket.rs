@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use detcd::config::url::Url;
-use detcd_wire::tls::{Lookup, Session};
+use detcd_tls::{Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use detcd::report::LogLine;
 use detcd::time::Now;
+use detcd_tls::{Lookup, Session};
 use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::{EOF, Node};
-use detcd_wire::tls::{Lookup, Session};
 use mio::event::Event;
 use mio::{Registry, Token};
 

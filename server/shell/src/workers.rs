@@ -22,7 +22,7 @@ use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detcd::version::Version;
-use detcd_wire::tls::Lookup;
+use detcd_tls::Lookup;
 use mio::Waker;
 
 use crate::admission;

@@ -60,7 +60,7 @@ pub enum LogJob {
         /// The snapshot's position in the log.
         mark: SnapshotMark,
         /// The membership at that position.
-        members: Box<MembersImage>,
+        members: MembersImage,
     },
     /// Delete old snapshots and segments.
     Purge,
@@ -395,6 +395,7 @@ impl DiskQueue {
     }
 
     /// Whether a lane has a job that can run now.
+    #[inline]
     pub fn is_due(&self, lane: Lane) -> bool {
         match lane {
             // A lone commit index would only be buffered, so it is batched with the next write.

@@ -9,7 +9,7 @@ use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Server;
-use super::consensus::to_log_entry;
+use super::consensus::into_log_entry;
 use super::io::{Note, Output, Outputs};
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
@@ -68,7 +68,8 @@ impl AppliedPosition {
 
 impl Server {
     /// Applies one entry.
-    pub(super) fn apply(&mut self, entry: &Entry, now: Now, out: &mut Outputs) {
+    pub(super) fn apply(&mut self, owned: Entry, now: Now, out: &mut Outputs) {
+        let entry = &owned;
         assert_eq!(entry.index, self.applied.next_index(), "unexpected committed entry index");
         if entry.index <= self.persistence.consistent_index() {
             return self.apply_again(entry, now, out);
@@ -91,7 +92,7 @@ impl Server {
             self.persistence.advance(entry.index, entry.term);
         }
         out.push(Output::Note(Note::Applied {
-            entry: to_log_entry(entry),
+            entry: into_log_entry(owned),
             revision: self.state.store.revision(),
             digest: self.state.digest(),
         }));

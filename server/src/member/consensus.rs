@@ -39,8 +39,8 @@ use crate::storage::log::{
     EntryKind, HardState, LogDurable, LogEntry, LogNumber, LogWrite, Staged,
 };
 use crate::time::Monotonic;
-use convert::{addressed, into_log_entry, role, to_hard_state, to_raft_hard_state, to_raft_kind};
-pub(super) use convert::{to_log_entry, to_raft_entry};
+use convert::{addressed, role, to_hard_state, to_raft_hard_state, to_raft_kind};
+pub(super) use convert::{into_log_entry, to_raft_entry};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 

@@ -588,6 +588,7 @@ impl Outputs {
     }
 
     /// Adds an output.
+    #[inline]
     pub fn push(&mut self, output: Output) {
         self.items.push(output);
     }

@@ -181,6 +181,7 @@ impl Member {
     }
 
     /// Processes one input. Outputs are appended in the order in which they take effect.
+    #[inline]
     pub fn step(&mut self, now: Now, input: Input, out: &mut Outputs) {
         match &mut self.phase {
             Phase::Stopped => {}
@@ -252,6 +253,7 @@ impl Member {
     }
 
     /// When the next step is due at the latest; `None` if the member has no timer running.
+    #[inline]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.phase {
             Phase::Booting(bootstrap) => bootstrap.next_deadline(),
@@ -517,6 +519,7 @@ impl Member {
     }
 
     /// White box: raft's state.
+    #[inline]
     pub fn raft_view(&self) -> Option<RaftView> {
         self.running().map(|running| running.consensus.view())
     }

@@ -555,7 +555,7 @@ impl Server {
         let is_affordable = |count: usize, out: &Outputs| count == 0 || out.spent() < spent_max;
         while count < limit && is_affordable(count, out) && self.ending.stop_reason().is_none() {
             let Some(entry) = self.consensus.next_to_apply() else { break };
-            self.apply(&entry, now, out);
+            self.apply(entry, now, out);
             count += 1;
         }
         out.spend(count as u64);

@@ -14,7 +14,7 @@ use super::exports::Exports;
 use super::io::{Note, Output, Outputs, PeerChange};
 use crate::config::CompatVersion;
 use crate::id::MemberId;
-use crate::membership::check_downgrade;
+use crate::membership::{Membership, check_downgrade};
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::planted::Defect;
 use crate::proto::raftpb::ConfState;
@@ -47,7 +47,7 @@ struct Pin {
 struct Saving {
     mark: SnapshotMark,
     /// The members at the mark; handed to the driver once the database covers the index.
-    members: Option<Box<MembersImage>>,
+    members: Option<MembersImage>,
 }
 
 /// The member's snapshots.
@@ -66,9 +66,20 @@ pub(super) struct Snapshots {
     hold_until: Option<Monotonic>,
     /// The applied index at the last attempt to compact the log.
     compacted_at: u64,
+    /// The last image of the members, with what it was made from.
+    members: Option<(Option<ConfState>, Membership, MembersImage)>,
 }
 
 impl Snapshots {
+    /// The members as of `mark`. They rarely change between snapshots, and are slow to encode.
+    fn members_at(&mut self, mark: &SnapshotMark, membership: &Membership) -> MembersImage {
+        self.members.take_if(|it| (&it.0, &it.1) != (&mark.conf_state, membership));
+        let (.., image) = self.members.get_or_insert_with(|| {
+            (mark.conf_state.clone(), membership.clone(), MembersImage::at(mark, membership))
+        });
+        image.clone()
+    }
+
     /// `saved` is the index of the snapshot that the log follows at startup.
     pub(super) fn new(saved: u64) -> Snapshots {
         Snapshots { saved, compacted_at: saved, ..Snapshots::default() }
@@ -144,7 +155,7 @@ impl Server {
         let conf_state = Some(self.consensus.conf_state());
         let mark =
             SnapshotMark { index: self.applied.index(), term: self.applied.term(), conf_state };
-        let members = Some(Box::new(MembersImage::at(&mark, &self.state.membership)));
+        let members = Some(self.snapshots.members_at(&mark, &self.state.membership));
         self.snapshots.saving = Some(Saving { mark, members });
         if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
             self.write_changes(out);
@@ -221,7 +232,8 @@ impl Server {
             pin.is_sent = true;
             pin.until = now.monotonic.after(SEND_LIMIT);
             if let Some(mark) = message.snapshot() {
-                message.add_members(MembersImage::at(&mark, &self.state.membership).to_json());
+                let members = self.snapshots.members_at(&mark, &self.state.membership);
+                message.add_members(members.to_json());
             }
             out.push(Output::Snapshot(SnapshotTask::Send { to, message, pin: id }));
         }

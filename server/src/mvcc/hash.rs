@@ -8,6 +8,9 @@ use super::state::State;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
 
+/// How many bytes of rows are collected for one checksum.
+const PENDING_MAX: usize = 16 << 10;
+
 /// The hash of a finished compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionHash {
@@ -40,8 +43,10 @@ pub(super) struct KeyHasher {
     revision: i64,
     hash: u32,
     keep: Keep,
-    /// Scratch space for the bytes before and after a value.
-    buffers: [Vec<u8>; 2],
+    /// Bytes that follow `hash`. A checksum of many rows at once is several times faster.
+    pending: Vec<u8>,
+    /// Scratch space for the bytes after a value.
+    tail: Vec<u8>,
 }
 
 impl KeyHasher {
@@ -52,7 +57,8 @@ impl KeyHasher {
             revision,
             hash,
             keep: Keep::Nothing(hash),
-            buffers: Default::default(),
+            pending: Vec::new(),
+            tail: Vec::new(),
         }
     }
 
@@ -69,25 +75,29 @@ impl KeyHasher {
         if is_kept {
             self.keep = Keep::Something;
         }
-        let [head, tail] = &mut self.buffers;
-        head.clear();
+        let (pending, tail) = (&mut self.pending, &mut self.tail);
+        let start = pending.len();
         tail.clear();
-        change.encode_bucket_key(head);
-        let value = change.encode_around_value(head, tail);
-        let parts = [&head[..], value, tail].into_iter().filter(|part| !part.is_empty());
-        let add = |hash: &mut u32| *hash = parts.clone().fold(*hash, crc32c::crc32c_append);
+        change.encode_bucket_key(pending);
+        let value = change.encode_around_value(pending, tail);
+        let add = |hash: u32, head: &[u8]| {
+            [head, value, tail].into_iter().fold(hash, crc32c::crc32c_append)
+        };
         if let Keep::Nothing(all) = &mut self.keep {
-            add(all);
+            *all = add(*all, &pending[start..]);
         }
-        if !is_old || is_kept {
-            add(&mut self.hash);
+        if is_old && !is_kept {
+            pending.truncate(start);
+        } else if !value.is_empty() || pending.len() >= PENDING_MAX {
+            self.hash = add(self.hash, pending);
+            pending.clear();
         }
     }
 
     pub(super) fn finish(&self) -> CompactionHash {
         let hash = match self.keep {
             Keep::Nothing(all) => all,
-            Keep::Something => self.hash,
+            Keep::Something => crc32c::crc32c_append(self.hash, &self.pending),
         };
         CompactionHash { revision: self.revision, compact_revision: self.compact_revision, hash }
     }
@@ -126,7 +136,17 @@ fn compute(state: &State, revision: i64) -> Result<CompactionHash, ApiError> {
         return Ok(last);
     }
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
-    let changes = state.base.values().chain(state.log.iter());
+    let mut hashed = 0;
+    // Without a compaction, a hash covers every row, and so continues an earlier one.
+    let is_continued = |last: &CompactionHash| {
+        last.revision < revision && last.compact_revision < 0 && state.compact_revision < 0
+    };
+    if let Some(last) = last().filter(is_continued) {
+        (hasher.hash, hasher.keep) = (last.hash, Keep::Something);
+        hashed = state.log_position(last.revision + 1);
+    }
+    let log = state.log.focus().narrow(hashed..);
+    let changes = state.base.values().chain(log);
     for change in changes.take_while(|change| change.revision().main <= revision) {
         let is_old = change.revision().main <= state.compact_revision;
         if !is_old || state.survives(change, state.compact_revision) {

@@ -117,7 +117,7 @@ pub enum SnapshotTask {
         /// The snapshot's log position.
         mark: SnapshotMark,
         /// The membership at that position.
-        members: Box<MembersImage>,
+        members: MembersImage,
     },
     /// Pin the database's state after all earlier writes; `Input::SnapshotPinned` follows.
     Pin(PinId),

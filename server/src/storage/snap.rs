@@ -38,7 +38,7 @@ pub fn encode(mark: &SnapshotMark, members: &MembersImage) -> Vec<u8> {
         index: Some(mark.index),
         term: Some(mark.term),
     };
-    let data = Some(members.to_json().into());
+    let data = Some(members.to_json());
     let snapshot = raftpb::Snapshot { data, metadata: Some(metadata) };
     let data = Bytes::from(snapshot.encode_to_vec());
     walpb::SnapFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) }.encode_to_vec()

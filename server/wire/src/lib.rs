@@ -10,5 +10,3 @@ pub mod ids;
 pub mod node;
 pub mod peer;
 mod tally;
-#[cfg(feature = "tls")]
-pub mod tls;

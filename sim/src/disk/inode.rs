@@ -27,7 +27,8 @@ struct Change {
 #[derive(Clone, Debug)]
 enum ChangeKind {
     /// `Inode::undo` holds the overwritten bytes, or the written bytes while the write is undone.
-    Write { offset: u64, len: usize, undo: usize },
+    /// A write into a hole gets room there only when it is first undone.
+    Write { offset: u64, len: usize, undo: Option<usize> },
     /// `taken` is empty while undone.
     SetLen { len: u64, taken: Option<Taken> },
 }
@@ -71,6 +72,15 @@ fn sectors(offset: u64, len: usize) -> std::ops::Range<u64> {
     offset / SECTOR..(offset + len as u64).div_ceil(SECTOR)
 }
 
+/// The bytes that a write keeps at `at` in `undo`; zeros are added for a hole.
+fn saved<'a>(undo: &'a mut Vec<u8>, at: &mut Option<usize>, len: usize) -> &'a mut [u8] {
+    let at = *at.get_or_insert_with(|| {
+        undo.resize(undo.len() + len, 0);
+        undo.len() - len
+    });
+    &mut undo[at..at + len]
+}
+
 impl Inode {
     pub(super) fn len(&self) -> u64 {
         self.pages.len()
@@ -101,14 +111,14 @@ impl Inode {
         self.journal.drain(..covered);
         self.syncs.retain(|(end, _)| *end > now);
         self.syncs.iter_mut().for_each(|(_, upto)| *upto -= covered);
-        let first = self.journal.iter().find_map(|change| match change.kind {
-            ChangeKind::Write { undo, .. } => Some(undo),
+        let kept = self.journal.iter().filter_map(|change| match change.kind {
+            ChangeKind::Write { undo, .. } => undo,
             ChangeKind::SetLen { .. } => None,
         });
-        let first = first.unwrap_or(self.undo.len());
+        let first = kept.min().unwrap_or(self.undo.len());
         self.undo.drain(..first);
         for change in &mut self.journal {
-            if let ChangeKind::Write { undo, .. } = &mut change.kind {
+            if let ChangeKind::Write { undo: Some(undo), .. } = &mut change.kind {
                 *undo -= first;
             }
         }
@@ -131,8 +141,10 @@ impl Inode {
         if delivery != Delivery::Faithful {
             touched.clone().for_each(|sector| self.keep_latent(sector, end));
         }
-        let undo = self.undo.len();
-        self.pages.append_to(offset, data.len(), &mut self.undo);
+        let undo = (!self.pages.is_hole(offset, data.len())).then_some(self.undo.len());
+        if undo.is_some() {
+            self.pages.append_to(offset, data.len(), &mut self.undo);
+        }
         let kind = ChangeKind::Write { offset, len: data.len(), undo };
         self.journal.push(Change { end, len_before: self.len(), kind });
         self.pages.write(offset, data);
@@ -194,7 +206,7 @@ impl Inode {
         let change = &mut self.journal[at];
         match &mut change.kind {
             ChangeKind::Write { offset, len, undo } => {
-                self.pages.swap(*offset, &mut self.undo[*undo..*undo + *len]);
+                self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
                 self.pages.set_len(change.len_before);
             }
             ChangeKind::SetLen { taken, .. } => {
@@ -207,7 +219,7 @@ impl Inode {
     fn redo_change(&mut self, at: usize) {
         match &mut self.journal[at].kind {
             ChangeKind::Write { offset, len, undo } => {
-                self.pages.swap(*offset, &mut self.undo[*undo..*undo + *len]);
+                self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
                 self.pages.grow(*offset + *len as u64);
             }
             ChangeKind::SetLen { len, taken } => *taken = Some(self.pages.set_len(*len)),
@@ -282,7 +294,7 @@ impl Inode {
                     }
                 }
                 ChangeKind::Write { offset, len, undo } => {
-                    let data = &self.undo[*undo..*undo + *len];
+                    let data = saved(&mut self.undo, undo, *len);
                     for sector in sectors(*offset, *len) {
                         let from = (sector * SECTOR).max(*offset);
                         let to = ((sector + 1) * SECTOR).min(*offset + *len as u64);

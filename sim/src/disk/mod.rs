@@ -34,8 +34,8 @@ pub use timing::{DiskTimes, Kind as OperationKind, OperationTime};
 use crate::seed::{Draw, Stream};
 use inode::SECTOR;
 use names::Node;
-pub use state::FaultCounts;
 use state::State;
+pub use state::{FaultCounts, digest};
 
 /// A disk fault. It either fires once or lasts until `VirtualDisk::recover`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,12 @@
 //!
 //! Invariant: all bytes past the end of the file are zero.
 
+use std::sync::Arc;
+
 const PAGE: usize = 4096;
 
-type Page = Box<[u8; PAGE]>;
+/// Copies of a disk share a page until one of them writes to it.
+type Page = Arc<[u8; PAGE]>;
 
 /// The maximum file size: enough for any database, yet small enough to catch a stray offset.
 pub(super) const LENGTH_MAX: u64 = 1 << 36;
@@ -54,6 +57,11 @@ impl Pages {
         }
     }
 
+    /// Whether these bytes lie on pages that were never written.
+    pub(super) fn is_hole(&self, offset: u64, len: usize) -> bool {
+        parts(offset, len).all(|(page, ..)| self.pages.get(page).is_none_or(Option::is_none))
+    }
+
     /// Appends bytes to `buffer`. Holes read as zeros.
     pub(super) fn append_to(&self, offset: u64, len: usize, buffer: &mut Vec<u8>) {
         for (page, within, size) in parts(offset, len) {
@@ -87,7 +95,7 @@ impl Pages {
         if self.pages.len() <= page {
             self.pages.resize_with(page + 1, || None);
         }
-        self.pages[page].get_or_insert_with(|| Box::new([0; PAGE]))
+        Arc::make_mut(self.pages[page].get_or_insert_with(|| Arc::new([0; PAGE])))
     }
 
     /// Extends the file to `len` if it is shorter.
@@ -105,7 +113,7 @@ impl Pages {
                 && let Some(page) = &mut self.pages[first]
             {
                 taken.push((first, page.clone()));
-                page[within..].fill(0);
+                Arc::make_mut(page)[within..].fill(0);
             }
             let from = if within > 0 { first + 1 } else { first };
             let behind = self.pages.drain(from..).enumerate();

@@ -84,9 +84,9 @@ const NAMES: [&str; 13] = [
     "sync",
 ];
 
-/// Hashes an operation's data to eight bytes. Words go round-robin to independent lanes, for speed.
+/// Hashes data to eight bytes, for traces. Words go round-robin to independent lanes, for speed.
 /// Like each mixing step, combining the lanes preserves a difference in any one lane.
-fn digest(bytes: &[u8]) -> u64 {
+pub fn digest(bytes: &[u8]) -> u64 {
     const LANES: usize = 4;
     let (words, rest) = bytes.as_chunks::<8>();
     let (rows, words) = words.as_chunks::<LANES>();

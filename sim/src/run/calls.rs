@@ -212,7 +212,7 @@ fn range(how: &Settings) -> Range {
 fn sized(value: &str, size: u64) -> Blob {
     match size {
         0 => Blob::text(value),
-        size => Blob(value.bytes().cycle().take(size as usize).collect()),
+        size => Blob(Vec::from_iter(value.bytes().cycle().take(size as usize)).into()),
     }
 }
 

@@ -185,15 +185,21 @@ impl Traffic {
 
     /// Records an operation's outcome and notifies its workload.
     pub fn completed(&mut self, op: OpId, outcome: Outcome, context: &mut ClientContext<'_>) {
-        let now = context.world.now();
         let record = &mut context.history.operations[op.0 as usize];
         assert!(record.outcome.is_none(), "operation {} ended twice", op.0);
-        record.completed = now;
-        record.outcome = Some(outcome.clone());
-        let record = record.clone();
-        let owner =
-            self.client_table.pending.remove(&op).expect("an operation that ends was invoked");
-        self.note_login(&record, &outcome, context);
+        // Workloads extend the history while they read the operation, so it is taken out meanwhile.
+        let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
+        let (completed, outcome) = (context.world.now(), Some(outcome));
+        let ended = Operation { call, completed, outcome, ..*record };
+        self.notify(&ended, context);
+        context.history.operations[op.0 as usize] = ended;
+    }
+
+    fn notify(&mut self, record: &Operation, context: &mut ClientContext<'_>) {
+        let outcome = record.outcome.as_ref().expect("it has ended");
+        let owner = self.client_table.pending.remove(&record.id);
+        let owner = owner.expect("an operation that ends was invoked");
+        self.note_login(record, outcome, context);
         let is_unknown = matches!(outcome, Outcome::Unknown(_));
         match owner {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
@@ -206,7 +212,7 @@ impl Traffic {
                     ended.client = self.client_table.new_client();
                 }
                 self.with_workload(workload, context, |workload, clients| {
-                    workload.completed(slot, &record, &outcome, clients);
+                    workload.completed(slot, record, outcome, clients);
                 });
             }
         }
@@ -247,14 +253,13 @@ impl Traffic {
 
     /// A message arrived on a watch.
     pub fn watched(&mut self, op: OpId, message: WatchMessage, context: &mut ClientContext<'_>) {
-        let at = context.world.now();
-        context.history.watched.push(Watched { op, at, message: message.clone() });
         if let Some(&Owner::Slot { workload, slot }) = self.client_table.pending.get(&op) {
             self.workloads[workload].is_answered = true;
             self.with_workload(workload, context, |workload, clients| {
                 workload.watched(slot, &message, clients);
             });
         }
+        context.history.watched.push(Watched { op, at: context.world.now(), message });
     }
 
     /// Records a synthetic successful operation of the script's client.
@@ -296,7 +301,12 @@ impl Traffic {
 
     /// Whether no operation is outstanding, watches aside.
     pub fn is_quiet(&self) -> bool {
-        self.client_table.pending.len() == self.watches().count()
+        self.client_table.pending.iter().all(|(op, owner)| match *owner {
+            Owner::Slot { workload, slot } => {
+                self.workloads[workload].slots[slot].watch == Some(*op)
+            }
+            Owner::Script | Owner::Fault => false,
+        })
     }
 
     /// Whether a watch is open.
@@ -346,16 +356,11 @@ fn invoke(
     let id =
         OpId(u32::try_from(context.history.operations.len()).expect("fewer than four billion"));
     client_table.pending.insert(id, owner);
-    context.history.operations.push(Operation {
-        id,
-        client,
-        member,
-        invoked: context.world.now(),
-        call: call.clone(),
-        completed: Time::NEVER,
-        outcome: None,
-    });
+    let invoked = context.world.now();
     context.world.invoke(id, client, member, &call, timeout);
+    let (completed, outcome) = (Time::NEVER, None);
+    let operation = Operation { id, client, member, invoked, call, completed, outcome };
+    context.history.operations.push(operation);
     id
 }
 

@@ -1,8 +1,6 @@
 //! Request coverage: the requests and options that a run used, and their outcomes. Empty cells of
 //! the table show what a sweep never tests.
 
-use std::collections::BTreeSet;
-
 use detsim_reports::record::{
     Call, DeleteRange, DowngradeAction, Operation, Outcome, Put, Range, RunRecord, SortOrder,
     SortTarget, Txn, TxnOp, Watch,
@@ -12,19 +10,19 @@ use detsim_reports::sweep::requests::Table;
 /// How a request can end.
 const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 
-/// A request type, optionally narrowed to one of its options.
-struct Kind {
-    name: &'static str,
-    is_asked: fn(&Call) -> bool,
-}
-
+/// Defines the request types, each optionally narrowed to one of its options.
 macro_rules! kinds {
     ($($name:literal => $call:pat $(if $guard:expr)?,)*) => {
-        &[$(Kind { name: $name, is_asked: |call| matches!(call, $call $(if $guard)?) },)*]
+        const KINDS: &[&str] = &[$($name),*];
+
+        /// Whether a call is of each kind.
+        fn kinds_of(call: &Call) -> [bool; KINDS.len()] {
+            [$(matches!(call, $call $(if $guard)?)),*]
+        }
     };
 }
 
-const KINDS: &[Kind] = kinds! {
+kinds! {
     "get" => Call::Range(_),
     "get of several keys" => Call::Range(it) if !it.range_end.is_empty(),
     "get limit" => Call::Range(Range { limit: 1.., .. }),
@@ -88,7 +86,7 @@ const KINDS: &[Kind] = kinds! {
     "downgrade enable" => Call::Downgrade { action: DowngradeAction::Enable, .. },
     "downgrade cancel" => Call::Downgrade { action: DowngradeAction::Cancel, .. },
     "save" => Call::Snapshot { .. },
-};
+}
 
 fn is_sorted(range: &Range) -> bool {
     range.sort_order != SortOrder::default() || range.sort_target != SortTarget::default()
@@ -100,30 +98,33 @@ fn is_nested(txn: &Txn) -> bool {
 
 /// The table's rows and columns.
 pub fn table() -> Table<'static> {
-    let requests = KINDS.iter().map(|kind| kind.name).collect();
-    Table { requests, endings: ENDINGS.to_vec() }
+    Table { requests: KINDS.to_vec(), endings: ENDINGS.to_vec() }
 }
 
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
 
-/// Classifies an outcome. An unanswered read is a definite failure, but counts as lost.
-fn ending(operation: &Operation) -> &'static str {
+/// An outcome's place in `ENDINGS`. An unanswered read is a definite failure, but counts as lost.
+fn ending(operation: &Operation) -> usize {
     match &operation.outcome {
-        Some(Outcome::Ok(_)) => ENDINGS[0],
-        Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|it| text.starts_with(it)) => ENDINGS[2],
-        Some(Outcome::Fail(_)) => ENDINGS[1],
-        Some(Outcome::Unknown(_)) | None => ENDINGS[2],
+        Some(Outcome::Ok(_)) => 0,
+        Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|it| text.starts_with(it)) => 2,
+        Some(Outcome::Fail(_)) => 1,
+        Some(Outcome::Unknown(_)) | None => 2,
     }
 }
 
 /// The cells that a run reached, `put lease: is refused`, in the table's order.
 pub fn reached(run: &RunRecord) -> Vec<String> {
-    let mut cells = BTreeSet::new();
+    let mut by_ending = [[false; KINDS.len()]; ENDINGS.len()];
     for operation in &run.history.operations {
-        let ending = ending(operation);
-        let asked = KINDS.iter().enumerate().filter(|(_, kind)| (kind.is_asked)(&operation.call));
-        cells.extend(asked.map(|(place, _)| (place, ending)));
+        let cells = by_ending[ending(operation)].iter_mut();
+        cells.zip(kinds_of(&operation.call)).for_each(|(cell, is_asked)| *cell |= is_asked);
     }
-    cells.into_iter().map(|(place, ending)| format!("{}: {ending}", KINDS[place].name)).collect()
+    let mut cells = Vec::new();
+    for (place, kind) in KINDS.iter().enumerate() {
+        let reached = ENDINGS.iter().zip(&by_ending).filter(|(_, row)| row[place]);
+        cells.extend(reached.map(|(ending, _)| format!("{kind}: {ending}")));
+    }
+    cells
 }

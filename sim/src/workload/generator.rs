@@ -28,10 +28,10 @@ impl ValueGenerator {
     /// A fresh value of at least `bytes` bytes.
     pub fn value(&mut self, bytes: usize) -> Blob {
         self.values += 1;
-        let mut text = format!("{}-{}", self.name, self.values);
-        // The formatter pads no further than 65,535.
-        text.extend(std::iter::repeat_n('.', bytes.saturating_sub(text.len())));
-        Blob::text(&text)
+        let name = format!("{}-{}", self.name, self.values);
+        let mut value = vec![b'.'; bytes.max(name.len())];
+        value[..name.len()].copy_from_slice(name.as_bytes());
+        Blob(value.into())
     }
 
     /// A fresh lease id.

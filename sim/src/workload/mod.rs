@@ -17,8 +17,8 @@ mod pool;
 mod register;
 mod seen;
 mod set;
-#[cfg(test)]
-pub(crate) mod stage;
+#[cfg(any(test, feature = "stage"))]
+pub mod stage;
 mod transactions;
 mod watch;
 

@@ -59,7 +59,7 @@ struct Stage {
 }
 
 /// The result of running a workload.
-pub(crate) struct Play {
+pub struct Play {
     /// The recorded history.
     pub history: History,
     /// The final state.
@@ -68,12 +68,7 @@ pub(crate) struct Play {
 
 /// Runs a workload until it has invoked `operations` operations. `trouble_per_10k` is the share of
 /// calls that fail or time out.
-pub(crate) fn play(
-    kind: &str,
-    given: &[(&str, &str)],
-    operations: usize,
-    trouble_per_10k: u32,
-) -> Play {
+pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_10k: u32) -> Play {
     let mut workload = build(kind, &settings(kind, given)).expect("a kind");
     let streams = Streams::new(7);
     let mut stage = Stage {

@@ -33,7 +33,7 @@ fn message(to: u64) -> raftpb::Message {
         from: Some(LEADER),
         term: Some(mark.term),
         snapshot: Some(raftpb::Snapshot {
-            data: Some(MembersImage::at(&mark, &members).to_json().into()),
+            data: Some(MembersImage::at(&mark, &members).to_json()),
             metadata: Some(raftpb::SnapshotMetadata {
                 index: Some(mark.index),
                 term: Some(mark.term),

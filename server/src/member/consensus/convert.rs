@@ -23,11 +23,11 @@ pub(super) fn role(state: StateRole) -> Role {
 pub(super) fn addressed(
     messages: &mut Vec<eraftpb::Message>,
 ) -> impl Iterator<Item = (MemberId, RaftMessage)> {
-    messages.drain(..).map(|mut message| {
+    messages.drain(..).map(Box::new).map(|mut message| {
         read_index::unnumber(&mut message);
         // etcd's wire format lacks this field, so simulations with typed messages must not use it.
         message.commit_term = 0;
-        (MemberId(message.to), RaftMessage(Box::new(message)))
+        (MemberId(message.to), RaftMessage(message))
     })
 }
 
@@ -51,11 +51,7 @@ pub(super) fn to_hard_state(state: &eraftpb::HardState) -> HardState {
     HardState { term: state.term, vote: state.vote, commit: state.commit }
 }
 
-pub(in crate::member) fn to_log_entry(entry: &Entry) -> LogEntry {
-    into_log_entry(entry.clone())
-}
-
-pub(super) fn into_log_entry(entry: Entry) -> LogEntry {
+pub(in crate::member) fn into_log_entry(entry: Entry) -> LogEntry {
     LogEntry {
         kind: match entry.entry_type {
             EntryType::EntryNormal => EntryKind::Normal,

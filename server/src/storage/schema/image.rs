@@ -112,13 +112,16 @@ impl DatabaseImage {
 
     /// Applies changes in order.
     pub fn apply(&mut self, changes: &[BucketChange]) {
-        for change in changes {
-            let name = Bytes::from_static(change.bucket.as_bytes());
-            let rows = self.buckets.entry(name).or_default().map_mut();
-            match &change.value {
-                Some(value) => drop(rows.insert(change.key.clone(), value.clone())),
-                None => drop(rows.remove(&change.key)),
-            }
+        changes.iter().for_each(|change| drop(self.replace(change)));
+    }
+
+    /// Applies a change, and returns the value that the row had.
+    pub fn replace(&mut self, change: &BucketChange) -> Option<Bytes> {
+        let name = Bytes::from_static(change.bucket.as_bytes());
+        let rows = self.buckets.entry(name).or_default().map_mut();
+        match &change.value {
+            Some(value) => rows.insert(change.key.clone(), value.clone()),
+            None => rows.remove(&change.key),
         }
     }
 

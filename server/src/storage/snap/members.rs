@@ -4,6 +4,7 @@
 //! Only the parts that a member reads at startup are included: members, removed IDs and the cluster
 //! version.
 
+use bytes::Bytes;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -21,9 +22,12 @@ const GONE: &str = "http://127.0.0.1:9";
 
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// A v2 store that holds the membership.
+/// The JSON of a v2 store that holds the membership. Clones share it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct MembersImage {
+pub struct MembersImage(Bytes);
+
+/// A v2 store that is being filled.
+struct Draft {
     root: Node,
     events: Vec<Event>,
     stats: Stats,
@@ -146,12 +150,18 @@ impl Node {
 
 impl Default for MembersImage {
     fn default() -> MembersImage {
+        Draft::default().finish()
+    }
+}
+
+impl Default for Draft {
+    fn default() -> Draft {
         let mut root = Node::directory("/".to_owned(), 0);
         for name in ["0", "1"] {
             let children = root.children.get_or_insert_default();
             children.insert(name.to_owned(), Node::directory(format!("/{name}"), 0));
         }
-        MembersImage { root, events: Vec::new(), stats: Stats::default() }
+        Draft { root, events: Vec::new(), stats: Stats::default() }
     }
 }
 
@@ -159,15 +169,15 @@ impl MembersImage {
     /// The store after a cluster's initial entries, which add its members. `lookups_failed` is the
     /// number of failed member lookups in the store's statistics (one since 3.6).
     pub fn founded(members: &[MemberInfo], lookups_failed: u64) -> MembersImage {
-        let mut image = MembersImage::default();
+        let mut image = Draft::default();
         members.iter().for_each(|member| image.add(member));
         image.stats.gets_fail = lookups_failed;
-        image
+        image.finish()
     }
 
     /// The store for the current membership of a running cluster.
     pub fn of(membership: &Membership) -> MembersImage {
-        let mut image = MembersImage::default();
+        let mut image = Draft::default();
         for member in membership.members() {
             image.add(member);
             if !member.name.is_empty() || !member.client_urls.is_empty() {
@@ -183,7 +193,7 @@ impl MembersImage {
         if let Some(version) = membership.cluster_version() {
             image.put("set", "/0/version".to_owned(), version.to_string());
         }
-        image
+        image.finish()
     }
 
     /// The store as of `mark`. `membership` may be newer: voters and learners come from the mark,
@@ -209,6 +219,13 @@ impl MembersImage {
         MembersImage::of(&Membership::from_parts(members, removed, version, downgrade))
     }
 
+    /// The JSON exactly as etcd encodes it.
+    pub fn to_json(&self) -> Bytes {
+        self.0.clone()
+    }
+}
+
+impl Draft {
     fn add(&mut self, member: &MemberInfo) {
         let attributes = RaftAttributes {
             peer_urls: Some(&member.peer_urls[..]).filter(|urls| !urls.is_empty()),
@@ -242,8 +259,7 @@ impl MembersImage {
         self.events.push(Event { action, node });
     }
 
-    /// The JSON exactly as etcd encodes it.
-    pub fn to_json(&self) -> String {
+    fn finish(self) -> MembersImage {
         let count = self.events.len();
         let size = count.min(EVENTS_MAX);
         let mut events = vec![None; EVENTS_MAX];
@@ -255,13 +271,14 @@ impl MembersImage {
         let queue = Queue { events, size, front, back, capacity: EVENTS_MAX };
         let start_index = if count == 0 { 0 } else { count - size + 1 };
         let event_history = EventHistory { queue, start_index, last_index: count };
-        json::to_json(&Store {
+        let json = json::to_json(&Store {
             root: &self.root,
             watcher_hub: WatcherHub { event_history },
             current_index: count,
             stats: &self.stats,
             current_version: 2,
-        })
+        });
+        MembersImage(json.into())
     }
 }
 
@@ -278,6 +295,10 @@ mod tests {
              \"ExpireTime\":\"0001-01-01T00:00:00Z\",\"Value\":\"{value}\",\
              \"Children\":{children}}}"
         )
+    }
+
+    fn json(image: &MembersImage) -> String {
+        String::from_utf8(image.to_json().into()).unwrap()
     }
 
     fn member(id: u64, name: &str) -> MemberInfo {
@@ -335,7 +356,7 @@ mod tests {
             Some(Version::new(3, 6, 0)),
             Downgrade::default(),
         );
-        let text = MembersImage::of(&membership).to_json();
+        let text = json(&MembersImage::of(&membership));
         for part in [
             r#""attributes":{"Path":"/0/members/a/attributes","CreatedIndex":2,"#,
             r#""Value":"{\"name\":\"a\"}""#,
@@ -376,7 +397,7 @@ mod tests {
     #[test]
     fn the_event_history_drops_its_oldest_events() {
         let members: Vec<MemberInfo> = (1..=1002).map(|id| member(id, "x")).collect();
-        let text = MembersImage::founded(&members, 0).to_json();
+        let text = json(&MembersImage::founded(&members, 0));
         assert!(text.contains(
             "\"Size\":1000,\"Front\":2,\"Back\":2,\"Capacity\":1000},\"StartIndex\":3,\
              \"LastIndex\":1002}"

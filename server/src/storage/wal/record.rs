@@ -86,7 +86,11 @@ pub(super) struct Parsed {
 }
 
 /// Decodes a varint at the start of `bytes`. Returns its value and encoded length.
+#[inline]
 fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
+    if let Some(&byte @ ..0x80) = bytes.first() {
+        return Some((byte.into(), 1));
+    }
     let mut value = 0;
     for (at, &byte) in bytes.iter().enumerate().take(10) {
         if at == 9 && byte > 1 {
@@ -101,6 +105,7 @@ fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
 }
 
 /// Decodes the field at offset `from`. Returns its number, its value or data range, and its end.
+#[inline(always)]
 fn field(bytes: &[u8], from: usize) -> Result<(u64, Field, usize), &'static str> {
     let (tag, length) = varint(&bytes[from..]).ok_or("bad field tag")?;
     let at = from + length;
@@ -149,6 +154,34 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, &'static str> {
         at = next;
     }
     Ok(parsed)
+}
+
+/// The fields of a `raftpb.Entry`, with its payload borrowed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ParsedEntry<'a> {
+    pub(super) kind: i32,
+    pub(super) term: u64,
+    pub(super) index: u64,
+    pub(super) data: &'a [u8],
+}
+
+/// Parses a `raftpb.Entry` that fills `bytes`. Unknown fields are skipped.
+pub(super) fn parse_entry(bytes: &[u8]) -> Option<ParsedEntry<'_>> {
+    let mut entry = ParsedEntry::default();
+    let mut at = 0;
+    while at < bytes.len() {
+        let (number, value, next) = field(bytes, at).ok()?;
+        match (number, value) {
+            (1, Field::Varint(value)) => entry.kind = value as i32,
+            (2, Field::Varint(value)) => entry.term = value,
+            (3, Field::Varint(value)) => entry.index = value,
+            (4, Field::Data(range)) => entry.data = &bytes[range],
+            (1..=4, _) => return None,
+            _ => {}
+        }
+        at = next;
+    }
+    Some(entry)
 }
 
 /// Whether `bytes` start with a canonically encoded record whose checksum continues `chain`, judged

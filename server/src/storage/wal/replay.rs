@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::error::WalError;
 use super::read::{Reader, Record, Source};
-use super::record::Kind;
+use super::record::{Kind, ParsedEntry, parse_entry};
 use crate::message::SnapshotMark;
 use crate::proto::{raftpb, walpb};
 use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
@@ -96,7 +96,7 @@ pub(super) fn records(sources: &[Source]) -> Result<Vec<LogRecord>, WalError> {
         records.push(match record.kind {
             Kind::Crc => continue,
             Kind::Metadata => LogRecord::Metadata(Bytes::copy_from_slice(record.data)),
-            Kind::Entry => LogRecord::Entry(decode_entry(&record)?),
+            Kind::Entry => LogRecord::Entry(with_payload(decode_entry(&record)?)),
             Kind::State => LogRecord::State(decode_state(&record)?),
             Kind::Snapshot => LogRecord::Snapshot(decode_snapshot(&record)?),
         });
@@ -156,7 +156,7 @@ impl Replay {
     }
 
     fn take_entry(&mut self, record: &Record<'_>) -> Result<(), WalError> {
-        let entry = decode_entry(record)?;
+        let (entry, data) = decode_entry(record)?;
         let Some(start) = &self.start else { return Ok(()) };
         self.last_index = entry.index;
         if entry.index <= start.index {
@@ -180,7 +180,7 @@ impl Replay {
         if self.entries.last().is_some_and(|last| last.term > entry.term) {
             return Err(damaged(record, "an entry of an older term than the one before"));
         }
-        self.entries.push(entry);
+        self.entries.push(with_payload((entry, data)));
         Ok(())
     }
 
@@ -234,20 +234,24 @@ fn decode_snapshot(record: &Record<'_>) -> Result<SnapshotMark, WalError> {
     Ok(SnapshotMark { index, term, conf_state: decoded.conf_state })
 }
 
-fn decode_entry(record: &Record<'_>) -> Result<LogEntry, WalError> {
-    let decoded = raftpb::Entry::decode(Bytes::copy_from_slice(record.data));
-    let decoded = decoded.map_err(|_| damaged(record, "not an entry"))?;
-    let kind = match decoded.r#type.unwrap_or(0) {
+/// An entry without its payload, and the payload: most entries are only passed over.
+fn decode_entry<'a>(record: &Record<'a>) -> Result<(LogEntry, &'a [u8]), WalError> {
+    let ParsedEntry { kind, term, index, data } =
+        parse_entry(record.data).ok_or_else(|| damaged(record, "not an entry"))?;
+    let kind = match kind {
         0 => EntryKind::Normal,
-        1 if !decoded.data().is_empty() => EntryKind::ConfChange,
+        1 if !data.is_empty() => EntryKind::ConfChange,
         1 => return Err(damaged(record, "a configuration change without content")),
         _ => return Err(damaged(record, "an entry of a type that etcd does not use")),
     };
-    let (term, index) = (decoded.term(), decoded.index());
     if term == 0 || index == 0 {
         return Err(damaged(record, "an entry without term or index"));
     }
-    Ok(LogEntry { kind, term, index, data: decoded.data.unwrap_or_default() })
+    Ok((LogEntry { kind, term, index, data: Bytes::new() }, data))
+}
+
+fn with_payload((entry, data): (LogEntry, &[u8])) -> LogEntry {
+    LogEntry { data: Bytes::copy_from_slice(data), ..entry }
 }
 
 fn damaged(record: &Record<'_>, cause: &'static str) -> WalError {

@@ -5,9 +5,9 @@
 //! fuzzer:
 //!
 //! ```sh
-//! cargo run -p detcd-wire --features tls --example fuzz http2 --damaged 1000000
+//! cargo run -p detcd-wire --example fuzz http2 --damaged 1000000
 //!
-//! cargo afl build -p detcd-wire --features tls --example fuzz
+//! cargo afl build -p detcd-wire --example fuzz
 //! target/debug/examples/fuzz http2 --seeds in      # messages to begin with
 //! cargo afl fuzz -i in -o out target/debug/examples/fuzz http2
 //! ```
@@ -16,7 +16,6 @@ mod clients;
 mod damage;
 mod frames;
 mod members;
-#[cfg(feature = "tls")]
 mod tls;
 mod tokens;
 
@@ -47,9 +46,7 @@ const TARGETS: &[Target] = &[
     Target { name: "body", seeds: members::bodies, check: members::body },
     Target { name: "channel", seeds: frames::responses, check: clients::channel },
     Target { name: "token", seeds: tokens::seeds, check: tokens::token },
-    #[cfg(feature = "tls")]
     Target { name: "tls", seeds: tls::conversations, check: tls::records },
-    #[cfg(feature = "tls")]
     Target { name: "x509", seeds: tls::certificates, check: tls::certificate },
 ];
 
@@ -165,7 +162,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(feature = "tls")]
     fn tls_and_x509_survive_mutated_input() {
         check("tls", 200);
         check("x509", 10_000);

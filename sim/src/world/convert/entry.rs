@@ -193,8 +193,8 @@ fn internal(request: &pb::InternalRaftRequest) -> String {
 
 fn put_call(put: pb::PutRequest) -> Put {
     Put {
-        key: Blob(put.key),
-        value: Blob(put.value),
+        key: Blob(put.key.into()),
+        value: Blob(put.value.into()),
         lease: put.lease,
         prev_kv: put.prev_kv,
         ignore_value: put.ignore_value,
@@ -204,8 +204,8 @@ fn put_call(put: pb::PutRequest) -> Put {
 
 fn delete_call(delete: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange {
-        key: Blob(delete.key),
-        range_end: Blob(delete.range_end),
+        key: Blob(delete.key.into()),
+        range_end: Blob(delete.range_end.into()),
         prev_kv: delete.prev_kv,
     }
 }
@@ -225,8 +225,8 @@ fn range_call(range: pb::RangeRequest) -> Range {
         wire::SortTarget::Value => SortTarget::Value,
     };
     Range {
-        key: Blob(range.key),
-        range_end: Blob(range.range_end),
+        key: Blob(range.key.into()),
+        range_end: Blob(range.range_end.into()),
         limit: range.limit,
         revision: range.revision,
         sort_order,
@@ -272,9 +272,9 @@ fn compare(compare: pb::Compare) -> Option<Compare> {
         TargetUnion::Version(version) => Target::Version(version),
         TargetUnion::CreateRevision(revision) => Target::Create(revision),
         TargetUnion::ModRevision(revision) => Target::Mod(revision),
-        TargetUnion::Value(value) => Target::Value(Blob(value)),
+        TargetUnion::Value(value) => Target::Value(Blob(value.into())),
         TargetUnion::Lease(lease) => Target::Lease(lease),
     };
-    let (key, range_end) = (Blob(compare.key), Blob(compare.range_end));
+    let (key, range_end) = (Blob(compare.key.into()), Blob(compare.range_end.into()));
     Some(Compare { key, range_end, operator, target })
 }

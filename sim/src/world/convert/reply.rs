@@ -25,7 +25,7 @@ pub fn reply(response: Response) -> Option<Reply> {
                 id: r.id,
                 ttl_s: r.ttl,
                 granted_ttl_s: r.granted_ttl,
-                keys: r.keys.into_iter().map(Blob).collect(),
+                keys: r.keys.into_iter().map(|key| Blob(key.into())).collect(),
             };
             (r.header, body)
         }
@@ -147,8 +147,8 @@ pub fn header(header: Option<pb::ResponseHeader>) -> Header {
 /// A key with its value and counters.
 pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
-        key: Blob(kv.key),
-        value: Blob(kv.value),
+        key: Blob(kv.key.into()),
+        value: Blob(kv.value.into()),
         create_revision: kv.create_revision,
         mod_revision: kv.mod_revision,
         version: kv.version,

@@ -130,7 +130,7 @@ fn auth_request(asked: &AuthCall) -> AuthRequest {
                 Right::Write => Type::Write,
                 Right::ReadWrite => Type::Readwrite,
             } as i32;
-            let (key, range_end) = (key.0.clone(), range_end.0.clone());
+            let (key, range_end) = (key.0.to_bytes(), range_end.0.to_bytes());
             AuthRequest::RoleGrantPermission(pb::AuthRoleGrantPermissionRequest {
                 name: role.clone(),
                 perm: Some(Permission { perm_type, key, range_end }),
@@ -139,8 +139,8 @@ fn auth_request(asked: &AuthCall) -> AuthRequest {
         AuthCall::RoleRevoke { role, key, range_end } => {
             AuthRequest::RoleRevokePermission(pb::AuthRoleRevokePermissionRequest {
                 role: role.clone(),
-                key: key.0.clone(),
-                range_end: range_end.0.clone(),
+                key: key.0.to_bytes(),
+                range_end: range_end.0.to_bytes(),
             })
         }
     }
@@ -173,8 +173,8 @@ fn range_request(range: &Range) -> pb::RangeRequest {
         SortTarget::Value => wire::SortTarget::Value,
     };
     pb::RangeRequest {
-        key: range.key.0.clone(),
-        range_end: range.range_end.0.clone(),
+        key: range.key.0.to_bytes(),
+        range_end: range.range_end.0.to_bytes(),
         limit: range.limit,
         revision: range.revision,
         sort_order: sort_order as i32,
@@ -191,8 +191,8 @@ fn range_request(range: &Range) -> pb::RangeRequest {
 
 fn put_request(put: &Put) -> pb::PutRequest {
     pb::PutRequest {
-        key: put.key.0.clone(),
-        value: put.value.0.clone(),
+        key: put.key.0.to_bytes(),
+        value: put.value.0.to_bytes(),
         lease: put.lease,
         prev_kv: put.prev_kv,
         ignore_value: put.ignore_value,
@@ -202,8 +202,8 @@ fn put_request(put: &Put) -> pb::PutRequest {
 
 fn delete_request(delete: &DeleteRange) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
-        key: delete.key.0.clone(),
-        range_end: delete.range_end.0.clone(),
+        key: delete.key.0.to_bytes(),
+        range_end: delete.range_end.0.to_bytes(),
         prev_kv: delete.prev_kv,
     }
 }
@@ -240,14 +240,14 @@ fn compare(compare: &Compare) -> pb::Compare {
         Target::Version(version) => (CompareTarget::Version, TargetUnion::Version(*version)),
         Target::Create(revision) => (CompareTarget::Create, TargetUnion::CreateRevision(*revision)),
         Target::Mod(revision) => (CompareTarget::Mod, TargetUnion::ModRevision(*revision)),
-        Target::Value(value) => (CompareTarget::Value, TargetUnion::Value(value.0.clone())),
+        Target::Value(value) => (CompareTarget::Value, TargetUnion::Value(value.0.to_bytes())),
         Target::Lease(lease) => (CompareTarget::Lease, TargetUnion::Lease(*lease)),
     };
     pb::Compare {
         result: result as i32,
         target: target as i32,
-        key: compare.key.0.clone(),
-        range_end: compare.range_end.0.clone(),
+        key: compare.key.0.to_bytes(),
+        range_end: compare.range_end.0.to_bytes(),
         target_union: Some(union),
     }
 }
@@ -262,8 +262,8 @@ fn watch_request(watch: &Watch) -> pb::WatchRequest {
         filters.push(FilterType::Nodelete as i32);
     }
     let create = pb::WatchCreateRequest {
-        key: watch.key.0.clone(),
-        range_end: watch.range_end.0.clone(),
+        key: watch.key.0.to_bytes(),
+        range_end: watch.range_end.0.to_bytes(),
         start_revision: watch.start_revision,
         progress_notify: watch.progress_notify,
         filters,

@@ -224,6 +224,8 @@ pub struct Process {
     pub meter: Meter,
     /// The raft state last recorded.
     pub recorded: Option<RaftView>,
+    /// The applied index before which its state is not sampled again.
+    pub next_sample: u64,
     /// The identity, once known.
     pub identity: Option<(MemberId, ClusterId)>,
 }
@@ -259,6 +261,7 @@ impl Process {
             armed: None,
             early: Vec::new(),
             recorded: None,
+            next_sample: 0,
             identity: None,
         }
     }

@@ -22,7 +22,8 @@ use crate::seed::Draw;
 use crate::world::effect_counts::FaultEffect;
 use crate::world::{MemberStatus, WorldEvent};
 
-/// The number of applied entries between full samples of a member's state.
+/// The number of applied entries between full samples of a member's state. A state with more keys
+/// than this is sampled as much more rarely, or samples would take quadratic time and memory.
 const SAMPLED: u64 = 1_024;
 
 /// This many events at one instant indicate a livelock: a member keeps asking to be woken.
@@ -392,8 +393,10 @@ impl LoopWorld {
         if before.map(|before| RaftView { applied: view.applied, ..before }) != Some(view) {
             self.observer.raft(seen, before, view);
         }
-        if before.is_some_and(|before| before.applied / SAMPLED < view.applied / SAMPLED) {
-            self.observer.sample(seen, &**machine);
+        let is_due = before.is_some_and(|before| before.applied / SAMPLED < view.applied / SAMPLED);
+        if is_due && view.applied >= process.next_sample {
+            let keys = self.observer.sample(seen, &**machine);
+            process.next_sample = (view.applied / SAMPLED + keys / SAMPLED + 1) * SAMPLED;
         }
         if self.observer.has_new_divergence() {
             self.sample_all();

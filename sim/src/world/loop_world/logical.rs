@@ -2,8 +2,9 @@
 //! which identifies a state.
 //!
 //! A commit is one small write and a sync, which determine the prefix of commits that survives a
-//! crash. The states of all commits are retained, with structural sharing. A file that is copied,
-//! renamed or sent identifies the same state. Pages and page-level failures are not modelled.
+//! crash. The states of all commits are retained, most of them as changes to an earlier one. A file
+//! that is copied, renamed or sent identifies the same state. Pages and their failures are not
+//! modelled.
 
 use std::cell::RefCell;
 use std::hash::Hasher;
@@ -29,6 +30,8 @@ const PAGE: u64 = 4_096;
 const EMPTY_PAGES: u64 = 5;
 /// The per-row overhead.
 const ROW_BYTES: u64 = 24;
+/// The most commits that opening a database has to apply again.
+const CHAIN_MAX: usize = 32;
 
 /// A state of a database.
 #[derive(Clone, Debug, Default)]
@@ -44,11 +47,10 @@ impl State {
     fn apply(&mut self, changes: &[BucketChange]) {
         for change in changes {
             let bytes = |value: &Bytes| (change.key.len() + value.len()) as u64 + ROW_BYTES;
-            let before = self.image.get(change.bucket, &change.key).map_or(0, bytes);
+            let before = self.image.replace(change).as_ref().map_or(0, bytes);
             let after = change.value.as_ref().map_or(0, bytes);
             self.row_bytes = self.row_bytes + after - before;
         }
-        self.image.apply(changes);
         self.most_bytes = self.most_bytes.max(self.row_bytes);
     }
 
@@ -58,8 +60,16 @@ impl State {
     }
 }
 
+/// How a state is retained. After each whole one, the next commits copy the nodes that they change.
+#[derive(Debug)]
+enum Retained {
+    Whole(State),
+    /// The state of this number, with these changes applied.
+    After(u64, Vec<BucketChange>),
+}
+
 /// States by their number, for all databases of a world.
-type States = Rc<RefCell<Vec<State>>>;
+type States = Rc<RefCell<Vec<Retained>>>;
 
 /// The engine for logical databases, which holds their rows.
 #[derive(Clone, Debug, Default)]
@@ -75,17 +85,29 @@ impl LogicalEngine {
         LogicalEngine { is_padded: true, ..LogicalEngine::default() }
     }
 
-    fn add(&self, state: State) -> u64 {
+    fn add(&self, state: Retained) -> u64 {
         let mut states = self.states.borrow_mut();
         states.push(state);
         states.len() as u64 - 1
+    }
+
+    /// The state of this number, and how many commits lie between it and a whole one.
+    fn state(&self, number: u64) -> Option<(State, usize)> {
+        match self.states.borrow().get(number as usize)? {
+            Retained::Whole(state) => Some((state.clone(), 0)),
+            Retained::After(before, changes) => {
+                let (mut state, chain) = self.state(*before)?;
+                state.apply(changes);
+                Some((state, chain + 1))
+            }
+        }
     }
 }
 
 impl Engine for LogicalEngine {
     fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError> {
         let state = State { image: DatabaseImage::initial(), ..State::default() };
-        let name = name_of(self.add(state), 0);
+        let name = name_of(self.add(Retained::Whole(state)), 0);
         write_new(&**disk, path, &name)
     }
 
@@ -95,9 +117,8 @@ impl Engine for LogicalEngine {
         let mut bytes = [0; FILE_BYTES];
         let read = file.read_at(0, &mut bytes).map_err(DatabaseError::io("read", path))?;
         let number = number_in(&bytes[..read]);
-        let state = number
-            .and_then(|number| Some((number, self.states.borrow().get(number as usize)?.clone())));
-        let Some((number, state)) = state else {
+        let Some((number, (state, chain))) = number.zip(number.and_then(|it| self.state(it)))
+        else {
             return Err(DatabaseError::Invalid { path: path.to_owned() });
         };
         Ok(Box::new(LogicalDatabase {
@@ -107,6 +128,7 @@ impl Engine for LogicalEngine {
             file,
             number,
             state,
+            chain,
             has_failed: false,
         }))
     }
@@ -150,6 +172,8 @@ struct LogicalDatabase {
     file: Box<dyn File>,
     number: u64,
     state: State,
+    /// The commits since the last state that was retained whole.
+    chain: usize,
     has_failed: bool,
 }
 
@@ -171,7 +195,11 @@ impl Database for LogicalDatabase {
             return Err(DatabaseError::Failed);
         }
         self.state.apply(&changes);
-        self.number = self.engine.add(self.state.clone());
+        self.chain = (self.chain + 1) % CHAIN_MAX;
+        self.number = self.engine.add(match self.chain {
+            0 => Retained::Whole(self.state.clone()),
+            _ => Retained::After(self.number, changes),
+        });
         let written = self.write();
         self.has_failed = written.is_err();
         written.map(|()| self.size())
@@ -193,7 +221,7 @@ impl Database for LogicalDatabase {
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
         let state = State { most_bytes: self.state.row_bytes, ..self.state.clone() };
         let index = consistent_index(&state.image);
-        let name = name_of(self.engine.add(state), index);
+        let name = name_of(self.engine.add(Retained::Whole(state)), index);
         write_new(&*self.disk, path, &name)
     }
 }
@@ -227,5 +255,45 @@ impl Pinned for PinnedState {
         let (half, offset) = (FILE_BYTES / 2, offset as usize);
         let bytes = Bytes::copy_from_slice(&self.name[offset..offset + half]);
         Ok(Piece { bytes, is_last: offset == half })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{DiskTimes, VirtualDisk};
+    use crate::seed::Streams;
+
+    fn row(key: usize, value: Option<&'static str>) -> BucketChange {
+        BucketChange { bucket: "key", key: key.to_string().into(), value: value.map(Bytes::from) }
+    }
+
+    fn created() -> (LogicalEngine, Arc<dyn Disk>) {
+        let disk = VirtualDisk::new(DiskTimes::SSD, Streams::new(1).stream("disk"));
+        let (engine, disk) = (LogicalEngine::default(), Arc::new(disk) as Arc<dyn Disk>);
+        engine.create(&disk, "db").unwrap();
+        (engine, disk)
+    }
+
+    #[test]
+    fn a_database_opens_as_it_was_left_after_any_number_of_commits() {
+        let (engine, disk) = created();
+        for key in 1..3 * CHAIN_MAX {
+            let mut database = engine.open(&disk, "db").unwrap();
+            let rows: Vec<_> =
+                database.image().unwrap().rows("key").map(|it| it.0.clone()).collect();
+            assert_eq!(rows, Vec::from_iter((key > 1).then(|| (key - 1).to_string())));
+            database.commit(vec![row(key, Some("v")), row(key - 1, None)]).unwrap();
+        }
+        let states = engine.states.borrow();
+        assert_eq!(states.iter().filter(|it| matches!(it, Retained::Whole(_))).count(), 3);
+    }
+
+    #[test]
+    fn a_row_that_one_commit_adds_and_removes_takes_no_space() {
+        let (engine, disk) = created();
+        let mut database = engine.open(&disk, "db").unwrap();
+        let empty = database.size();
+        assert_eq!(database.commit(vec![row(1, Some("v")), row(1, None)]).unwrap(), empty);
     }
 }

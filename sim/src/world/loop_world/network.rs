@@ -368,7 +368,9 @@ impl Network {
 
     /// The member that listens at a URL.
     pub fn resolve(&self, url: &str) -> Option<usize> {
-        self.listeners.get(&address(url)).copied()
+        // Dead peers are dialed ten times a second, mostly at a URL that spells the address.
+        let spelled = url.strip_prefix("http://").and_then(|rest| self.listeners.get(rest));
+        spelled.or_else(|| self.listeners.get(&address(url))).copied()
     }
 }
 

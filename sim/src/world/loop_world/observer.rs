@@ -355,9 +355,10 @@ impl Observer {
         });
     }
 
-    /// Records a member's state in full.
-    pub fn sample(&mut self, seen: Seen, machine: &dyn Machine) {
-        let Some((contents, raft)) = machine.contents().zip(machine.raft()) else { return };
+    /// Records a member's state in full. Returns its number of keys.
+    pub fn sample(&mut self, seen: Seen, machine: &dyn Machine) -> u64 {
+        let Some((contents, raft)) = machine.contents().zip(machine.raft()) else { return 0 };
+        let keys = contents.keys.len() as u64;
         self.internals.samples.push(Sample {
             at: Time(seen.at),
             cluster: seen.identity.1.0,
@@ -371,6 +372,7 @@ impl Observer {
             members: contents.members,
             alarms: contents.alarms,
         });
+        keys
     }
 }
 

@@ -1,6 +1,6 @@
 //! The event queue: what happens next, in the order of virtual time.
 //!
-//! Simultaneous events fire in the order in which they were scheduled. The heap holds small keys
+//! Simultaneous events fire in the order in which they were scheduled. Heaps hold small keys
 //! and events stay in reusable slots, so scheduling does not allocate once the queue has grown.
 //! Events cannot be canceled: one that may become stale carries a generation number.
 
@@ -10,11 +10,15 @@ use std::collections::BinaryHeap;
 /// The low bits of a key that hold the slot; the sequence number is above them.
 const SLOT_BITS: u32 = 24;
 
+/// Events that are scheduled further ahead than this are mostly timeouts.
+const SOON_NS: u64 = 25_000_000;
+
 /// Events ordered by time.
 #[derive(Debug)]
 pub struct Queue<E> {
     /// The time in the upper half; below it the sequence number, then the slot.
-    keys: BinaryHeap<Reverse<u128>>,
+    /// Most events are soon due. Timeouts have the second heap, so that the first stays shallow.
+    keys: [BinaryHeap<Reverse<u128>>; 2],
     slots: Vec<Option<E>>,
     free: Vec<u32>,
     scheduled: u64,
@@ -25,7 +29,7 @@ pub struct Queue<E> {
 impl<E> Default for Queue<E> {
     fn default() -> Queue<E> {
         let (slots, free) = (Vec::new(), Vec::new());
-        Queue { keys: BinaryHeap::new(), slots, free, scheduled: 0, now: 0 }
+        Queue { keys: Default::default(), slots, free, scheduled: 0, now: 0 }
     }
 }
 
@@ -47,17 +51,20 @@ impl<E> Queue<E> {
         self.scheduled += 1;
         assert!(self.scheduled < 1 << (64 - SLOT_BITS), "a run schedules less than 2^40 events");
         let order = (self.scheduled << SLOT_BITS) | u64::from(slot);
-        self.keys.push(Reverse((u128::from(at) << 64) | u128::from(order)));
+        let keys = &mut self.keys[usize::from(at - self.now > SOON_NS)];
+        keys.push(Reverse((u128::from(at) << 64) | u128::from(order)));
     }
 
     /// Takes the next event if it happens at `until` or before, with its time.
     pub fn pop_until(&mut self, until: u64) -> Option<(u64, E)> {
-        let Reverse(key) = *self.keys.peek()?;
+        let [soon, later] = &mut self.keys;
+        let keys = if soon.peek() > later.peek() { soon } else { later };
+        let Reverse(key) = *keys.peek()?;
         let at = (key >> 64) as u64;
         if at > until {
             return None;
         }
-        self.keys.pop();
+        keys.pop();
         self.now = at;
         let slot = (key as u64 & ((1 << SLOT_BITS) - 1)) as u32;
         let event = self.slots[slot as usize].take().expect("a key's slot is taken");
@@ -70,7 +77,7 @@ impl<E> Queue<E> {
     pub fn expedite(&mut self, by: u64, test: impl Fn(&E) -> bool) {
         assert!(by >= self.now, "events are expedited to {by} at {}", self.now);
         let slots = &self.slots;
-        let hastened = self.keys.drain().map(|Reverse(key)| {
+        let hastened = self.keys.iter_mut().flat_map(BinaryHeap::drain).map(|Reverse(key)| {
             let slot = (key as u64 & ((1 << SLOT_BITS) - 1)) as usize;
             let is_late = (key >> 64) as u64 > by;
             match is_late && slots[slot].as_ref().is_some_and(&test) {
@@ -78,7 +85,7 @@ impl<E> Queue<E> {
                 false => Reverse(key),
             }
         });
-        self.keys = hastened.collect::<Vec<_>>().into();
+        self.keys[1] = hastened.collect::<Vec<_>>().into();
     }
 
     /// How many events were ever scheduled.
@@ -103,6 +110,18 @@ mod tests {
         }
         assert_eq!(seen, [(3, "a"), (3, "b"), (5, "c"), (5, "d")]);
         assert_eq!(queue.pop_until(u64::MAX), Some((u64::MAX, "last")));
+    }
+
+    #[test]
+    fn an_event_scheduled_long_ahead_precedes_later_ones_at_its_time() {
+        let mut queue = Queue::default();
+        queue.push(2 * SOON_NS, "timeout");
+        queue.push(SOON_NS, "first");
+        assert_eq!(queue.pop_until(u64::MAX), Some((SOON_NS, "first")));
+        queue.push(2 * SOON_NS, "tie");
+        queue.push(2 * SOON_NS - 1, "earlier");
+        let seen = std::iter::from_fn(|| Some(queue.pop_until(u64::MAX)?.1));
+        assert_eq!(Vec::from_iter(seen), ["earlier", "timeout", "tie"]);
     }
 
     #[test]

@@ -10,10 +10,13 @@ use detcd::member::io::{Input, Note, Output};
 use detcd::storage::database::SnapshotTask;
 use detcd::storage::log::{LogWrite, Staged};
 
-use crate::disk::Lines;
+use crate::disk::{Lines, digest};
 
 /// An odd constant with well spread bits.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// More bytes than this are hashed faster in parallel lanes.
+const SHORT_MAX: usize = 64;
 
 /// A streaming 64-bit hash. Every step is a bijection of the state, so identical later input never
 /// cancels an earlier difference.
@@ -35,14 +38,15 @@ impl TraceHasher {
 
 impl Hasher for TraceHasher {
     fn write(&mut self, bytes: &[u8]) {
+        if bytes.len() > SHORT_MAX {
+            return self.add(digest(bytes));
+        }
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
             self.add(u64::from_le_bytes(*word));
         }
         if !rest.is_empty() {
-            let mut last = [0; 8];
-            last[..rest.len()].copy_from_slice(rest);
-            self.add(u64::from_le_bytes(last));
+            self.add(rest.iter().rfold(0, |word, byte| (word << 8) | u64::from(*byte)));
         }
     }
 
@@ -274,6 +278,8 @@ mod tests {
         assert_ne!(of(b"12345678a"), of(b"12345678b"));
         assert_ne!(of(b"a"), of(b"a\0"));
         assert_ne!(of(b""), of(b"\0"));
+        let long = |last: u8| of(&[&[7; 2 * SHORT_MAX][..], &[last]].concat());
+        assert_ne!(long(1), long(2));
     }
 
     #[test]

@@ -21,6 +21,7 @@ mod gateway;
 mod host;
 mod known;
 mod launch;
+pub mod load;
 mod log;
 mod relay;
 mod server;

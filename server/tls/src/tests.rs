@@ -1,0 +1,220 @@
+//! Two sessions that talk to each other in memory.
+
+use detcd::config::flags::parse;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
+use rustls::pki_types::pem::PemObject;
+
+use super::*;
+
+const VERSIONS: [(&str, &str); 2] = [("tls-max-version", "TLS1.2"), ("tls-min-version", "TLS1.3")];
+const CLIENT: usize = 0;
+const SERVER: usize = 1;
+
+/// The configuration of a pair of sessions. Certificates are valid only around the year 2000.
+struct Setup {
+    issuer: Issuer<'static, KeyPair>,
+    roots: Arc<RootCertStore>,
+    flags: Settings,
+    revoked: Vec<SerialNumber>,
+    years: [i32; 2],
+    dialed: &'static str,
+}
+
+impl Setup {
+    fn new(flags: &[(&str, &str)]) -> Setup {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let mut roots = RootCertStore::empty();
+        roots.add(params.self_signed(&key).unwrap().into()).unwrap();
+        let flags: Vec<_> =
+            flags.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+        Setup {
+            issuer: Issuer::new(params, key),
+            roots: Arc::new(roots),
+            flags: parse(&flags).unwrap().flags,
+            revoked: Vec::new(),
+            years: [2000; 2],
+            dialed: "server.test",
+        }
+    }
+
+    fn identity(&self, name: &str, serial: u64) -> Identity {
+        let hosts = [format!("{name}.test"), format!("10.0.0.{serial}")];
+        let mut params = CertificateParams::new(hosts).unwrap();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(serial.into());
+        params.not_before = date_time_ymd(1999, 1, 1);
+        params.not_after = date_time_ymd(2001, 1, 1);
+        let key = KeyPair::generate().unwrap();
+        let chain = vec![params.signed_by(&key, &self.issuer).unwrap().into()];
+        (chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))
+    }
+
+    fn pair(&self) -> Pair {
+        let trust = || {
+            let names = Names::of(&self.flags, "peer-");
+            Some(Trust { roots: self.roots.clone(), names, revoked: self.revoked.clone() })
+        };
+        let date = |year| date_time_ymd(year, 1, 1).unix_timestamp_nanos() as i64;
+        let now = self.years.map(date).map(Wall::from_unix_nanos);
+        let policy = &CipherPolicy::of(&self.flags);
+        let (client, server) = (self.identity("client", 1), self.identity("server", 2));
+        let ends = [
+            Session::connect(self.dialed, Some(client), trust(), policy, now[CLIENT]).unwrap(),
+            Session::accept(Port::Peers, server, trust(), policy, now[SERVER]).unwrap(),
+        ];
+        Pair { ends, heard: Default::default() }
+    }
+
+    /// Asserts that end `by` rejects the other, and neither sends nor receives plaintext.
+    fn assert_refused(&self, by: usize, why: &str) {
+        let mut pair = self.pair();
+        let (end, error) = pair.talk(b"secret", usize::MAX).unwrap_err();
+        assert!(end == by && error.to_string().contains(why), "{end}: {error}");
+        assert_eq!(pair.ends[by].encrypt(b"secret", &mut Vec::new()).unwrap(), 0);
+        assert_eq!(pair.heard, ["", ""]);
+    }
+}
+
+struct Pair {
+    ends: [Session; 2],
+    heard: [BytesMut; 2],
+}
+
+impl Pair {
+    fn established(flags: &[(&str, &str)]) -> [Session; 2] {
+        let mut pair = Setup::new(flags).pair();
+        pair.talk(b"", usize::MAX).unwrap();
+        pair.ends
+    }
+
+    /// Both ends send `text`, delivered in pieces. An error says which end failed.
+    fn talk(&mut self, text: &[u8], piece: usize) -> Result<(), (usize, io::Error)> {
+        let mut sent = [0; 2];
+        for (from, to) in [(CLIENT, SERVER), (SERVER, CLIENT)].repeat(8) {
+            let mut ciphertext = Vec::new();
+            sent[from] += self.ends[from].encrypt(&text[sent[from]..], &mut ciphertext).unwrap();
+            assert!(ciphertext.len() < 2 * CIPHERTEXT_MAX);
+            for piece in ciphertext.chunks(piece) {
+                self.ends[to].decrypt(piece, &mut self.heard[to]).map_err(|error| (to, error))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn handshakes_and_data_arrive_in_pieces_of_any_size() {
+    for version in VERSIONS {
+        for (length, piece) in [(20_000, 1), (20_000, 7), (1 << 20, usize::MAX)] {
+            let text: Vec<u8> = (0..length).map(|place| (place % 251) as u8).collect();
+            let mut pair = Setup::new(&[version]).pair();
+            pair.talk(&text, piece).unwrap();
+            assert!(pair.heard.iter().all(|heard| *heard == text), "{version:?} by {piece}");
+            assert_eq!(pair.ends.map(|end| end.common_name().unwrap()), ["server", "client"]);
+        }
+    }
+}
+
+#[test]
+fn records_may_be_split_at_every_byte() {
+    for version in VERSIONS {
+        let [mut client, mut server] = Pair::established(&[version]);
+        for place in 0.. {
+            let (mut records, mut heard) = (Vec::new(), BytesMut::new());
+            client.encrypt(b"one", &mut records).unwrap();
+            let first = records.len();
+            client.encrypt(b"two", &mut records).unwrap();
+            if place == records.len() {
+                break;
+            }
+            server.decrypt(&records[..place], &mut heard).unwrap();
+            assert_eq!(heard, if place < first { "" } else { "one" });
+            server.decrypt(&records[place..], &mut heard).unwrap();
+            assert_eq!(heard, "onetwo");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_record_is_answered_with_an_alert() {
+    let [mut client, mut server] = Pair::established(&[]);
+    let (mut record, mut alert, mut heard) = (Vec::new(), Vec::new(), BytesMut::new());
+    client.encrypt(b"hello", &mut record).unwrap();
+    record[7] ^= 1;
+    server.decrypt(&record, &mut heard).unwrap_err();
+    server.encrypt(&[], &mut alert).unwrap();
+    let error = client.decrypt(&alert, &mut heard).unwrap_err();
+    assert!(heard.is_empty() && error.to_string().contains("BadRecordMac"), "{error}");
+}
+
+#[test]
+fn data_after_close_notify_ends_the_connection() {
+    let [mut client, mut server] = Pair::established(&[]);
+    let (mut record, mut heard) = (Vec::new(), BytesMut::new());
+    client.close();
+    client.encrypt(&[], &mut record).unwrap();
+    server.decrypt(&record, &mut heard).unwrap();
+    let error = server.decrypt(b"more", &mut heard).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
+}
+
+#[test]
+fn certificates_are_validated_at_the_given_time() {
+    Setup { years: [2002, 2000], ..Setup::new(&[]) }.assert_refused(CLIENT, "expired");
+    Setup { years: [2000, 1998], ..Setup::new(&[]) }.assert_refused(SERVER, "not valid yet");
+}
+
+#[test]
+fn revoked_clients_and_wrong_hosts_are_rejected() {
+    Setup { revoked: vec![1_u8.into()], ..Setup::new(&[]) }.assert_refused(SERVER, "Revoked");
+    Setup { dialed: "other.test", ..Setup::new(&[]) }.assert_refused(CLIENT, "not valid for name");
+}
+
+#[test]
+fn both_ends_must_have_an_allowed_name() {
+    for version in VERSIONS {
+        for (flag, name, by) in [
+            ("peer-cert-allowed-cn", "client", CLIENT),
+            ("peer-cert-allowed-cn", "server", SERVER),
+            ("peer-cert-allowed-hostname", "client.test", CLIENT),
+            ("peer-cert-allowed-hostname", "server.test", SERVER),
+        ] {
+            Setup::new(&[version, (flag, name)]).assert_refused(by, "authentication failed");
+        }
+        let ends = Pair::established(&[version, ("peer-cert-allowed-cn", "client,server")]);
+        assert!(!ends.iter().any(Session::is_handshaking));
+    }
+}
+
+#[test]
+fn an_address_that_is_not_in_the_certificate_is_looked_up() {
+    let [_, server] = Pair::established(&[]);
+    assert!(server.check_address("::ffff:10.0.0.1".parse().unwrap()).unwrap().is_none());
+    let other = IpAddr::from([10, 0, 0, 9]);
+    let lookup = server.check_address(other).unwrap().unwrap();
+    assert!(lookup.decide(|_| Some("client.test".into()), |_| Vec::new()).is_ok());
+    assert!(lookup.decide(|_| None, |_| vec![other]).is_ok());
+    assert!(lookup.decide(|_| Some("other.test".into()), |_| Vec::new()).is_err());
+}
+
+/// A key for tests only. `rcgen` cannot generate one on this curve.
+const P521_KEY: &[u8] = include_bytes!("../../shell/src/signatures/p521.pem");
+
+#[test]
+fn version_1_certificates_and_p521_keys_cannot_be_served() {
+    let setup = Setup::new(&[]);
+    let assert_rejected = |identity, why| {
+        let (policy, now) = (CipherPolicy::of(&setup.flags), Wall::from_unix_nanos(0));
+        let error =
+            Session::accept(Port::Peers, identity, None, &policy, now).map(drop).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    };
+    let (chain, key) = setup.identity("server", 2);
+    let mut der = chain[0].to_vec();
+    // The version field, which counts from zero.
+    let at = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
+    der[at + 4] = 0;
+    assert_rejected((vec![der.into()], key), "UnsupportedCertVersion");
+    assert_rejected((chain, PrivateKeyDer::from_pem_slice(P521_KEY).unwrap()), "parse private key");
+}

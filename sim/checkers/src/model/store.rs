@@ -1,0 +1,197 @@
+//! Keys with their whole history: every change ever made, in order, so that any revision can be
+//! read. Nothing is discarded; the model tracks the compact revision separately.
+//!
+//! Changes can be undone in reverse order.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{Blob, KeyValue};
+
+use super::Span;
+
+/// One change of one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The resulting pair. After a delete only `key` and `mod_revision` are set, as in an event.
+    pub kv: KeyValue,
+    /// The change is a delete.
+    pub is_delete: bool,
+}
+
+/// All keys at all revisions.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Store {
+    changes: Vec<Change>,
+    /// The revision of each change, packed closely for binary searches.
+    revisions: Vec<i64>,
+    /// Every key that has ever existed.
+    keys: BTreeMap<Blob, KeyNumber>,
+    /// The keys that currently exist.
+    live: BTreeMap<Blob, KeyNumber>,
+    /// Each key's indexes into `changes`, ascending, by key number.
+    places: Vec<Vec<u32>>,
+}
+
+/// A handle to a key, which avoids repeated lookups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct KeyNumber(u32);
+
+impl Store {
+    /// Every change, by revision and within one in the order of execution.
+    pub fn changes(&self) -> &[Change] {
+        &self.changes
+    }
+
+    /// The changes of the revisions from the first to the last, both included.
+    pub fn changes_between(&self, first: i64, last: i64) -> &[Change] {
+        if first > last {
+            return &[];
+        }
+        let start = self.revisions.partition_point(|&revision| revision < first);
+        let end = self.revisions.partition_point(|&revision| revision <= last);
+        &self.changes[start..end.max(start)]
+    }
+
+    /// Finds a live key.
+    pub fn find(&self, key: &Blob) -> Option<KeyNumber> {
+        self.live.get(key).copied()
+    }
+
+    /// A key as its last change left it.
+    pub fn last(&self, key: KeyNumber) -> &KeyValue {
+        let place = self.places[key.0 as usize].last().expect("a key has changes");
+        &self.changes[*place as usize].kv
+    }
+
+    /// The key as it was after `revision`.
+    pub fn get_at(&self, key: &Blob, revision: i64) -> Option<&KeyValue> {
+        self.newest(*self.keys.get(key)?, revision)
+    }
+
+    fn newest(&self, key: KeyNumber, revision: i64) -> Option<&KeyValue> {
+        let places = &self.places[key.0 as usize];
+        let after = places.partition_point(|&at| self.revisions[at as usize] <= revision);
+        let change = &self.changes[places[after.checked_sub(1)?] as usize];
+        (!change.is_delete).then_some(&change.kv)
+    }
+
+    /// The live keys of a span, ascending.
+    pub fn range<'a>(&'a self, span: Span<'_>) -> impl Iterator<Item = &'a KeyValue> {
+        let bounds = span.bounds();
+        bounds
+            .into_iter()
+            .flat_map(|bounds| self.live.range::<Blob, _>(bounds))
+            .map(|(_, &key)| self.last(key))
+    }
+
+    /// The keys of a span as they were after `revision`, ascending.
+    pub fn range_at<'a>(
+        &'a self,
+        span: Span<'_>,
+        revision: i64,
+    ) -> impl Iterator<Item = &'a KeyValue> {
+        let bounds = span.bounds();
+        bounds
+            .into_iter()
+            .flat_map(|bounds| self.keys.range::<Blob, _>(bounds))
+            .filter_map(move |(_, &key)| self.newest(key, revision))
+    }
+
+    /// All live keys, ascending.
+    pub fn live(&self) -> impl Iterator<Item = &KeyValue> {
+        self.live.values().map(|&key| self.last(key))
+    }
+
+    /// Sets a key at a revision. `found` is the result of `find` for the key.
+    pub fn put(
+        &mut self,
+        (key, found): (&Blob, Option<KeyNumber>),
+        value: Blob,
+        lease: i64,
+        revision: i64,
+    ) {
+        let (create_revision, version) = match found {
+            Some(found) => {
+                let kv = self.last(found);
+                (kv.create_revision, kv.version + 1)
+            }
+            None => (revision, 1),
+        };
+        let number = found.unwrap_or_else(|| self.enter(key));
+        let kv = KeyValue {
+            key: key.clone(),
+            value,
+            create_revision,
+            mod_revision: revision,
+            version,
+            lease,
+        };
+        self.change(number, Change { kv, is_delete: false });
+    }
+
+    /// Adds a change from a snapshot, which may lack the key's earlier history.
+    pub fn import(&mut self, kv: &KeyValue, is_delete: bool) {
+        if !is_delete {
+            let number = self.find(&kv.key).unwrap_or_else(|| self.enter(&kv.key));
+            self.change(number, Change { kv: kv.clone(), is_delete });
+        } else if self.live.contains_key(&kv.key) {
+            self.delete(&kv.key, kv.mod_revision);
+        }
+    }
+
+    /// Makes an absent key live, numbering it if it is new.
+    fn enter(&mut self, key: &Blob) -> KeyNumber {
+        let next = KeyNumber(u32::try_from(self.places.len()).expect("fewer than 2^32 keys"));
+        let number = *self.keys.entry(key.clone()).or_insert(next);
+        if number == next {
+            self.places.push(Vec::new());
+        }
+        self.live.insert(key.clone(), number);
+        number
+    }
+
+    /// Deletes a live key at a revision.
+    pub fn delete(&mut self, key: &Blob, revision: i64) {
+        let number = self.live.remove(key).expect("only live keys are deleted");
+        let kv = KeyValue { key: key.clone(), mod_revision: revision, ..KeyValue::default() };
+        self.change(number, Change { kv, is_delete: true });
+    }
+
+    fn change(&mut self, key: KeyNumber, change: Change) {
+        let place = u32::try_from(self.changes.len()).expect("a run has fewer than 2^32 changes");
+        self.places[key.0 as usize].push(place);
+        self.revisions.push(change.kv.mod_revision);
+        self.changes.push(change);
+    }
+
+    /// Undoes the last change. Returns the key, the lease that the change gave it, and its restored
+    /// lease; 0 means no lease.
+    pub fn undo(&mut self) -> (Blob, i64, i64) {
+        let change = self.changes.pop().expect("there is a change to take back");
+        self.revisions.pop();
+        let key = change.kv.key;
+        let number = self.keys[&key];
+        let places = &mut self.places[number.0 as usize];
+        places.pop();
+        let before = places.last().copied();
+        if before.is_none() {
+            // This key has the highest number, since changes are undone in reverse order.
+            self.places.pop();
+            self.keys.remove(&key);
+        }
+        let before = before.filter(|&place| !self.changes[place as usize].is_delete);
+        let lease = match before {
+            Some(place) => {
+                if change.is_delete {
+                    self.live.insert(key.clone(), number);
+                }
+                self.changes[place as usize].kv.lease
+            }
+            None => {
+                self.live.remove(&key);
+                0
+            }
+        };
+        (key, change.kv.lease, lease)
+    }
+}

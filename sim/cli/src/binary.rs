@@ -1,0 +1,49 @@
+//! Identifies this build by a digest of its executable. Unlike an embedded commit ID, this is
+//! exact, needs no build configuration, and forces no rebuild for a new commit.
+
+use std::fs::File;
+use std::hash::Hasher;
+use std::io::Read;
+use std::sync::LazyLock;
+
+use detsim::world::loop_world::TraceHasher;
+
+/// The digest of the program's file, in hexadecimal; `unknown` where that cannot be read.
+pub fn digest() -> &'static str {
+    static DIGEST: LazyLock<String> = LazyLock::new(|| {
+        let program = std::env::current_exe().and_then(File::open).and_then(digest_of);
+        program.unwrap_or_else(|_| "unknown".to_owned())
+    });
+    &DIGEST
+}
+
+/// The header of the ELF build ID note: name length, hash length, type 3, and the name `GNU`.
+const BUILD_ID: &[u8] = b"\x04\0\0\0\x14\0\0\0\x03\0\0\0GNU\0";
+
+/// Bytes searched for the note: enough for the ELF notes, without data that could match by chance.
+const HEAD: usize = 4_096;
+
+/// The linker's build ID, which is near the start and cheap to read. Falls back to hashing the
+/// whole file, in chunks because it can be 100 MB.
+fn digest_of(mut program: File) -> std::io::Result<String> {
+    let mut head = Vec::with_capacity(HEAD);
+    program.by_ref().take(HEAD as u64).read_to_end(&mut head)?;
+    let note = head.windows(BUILD_ID.len()).position(|it| it == BUILD_ID);
+    if let Some(id) = note.and_then(|at| head[at + BUILD_ID.len()..].first_chunk()) {
+        return Ok(format!("{:016x}", u64::from_be_bytes(*id)));
+    }
+    let mut hasher = TraceHasher::default();
+    hasher.write(&head);
+    let mut piece = vec![0; 1 << 18];
+    loop {
+        match program.read(&mut piece)? {
+            0 => return Ok(format!("{:016x}", hasher.finish())),
+            read => hasher.write(&piece[..read]),
+        }
+    }
+}
+
+/// What `--version` says after the program's name.
+pub fn version() -> String {
+    format!("{} (binary {})", env!("CARGO_PKG_VERSION"), digest())
+}

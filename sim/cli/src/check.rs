@@ -1,0 +1,255 @@
+//! `detsim check`: checks history files, from this or other tools.
+//!
+//! A file with no checkable operation, or with unsupported client events, is undecided.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use detsim_reports::record::{
+    Body, Call, CheckReport, ClientId, Finding, Header, History, Internals, MemberName, OpId,
+    Operation, Outcome, Reply, RunRecord, Severity, Time, UNRECORDED, Verdict,
+};
+use detsim_reports::{command, page};
+
+use super::folder::Folder;
+use super::library::shown;
+use super::{Check, USAGE, Usage, binary, output};
+use detsim::check::{self, Checker, Selection};
+use detsim::import::{self, Evidence, Imported, Part};
+use detsim::objects::{self, End, Judgement};
+
+/// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
+/// the other checks, but fails the command even if they pass.
+pub fn check(command: &Check) -> Result<u8, Usage> {
+    // Zeroing huge pages costs more than checking a short history. If this call fails, only that
+    // time is lost.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    let mut worst = Verdict::Passed;
+    let mut are_all_read = true;
+    let mut pages = Pages { out: command.out.as_deref(), folder: None };
+    for path in &command.files {
+        match import::read(path) {
+            Ok(imported) => worst = worst.max(judge(path, imported, &mut pages)?),
+            Err(error) => {
+                eprintln!("{error}");
+                are_all_read = false;
+            }
+        }
+    }
+    Ok(if are_all_read || worst > Verdict::Undecided { worst.exit_code() } else { USAGE })
+}
+
+/// Writes the pages of failures. The folder is created on first use.
+struct Pages<'a> {
+    out: Option<&'a Path>,
+    folder: Option<Folder>,
+}
+
+impl Pages<'_> {
+    /// Writes a page and returns its path.
+    fn add(&mut self, record: &RunRecord, again: &str) -> Result<PathBuf, Usage> {
+        let folder = match &mut self.folder {
+            Some(folder) => folder,
+            none => none.insert(Folder::open(self.out, "check")?),
+        };
+        let name = format!("{}.html", folder.free(page_name(record)));
+        folder
+            .put(&name, page::page_with(record, again))
+            .map_err(|error| Usage(format!("{}: {error}", shown(&folder.path().join(name)))))
+    }
+}
+
+/// Checks one file and prints the result.
+fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdict, Usage> {
+    let Imported { format, parts, not_checked, ignored } = imported;
+    let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
+    println!("{}: {format}, {operations} operations", shown(path));
+    let is_judged = parts.iter().any(|part| part.evidence.is_judged());
+    let open = match (is_judged, ignored) {
+        (_, 1..) => Some(format!("{ignored} client events were not understood")),
+        (false, _) => Some("no operation was checked".to_owned()),
+        _ => None,
+    };
+    let mut worst = if open.is_some() { Verdict::Undecided } else { Verdict::Passed };
+    let (mut decided, mut failures) = (0, 0);
+    let is_keyed = parts.len() > 1;
+    for part in parts {
+        let mut record = verdict(path, format, part);
+        worst = worst.max(record.verdict);
+        match record.verdict {
+            Verdict::Passed if is_keyed => {}
+            Verdict::Passed => print_checks(&record),
+            _ => {
+                print_checks(&record);
+                failures += 1;
+                binary::digest().clone_into(&mut record.binary);
+                let file = pages.add(&record, &again(path))?;
+                println!("{}", shown(&file));
+            }
+        }
+        decided += usize::from(record.verdict == Verdict::Passed);
+    }
+    if is_keyed {
+        println!("checked      {} keys: {decided} passed, {failures} not", decided + failures);
+    }
+    for line in not_checked {
+        println!("not checked  {line}");
+    }
+    if let Some(why) = open {
+        println!("undecided    {why}");
+    }
+    println!("{}", worst.name());
+    Ok(worst)
+}
+
+fn print_checks(record: &RunRecord) {
+    for line in &record.checked {
+        println!("checked      {line}");
+    }
+    for line in &record.not_checked {
+        println!("not checked  {line}");
+    }
+    for finding in &record.findings {
+        println!("found        {}: {}", finding.signature(), finding.explanation);
+    }
+    if record.verdict == Verdict::Undecided {
+        println!("undecided    {}: {}", record.scenario, record.reason);
+    }
+}
+
+/// Checks one part of a history and wraps the result in a run record.
+fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
+    let Part { of, evidence } = part;
+    let (history, internals, checks) = match evidence {
+        Evidence::Recorded { history, internals, checkers } => {
+            let checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
+            (*history, internals, checks)
+        }
+        Evidence::Values(history) => {
+            let report = report(&history);
+            (as_shown(history, format), None, vec![report])
+        }
+    };
+    let mut findings: Vec<Finding> =
+        checks.iter().flat_map(|report| report.findings.iter().cloned()).collect();
+    findings.sort_by_key(|finding| std::cmp::Reverse(Verdict::from(finding.severity)));
+    let is_open = checks.iter().any(|report| report.undecided);
+    let least = if is_open { Verdict::Undecided } else { Verdict::Passed };
+    let gather = |lines: fn(&CheckReport) -> &Vec<String>| -> Vec<String> {
+        let named = |report: &CheckReport| {
+            lines(report).iter().map(|line| report.named(line)).collect::<Vec<_>>()
+        };
+        checks.iter().flat_map(named).collect()
+    };
+    let name = path.file_name().map_or_else(|| shown(path), |it| it.to_string_lossy().into());
+    let name = if of.is_empty() { name } else { format!("{name} key {of}") };
+    RunRecord {
+        world: format.to_owned(),
+        verdict: findings.first().map_or(least, |finding| finding.severity.into()),
+        signature: findings.first().map(Finding::signature).unwrap_or_default(),
+        findings,
+        reason: if is_open { "a checker reached its search limit".into() } else { String::new() },
+        simulated_ns: history.ended.0,
+        operations: history.operations.len() as u64,
+        checked: gather(|report| &report.checked),
+        not_checked: gather(|report| &report.not_checked),
+        checks,
+        history,
+        internals: internals.map_or_else(Internals::default, |internals| *internals),
+        ..RunRecord::of(&name, 0)
+    }
+}
+
+/// Checks another database's history for linearizability.
+fn report(history: &objects::History) -> CheckReport {
+    /// Findings of one rule beyond this many say nothing new.
+    const FINDINGS_PER_RULE_MAX: usize = 5;
+    let judgement = objects::judge(history, objects::STEPS_MAX);
+    let count = history.operations.iter().filter(|operation| operation.end == End::Done).count();
+    let mut report = CheckReport {
+        checker: Checker::Linearizability.name().to_owned(),
+        ..CheckReport::default()
+    };
+    match judgement {
+        Judgement::Linearizable if count == 0 => {}
+        Judgement::Linearizable => report.checked.push(format!("{count} operations linearizable")),
+        Judgement::Undecided => {
+            report.undecided = true;
+            report.not_checked.push(format!(
+                "whether {count} operations are linearizable: {} steps of search did not decide it",
+                objects::STEPS_MAX
+            ));
+        }
+        Judgement::NotLinearizable(violations) => {
+            report.checked.push(format!("{count} operations searched for a linear order"));
+            let found = violations.len();
+            let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
+            for violation in violations {
+                let alike = alike.entry(violation.rule).or_default();
+                *alike += 1;
+                if *alike <= FINDINGS_PER_RULE_MAX {
+                    report.findings.push(finding(history, violation));
+                }
+            }
+            if found > report.findings.len() {
+                let more = found - report.findings.len();
+                report.checked.push(format!("{more} more findings of the same rules"));
+            }
+        }
+    }
+    report
+}
+
+fn finding(history: &objects::History, violation: objects::Violation) -> Finding {
+    let ended = |place: &usize| {
+        let (began, ended) = history.operations[*place].times;
+        if ended == u64::MAX { began } else { ended }
+    };
+    Finding {
+        checker: Checker::Linearizability.name().to_owned(),
+        rule: violation.rule.to_owned(),
+        severity: Severity::Safety,
+        explanation: violation.text,
+        at: Time(violation.operations.iter().map(ended).max().unwrap_or_default()),
+        operations: violation.operations.into_iter().map(|place| OpId(place as u32)).collect(),
+        members: vec![0],
+    }
+}
+
+/// Converts another database's history for the page: the system appears as one member, and
+/// operations keep their original text.
+fn as_shown(history: objects::History, system: &str) -> History {
+    let operation = |(operation, id): (objects::Operation, u32)| {
+        let header = Header { revision: UNRECORDED, ..Header::default() };
+        Operation {
+            id: OpId(id),
+            client: ClientId(operation.process),
+            member: 0,
+            invoked: Time(operation.times.0),
+            call: Call::Foreign { what: operation.text },
+            completed: Time(operation.times.1),
+            outcome: Some(match operation.end {
+                End::Done => Outcome::Ok(Reply { header, body: Body::Foreign }),
+                End::Failed => Outcome::Fail(String::new()),
+                End::Unknown => Outcome::Unknown("outcome unknown".to_owned()),
+            }),
+        }
+    };
+    let operations: Vec<Operation> =
+        history.operations.into_iter().zip(0..).map(operation).collect();
+    let ends =
+        operations.iter().map(|operation| operation.completed).filter(|it| *it < Time::NEVER);
+    let ended = ends.chain(operations.iter().map(|operation| operation.invoked)).max();
+    let members = vec![MemberName(system.to_owned())];
+    History { members, operations, ended: ended.unwrap_or_default(), ..History::default() }
+}
+
+/// A file name with unsafe characters replaced.
+fn page_name(record: &RunRecord) -> String {
+    let keep = |c: char| if c.is_alphanumeric() || c == '.' { c } else { '-' };
+    record.scenario.chars().map(keep).collect()
+}
+
+fn again(path: &Path) -> String {
+    command::line([output::program().as_str(), "check", &shown(path)])
+}

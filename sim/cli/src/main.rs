@@ -1,0 +1,401 @@
+//! The `detsim` command line: runs, replays, explains, lists and formats scenarios.
+//!
+//! The only part of the harness that reads real clocks and starts threads: to show progress,
+//! measure CPU time, and run seeds in parallel. Each run stays on one thread.
+//!
+//! Exit codes: 0 all passed, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
+//! nondeterminism, 6 undecided, 7 unmet expectation, 130 interrupted without findings. With many
+//! runs, the worst `Verdict` decides.
+
+mod archive;
+mod binary;
+mod campaign;
+mod certainty;
+mod check;
+mod completions;
+mod determinism;
+mod diff;
+mod drill;
+mod enumerate;
+mod explain;
+mod folder;
+mod interrupt;
+mod library;
+mod load;
+mod merge;
+mod nightly;
+mod output;
+mod planted;
+mod planted_sweep;
+mod pool;
+mod progress;
+mod query;
+mod run;
+mod seeds;
+mod shard;
+mod shrink;
+mod size;
+mod sweep;
+mod words;
+mod worlds;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+
+use campaign::Job;
+use detsim_reports::outline::json_line;
+use detsim_reports::record::{RunRecord, Verdict};
+use detsim_reports::story;
+use library::{Library, Loaded};
+use worlds::{Choice, WorldArgs};
+
+use detsim::language::value::duration;
+
+/// The exit code for an invalid command line or an unreadable script.
+const USAGE: u8 = 2;
+/// The exit code for nondeterminism and harness errors.
+const HARNESS: u8 = 5;
+
+/// A user-facing message on why a command cannot run.
+#[derive(Debug)]
+struct Usage(String);
+
+/// A deterministic simulator and Jepsen-style harness for etcd clusters.
+///
+/// Without a command, runs every scenario with a few fixed seeds in the loop world, for about a
+/// minute. It takes the options of `detsim run`.
+#[derive(Debug, Parser)]
+#[command(name = "detsim", max_term_width = 100, args_conflicts_with_subcommands = true)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Print the version and build ID.
+    #[arg(long, short = 'V')]
+    version: bool,
+    #[command(flatten)]
+    how: run::RunArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run scenarios with seeds.
+    Run(run::Run),
+    /// Swarm testing: run a random configuration for each seed, within a seed or time budget.
+    ///
+    /// Each seed generates a scenario (cluster size, flags, links, workloads and nemeses), which
+    /// `--show` prints and `detsim replay swarm --seed N` reruns. The output folder gets one line
+    /// per seed (`sweep.jsonl`), statistics (`sweep.json`), a page (`index.html`), and the details
+    /// of each failed run.
+    Sweep(sweep::Sweep),
+    /// Merge the sweeps of several machines into one report and one exit code.
+    Merge(merge::Merge),
+    /// Sweep fresh seeds within a time budget, and report new failures.
+    ///
+    /// An archive keeps the seeds and failures of every nightly run. Earlier failures are replayed
+    /// first. Only new failures affect the exit code.
+    Nightly(nightly::Nightly),
+    /// Replay one run: a plan, or a scenario with its seed.
+    Replay(Replay),
+    /// Shrink a failing run to the fewest members, faults, operations and lines.
+    ///
+    /// The result is a scenario with its seed, which is printed and saved; `detsim replay` reruns
+    /// it. As long as the same rule is violated, shrinking removes lines, members and flags,
+    /// reduces times and numbers, and replaces short workloads with explicit requests.
+    Shrink(shrink::Shrink),
+    /// Test the harness: find every planted defect, and nothing when its trigger is off.
+    Planted(Planted),
+    /// Kill a member, or cut its power, at every disk operation of a scenario in turn.
+    ///
+    /// The scenario runs once unmodified to count its disk operations, then once per operation of
+    /// each member. The member crashes right after the operation or halfway through it, and
+    /// restarts a little later. Every run must pass the scenario's checkers.
+    Enumerate(enumerate::Enumerate),
+    /// Run a disaster recovery drill with your own snapshot.
+    ///
+    /// Simulated clusters are restored from it, destroyed and restored again, under load and
+    /// faults. All the usual checks apply.
+    Drill(drill::Drill),
+    /// Generate the HTML page of one run, from its record or by replaying it.
+    Explain(Explain),
+    /// Show two runs side by side, from the first event that differs.
+    ///
+    /// Two plans, or one with and without a fault: `detsim diff fail-3.plan --without "kill n2"`.
+    /// Records may come from different builds: before and after a change.
+    Diff(diff::Diff),
+    /// Report which failures were preceded by an event, and which were not.
+    ///
+    /// `detsim query "n2 leads" reports/out/sweep/latest --within 5s` searches the client, fault
+    /// and member events before each failure.
+    Query(query::Query),
+    /// Check history files: run records, reports of etcd's robustness tests, Jepsen's EDN,
+    /// Porcupine's JSON.
+    ///
+    /// Jepsen: registers (read, write, cas), sets (add, read) and Elle's transactions (append, r,
+    /// w) are supported. Porcupine: operations with ClientId, Input, Call, Output and Return, one
+    /// per line or in an array: those of etcd's robustness tests, those of key-value stores
+    /// ({"Op":"get","Key":"k"}, {"Op":"put","Key":"k","Value":"v"}, also 0 and 1,
+    /// {"Op":"cas","Key":"k","From":"v","To":"w"}, {"Op":"delete","Key":"k"}; a get's output is the
+    /// value, or {"Value":"v"}), and those of registers ({"Op":true} reads, {"Op":false,"Value":5}
+    /// writes). A file with no checkable operation, or with unsupported client events, is
+    /// undecided: exit code 6.
+    Check(Check),
+    /// Print shell completions, including the current scenario names.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Size a cluster: measure request latency, and the write outage after losing a leader, a host
+    /// or a zone.
+    ///
+    /// `--world process --server etcd=PATH` measures the same with real processes.
+    Size(size::Size),
+    /// Benchmark the loop world's CPU cost, or real servers.
+    Bench(Bench),
+    /// List scenarios, or the vocabulary of the scenario language.
+    List(List),
+    /// Format scenarios and plans canonically.
+    Fmt(Fmt),
+}
+
+#[derive(Args, Debug)]
+struct Replay {
+    /// A plan, a record or a page of a run, or a scenario's name or file.
+    plan: String,
+    /// The seed, when the file does not name it.
+    #[arg(long)]
+    seed: Option<u64>,
+    #[command(flatten)]
+    place: WorldArgs,
+    /// Print one JSON object instead of the summary.
+    #[arg(long)]
+    json: bool,
+    /// Write the event trace to this file, one event per line.
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+struct Check {
+    /// Records, histories, or folders of reports.
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// Where pages of failures go: an empty folder. Default: a new one under `reports/out/check` in
+    /// the project, and `detsim-out/check` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+struct Bench {
+    #[command(subcommand)]
+    other: Option<Other>,
+    /// Benchmarks: idle, paced, logical, pages, saturated, crowded. Default: all.
+    #[arg(value_parser = clap::builder::PossibleValuesParser::new(detsim::bench::MEASURES))]
+    measures: Vec<String>,
+    /// Run at 1% of the full size.
+    #[arg(long)]
+    quick: bool,
+}
+
+/// Benchmarks outside the loop world.
+#[derive(Subcommand, Debug)]
+enum Other {
+    /// Compare real servers: CPU time, speed and memory.
+    Process(load::Servers),
+}
+
+#[derive(Args, Debug)]
+struct Planted {
+    /// Scenarios with planted defects. Default: all of `planted`.
+    scenarios: Vec<String>,
+    /// Time budget per scenario: `10m`, `90s`.
+    #[arg(long, default_value = "2m", value_parser = time)]
+    budget: Duration,
+    /// Look for the defects with a sweep instead, within this total time.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    sweep: Option<Duration>,
+    #[command(flatten)]
+    search: planted_sweep::SearchArgs,
+    /// Measure how far `detsim shrink` reduces each failing run, with this time budget per run.
+    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
+    shrink: Option<Duration>,
+}
+
+#[derive(Args, Debug)]
+struct Explain {
+    /// A record (`.json`), a plan, or a scenario's name or file.
+    run: String,
+    /// The seed, when the file does not name it.
+    #[arg(long)]
+    seed: Option<u64>,
+    #[command(flatten)]
+    place: WorldArgs,
+    /// Find when the failure became certain, and which source of randomness decided it. Runs
+    /// branches (identical up to some moment, reseeded from there) for this long, or for a minute.
+    #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
+          default_missing_value = "1m")]
+    certainty: Option<Duration>,
+    /// The page's file. Default: in a new folder under `reports/out/explain` in the project, and
+    /// `detsim-out/explain` elsewhere.
+    #[arg(long, short, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+struct List {
+    /// What to list.
+    #[arg(value_enum, default_value = "scenarios")]
+    what: words::ListTopic,
+    /// One JSON object per line.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args, Debug)]
+struct Fmt {
+    /// Files, folders, or `-` to format standard input to standard output. Default: all scenarios.
+    files: Vec<PathBuf>,
+    /// Report what would change, without changing it.
+    #[arg(long)]
+    check: bool,
+}
+
+/// Parses and executes the command line.
+fn main() -> ExitCode {
+    detsim::allocator::keep_freed_memory();
+    interrupt::exit_on_broken_pipe();
+    let cli = Cli::parse();
+    let done = match cli.command {
+        _ if cli.version => {
+            println!("detsim {}", binary::version());
+            Ok(0)
+        }
+        None => run::run(run::Run::all(cli.how)),
+        Some(Command::Run(command)) => run::run(command),
+        Some(Command::Sweep(command)) => sweep::sweep(&command),
+        Some(Command::Merge(command)) => merge::merge(&command),
+        Some(Command::Nightly(command)) => nightly::nightly(&command),
+        Some(Command::Replay(command)) => replay(command),
+        Some(Command::Shrink(command)) => shrink::shrink(&command),
+        Some(Command::Enumerate(command)) => enumerate::enumerate(&command),
+        Some(Command::Planted(command)) => match (command.sweep, command.shrink) {
+            (Some(budget), _) => planted_sweep::test(&command.scenarios, budget, &command.search),
+            (None, Some(budget)) => planted::shrink(&command.scenarios, command.budget, budget),
+            (None, None) => planted::test(&command.scenarios, command.budget),
+        },
+        Some(Command::Explain(command)) => explain::explain(&command),
+        Some(Command::Drill(command)) => drill::drill(&command),
+        Some(Command::Size(command)) => size::size(&command),
+        Some(Command::Query(command)) => query::query(&command),
+        Some(Command::Diff(command)) => diff::diff(&command),
+        Some(Command::Check(command)) => check::check(&command),
+        Some(Command::Completions { shell }) => {
+            print!("{}", completions::script(shell));
+            Ok(0)
+        }
+        Some(Command::Bench(Bench { other: Some(Other::Process(command)), .. })) => {
+            load::servers(&command)
+        }
+        Some(Command::Bench(command)) => {
+            let scale = if command.quick { 1 } else { 100 };
+            print!("{}", detsim::bench::table(&detsim::bench::measure(&command.measures, scale)));
+            Ok(0)
+        }
+        Some(Command::List(command)) => words::list(command.what, command.json),
+        Some(Command::Fmt(command)) => words::format(&command.files, command.check),
+    };
+    match done {
+        Ok(code) => ExitCode::from(code),
+        Err(Usage(what)) => {
+            eprintln!("{what}");
+            ExitCode::from(USAGE)
+        }
+    }
+}
+
+/// Parses a nonzero duration, real or simulated: `10m`, `90s`, `8m30s`.
+fn time(text: &str) -> Result<Duration, String> {
+    let mut parts: Vec<String> = Vec::new();
+    for letter in text.chars() {
+        let begins = letter.is_ascii_digit()
+            && parts.last().is_none_or(|it| it.ends_with(|last: char| last.is_ascii_alphabetic()));
+        match parts.last_mut() {
+            Some(part) if !begins => part.push(letter),
+            _ => parts.push(letter.to_string()),
+        }
+    }
+    let read = parts.iter().map(|part| duration(part)).sum::<Option<Duration>>();
+    let read = read.filter(|time| !time.is_zero());
+    read.ok_or_else(|| format!("expected a time like `10m` or `8m30s`, found `{text}`"))
+}
+
+/// Loads one scenario or plan with its seed. For `swarm`, generates the seed's scenario.
+fn one(named: &str, seed: Option<u64>) -> Result<(Loaded, u64), Usage> {
+    let without = || Usage(format!("{named} names no seed: add --seed N"));
+    if named == sweep::NAME {
+        let seed = seed.ok_or_else(without)?;
+        return Ok((sweep::loaded(detsim::swarm::draw(seed, detsim::swarm::FAULTS).script), seed));
+    }
+    let loaded = Library::find().one(named)?;
+    let seed = seed.or(detsim::run::planned_seed(&loaded.script)).ok_or_else(without)?;
+    Ok((loaded, seed))
+}
+
+/// A warning if the replay diverged from the recorded run; otherwise empty.
+fn unlike(before: &RunRecord, now: &RunRecord) -> String {
+    if before.trace_hash == now.trace_hash {
+        return String::new();
+    }
+    let found = |record: &RunRecord| match record.signature.as_str() {
+        "" => record.verdict.name().to_owned(),
+        signature => format!("{} {signature}", record.verdict.name()),
+    };
+    let build = if before.binary == now.binary { "this build" } else { "another build" };
+    format!("the run differs from when {build} recorded it: {} then\n", found(before))
+}
+
+fn replay(command: Replay) -> Result<u8, Usage> {
+    let (loaded, seed) = one(&command.plan, command.seed)?;
+    let choice = Choice::new(&command.place)?;
+    let job = Job { scenario: &loaded, seed };
+    let keep = match command.trace {
+        Some(_) => campaign::Keep::Trace,
+        None => campaign::Keep::Nothing,
+    };
+    let (record, trace) = campaign::run_one(&job, &choice, keep);
+    if let Some(file) = &command.trace {
+        run::write_trace(file, &trace)?;
+    }
+    let again = output::replay_command(&loaded, &record, &choice);
+    if command.json {
+        println!("{}", json_line(&record, &again));
+        return Ok(record.verdict.exit_code());
+    }
+    print!("{}", story::render(&record));
+    let named = Path::new(&command.plan);
+    if explain::is_record(named) {
+        print!("{}", unlike(&explain::read_record(named)?, &record));
+    }
+    if record.verdict > Verdict::Passed {
+        println!("{again}");
+    }
+    Ok(record.verdict.exit_code())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_may_have_several_parts() {
+        assert_eq!(time("8m30s"), Ok(Duration::from_secs(510)));
+        assert_eq!(time("1.5s"), Ok(Duration::from_millis(1_500)));
+        for wrong in ["", "8", "m", "8m30", "0s", "8 m"] {
+            assert!(time(wrong).is_err(), "{wrong}");
+        }
+    }
+}

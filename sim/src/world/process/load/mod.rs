@@ -1,0 +1,201 @@
+//! Drives a load, either closed-loop or open-loop.
+#![allow(clippy::disallowed_types, reason = "real servers answer in real time")]
+
+mod caller;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use detcd::proto::etcdserverpb as pb;
+use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detcd_wire::grpc::{ChannelEvent, framed};
+use prost::Message as _;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use self::caller::Caller;
+
+/// A server that is silent for this long is considered dead.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// The value of every put.
+pub const VALUE: &[u8] = &[b'v'; 256];
+
+/// The size of the key space. This many consecutive calls touch each key once.
+pub const KEYS: u64 = 100_000;
+
+/// What clients ask for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestKind {
+    /// Writes.
+    Put,
+    /// Writes, each complete only once this many watchers have seen it.
+    PutWatched(usize),
+    /// Linearizable reads.
+    Get,
+    /// Linearizable reads, all sent to the leader.
+    GetAtLeader,
+    /// Serializable reads.
+    GetSerializable,
+}
+
+impl RequestKind {
+    /// The method and the message of the nth call.
+    fn request(self, number: u64) -> (&'static str, Bytes) {
+        // A prime stride visits all keys in scattered order.
+        let key = format!("key{:012}", number * 7_919 % KEYS).into();
+        match self {
+            RequestKind::Put | RequestKind::PutWatched(_) => {
+                let put = pb::PutRequest { key, value: VALUE.into(), ..Default::default() };
+                ("/etcdserverpb.KV/Put", framed(&put))
+            }
+            RequestKind::Get | RequestKind::GetAtLeader | RequestKind::GetSerializable => {
+                let serializable = self == RequestKind::GetSerializable;
+                let range = pb::RangeRequest { key, serializable, ..Default::default() };
+                ("/etcdserverpb.KV/Range", framed(&range))
+            }
+        }
+    }
+}
+
+/// When calls begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Each client sends its next call when the previous one is answered.
+    Closed,
+    /// A fixed number of calls per second, regardless of server speed. Latency is measured from the
+    /// scheduled time, so it includes any wait for a free client.
+    Open(u64),
+}
+
+/// The parameters of a load.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    pub clients: usize,
+    pub ask: RequestKind,
+    pub pace: Pace,
+    /// No call starts after this time, or after `calls_max` calls.
+    pub time: Duration,
+    pub calls_max: u64,
+}
+
+/// A call's connection index and stream ID.
+type CallId = (usize, u32);
+
+/// Clients that are connected.
+pub struct Clients {
+    load: Load,
+    callers: Vec<Caller>,
+    /// The connection of each idle client.
+    idle: VecDeque<usize>,
+    /// The scheduled time of each unanswered call.
+    waiting: BTreeMap<CallId, Instant>,
+    /// Answered calls (connection, scheduled time), kept until all watchers have caught up.
+    answered: VecDeque<(usize, Instant)>,
+    /// How many events each watch has seen since it was created.
+    events: BTreeMap<CallId, usize>,
+}
+
+impl Clients {
+    /// Opens up to `connections` connections, round-robin over members, for clients and watchers.
+    pub fn connect(load: Load, addresses: &[String], connections: usize) -> io::Result<Clients> {
+        let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
+        let connections = connections.min(load.clients + watchers);
+        let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it));
+        let mut places = (0..connections).cycle();
+        let mut clients = Clients {
+            load,
+            callers: callers.collect::<io::Result<_>>()?,
+            idle: places.by_ref().take(load.clients).collect(),
+            waiting: BTreeMap::new(),
+            answered: VecDeque::new(),
+            events: BTreeMap::new(),
+        };
+        let (key, range_end) = ("key".into(), "kez".into());
+        let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
+        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        for place in places.take(watchers) {
+            clients.callers[place].call("/etcdserverpb.Watch/Watch", &framed(&create));
+        }
+        while clients.events.len() < watchers {
+            clients.exchange(None)?;
+        }
+        Ok(clients)
+    }
+
+    /// Makes the calls. Returns how long each took, in nanoseconds.
+    pub fn drive(&mut self) -> io::Result<Vec<u64>> {
+        let Load { clients, ask, pace, time, calls_max } = self.load;
+        let (began, mut calls, mut latencies) = (Instant::now(), 0, Vec::new());
+        loop {
+            let (now, mut next) = (Instant::now(), None);
+            while now - began < time
+                && calls < calls_max
+                && let Some(place) = self.idle.front().copied()
+            {
+                let due = match pace {
+                    Pace::Closed => now,
+                    Pace::Open(rate) => began + Duration::from_nanos(calls * 1_000_000_000 / rate),
+                };
+                if due > now {
+                    next = Some(due);
+                    break;
+                }
+                self.idle.pop_front();
+                let (method, message) = ask.request(calls);
+                self.waiting.insert((place, self.callers[place].call(method, &message)), due);
+                calls += 1;
+            }
+            if next.is_none() && self.idle.len() == clients {
+                return Ok(latencies);
+            }
+            self.exchange(next)?;
+            let (now, seen) = (Instant::now(), self.events.values().copied().min());
+            while seen.is_none_or(|seen| latencies.len() < seen)
+                && let Some((place, due)) = self.answered.pop_front()
+            {
+                latencies.push((now - due).as_nanos() as u64);
+                self.idle.push_back(place);
+            }
+        }
+    }
+
+    /// Flushes pending calls and handles the next input, waiting no later than `until`.
+    fn exchange(&mut self, until: Option<Instant>) -> io::Result<()> {
+        self.callers.iter_mut().try_for_each(Caller::flush)?;
+        for place in wait(&self.callers, until)? {
+            for event in self.callers[place].receive()? {
+                match event {
+                    ChannelEvent::Message { stream, .. }
+                        if self.waiting.contains_key(&(place, stream)) => {}
+                    ChannelEvent::Message { stream, message, .. } => {
+                        let events = pb::WatchResponse::decode(message)?.events.len();
+                        *self.events.entry((place, stream)).or_default() += events;
+                    }
+                    ChannelEvent::Ended { stream, .. } => {
+                        let due = self.waiting.remove(&(place, stream));
+                        let due = due.ok_or_else(|| io::Error::other("a watch has ended"))?;
+                        self.answered.push_back((place, due));
+                    }
+                    ChannelEvent::Ready | ChannelEvent::GoAway => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits for input or until `until`; returns the indices of the readable connections.
+fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
+    let mut sockets: Vec<PollFd<'_>> =
+        callers.iter().map(|it| PollFd::from_borrowed_fd(it.socket(), PollFlags::IN)).collect();
+    let left = until.map_or(SILENCE, |until| until.saturating_duration_since(Instant::now()));
+    let limit = Timespec { tv_sec: left.as_secs() as i64, tv_nsec: left.subsec_nanos().into() };
+    let ready = poll(&mut sockets, Some(&limit))?;
+    if ready == 0 && until.is_none() {
+        return Err(io::Error::other("the server does not answer"));
+    }
+    let sockets = sockets.iter().enumerate();
+    Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(place, _)| place).collect())
+}

@@ -79,6 +79,22 @@ struct Connection {
     unnotified: Option<End>,
 }
 
+impl State {
+    /// Breaks and counts the connections between two ends that wait for a cut to heal. A dialer
+    /// that is `unnotified` finds out only then.
+    fn break_waiting(&mut self, link: Link, unnotified: Option<End>) -> i64 {
+        let before = self.waiting.len();
+        self.waiting.retain(|_, (dialed, downstream)| {
+            let is_broken = [link, (link.1, link.0)].contains(dialed);
+            if is_broken && unnotified != Some(dialed.0) {
+                close(downstream);
+            }
+            !is_broken
+        });
+        (before - self.waiting.len()) as i64
+    }
+}
+
 impl Connection {
     fn is_between(&self, (one, other): Link) -> bool {
         let ends = [self.opener, Some(self.opened)];
@@ -159,14 +175,7 @@ impl Relays {
             close(&connection.upstream);
             broken += 1;
         }
-        state.waiting.retain(|_, (dialed, downstream)| {
-            let is_broken = [link, (link.1, link.0)].contains(dialed);
-            if is_broken {
-                close(downstream);
-                broken += 1;
-            }
-            !is_broken
-        });
+        broken += state.break_waiting(link, None);
         state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
     }
 
@@ -183,6 +192,7 @@ impl Relays {
             });
             broken += 1;
         }
+        broken += state.break_waiting(link, Some(link.0));
         state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
     }
 

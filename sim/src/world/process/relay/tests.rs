@@ -76,14 +76,33 @@ fn a_reset_ends_both_sides_and_is_counted() {
     assert_eq!(done(&relays, TO_CLIENTS, FaultEffect::ConnectionBroken), 1);
 }
 
+/// Cuts the clients' link, and dials.
+fn dial_during_cut(relays: &Relays) -> TcpStream {
+    relays.cut(CLIENTS_TO);
+    let late = TcpStream::connect(relays.listening[0]).unwrap();
+    while done(relays, CLIENTS_TO, FaultEffect::ConnectUnanswered) == 0 {
+        std::thread::yield_now();
+    }
+    late
+}
+
+#[test]
+fn a_connection_dialed_during_a_cut_becomes_half_open_too() {
+    let (relays, _here, _there) = connected();
+    let mut late = dial_during_cut(&relays);
+    relays.half_open(CLIENTS_TO);
+    assert_eq!(done(&relays, CLIENTS_TO, FaultEffect::ConnectionBroken), 2);
+    late.set_nonblocking(true).unwrap();
+    assert!(late.read(&mut [0]).is_err(), "it is told");
+    late.set_nonblocking(false).unwrap();
+    relays.heal(CLIENTS_TO);
+    assert_eq!(late.read(&mut [0]).unwrap_or(0), 0);
+}
+
 #[test]
 fn a_reset_ends_a_connection_that_was_dialed_during_a_cut() {
     let (relays, _here, _there) = connected();
-    relays.cut(CLIENTS_TO);
-    let mut late = TcpStream::connect(relays.listening[0]).unwrap();
-    while done(&relays, CLIENTS_TO, FaultEffect::ConnectUnanswered) == 0 {
-        std::thread::yield_now();
-    }
+    let mut late = dial_during_cut(&relays);
     relays.reset(TO_CLIENTS);
     assert_eq!(done(&relays, TO_CLIENTS, FaultEffect::ConnectionBroken), 2);
     assert_eq!(late.read(&mut [0]).unwrap_or(0), 0);

@@ -97,7 +97,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
 /// The tests, and the scenarios with real servers.
 fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
     let mut test = cargo(root);
-    test.args(["test", "--workspace"]);
+    test.args(["test", "--workspace", "--no-fail-fast"]);
     if peers == Peers::Needed {
         test.env("DETCD_REQUIRE_PEERS", scope.minors().join(" "));
     }

@@ -283,7 +283,7 @@ impl DiskQueue {
     pub fn snapshot(&mut self, task: SnapshotTask) {
         let job = match task {
             SnapshotTask::Save { mark, members } => {
-                return self.log.push_back(LogJob::Save { mark, members });
+                return self.log.push_back(LogJob::Save { mark: *mark, members });
             }
             SnapshotTask::Purge => return self.log.push_back(LogJob::Purge),
             SnapshotTask::Pin(pin) => {
@@ -437,7 +437,7 @@ impl DiskQueue {
             LogDone::Saved(mark) if self.is_ending => drop(mark),
             LogDone::Saved(mark) => {
                 self.database.push_back(DatabaseJob::Release(mark.index));
-                events.push(DiskEvent::Deliver(Input::SnapshotDone(mark)));
+                events.push(DiskEvent::Deliver(Input::SnapshotDone(Box::new(mark))));
             }
             LogDone::Purged if self.is_ending => {}
             LogDone::Purged => self.database.push_back(DatabaseJob::Purge),
@@ -450,7 +450,7 @@ impl DiskQueue {
             DatabaseDone::Committed(receipt) => Input::DatabaseDurable(receipt),
             DatabaseDone::Answered(id, answer) => Input::DatabaseTaskDone { id, answer },
             DatabaseDone::Pinned(pin, mark) if self.held.contains(&pin) => {
-                Input::SnapshotPinned { pin, mark }
+                Input::SnapshotPinned { pin, mark: Box::new(mark) }
             }
             DatabaseDone::Piece(pin, piece) if self.held.contains(&pin) => {
                 Input::SnapshotRead { pin, piece: Box::new(piece) }

@@ -292,13 +292,13 @@ pub enum Input {
         answer: DatabaseAnswer,
     },
     /// The raft snapshot at this mark is saved: first its file, then its record in the log.
-    SnapshotDone(SnapshotMark),
+    SnapshotDone(Box<SnapshotMark>),
     /// The database is pinned.
     SnapshotPinned {
         /// The ID from the output.
         pin: PinId,
         /// The log position recorded in the pinned database.
-        mark: SnapshotMark,
+        mark: Box<SnapshotMark>,
     },
     /// The result of reading the next chunk of a pinned database.
     SnapshotRead {

@@ -172,7 +172,7 @@ impl Server {
             && saving.mark.index <= durable
             && let Some(members) = saving.members.take()
         {
-            let mark = saving.mark.clone();
+            let mark = Box::new(saving.mark.clone());
             out.push(Output::Snapshot(SnapshotTask::Save { mark, members }));
         }
     }

@@ -139,7 +139,8 @@ fn compute(state: &State, revision: i64) -> Result<CompactionHash, ApiError> {
     let mut hashed = 0;
     // Without a compaction, a hash covers every row, and so continues an earlier one.
     let is_continued = |last: &CompactionHash| {
-        last.revision < revision && last.compact_revision < 0 && state.compact_revision < 0
+        (1..revision).contains(&last.revision)
+            && last.compact_revision.max(state.compact_revision) < 0
     };
     if let Some(last) = last().filter(is_continued) {
         (hasher.hash, hasher.keep) = (last.hash, Keep::Something);

@@ -115,7 +115,7 @@ pub enum SnapshotTask {
     /// already covers the snapshot's index. `Input::SnapshotDone` follows.
     Save {
         /// The snapshot's log position.
-        mark: SnapshotMark,
+        mark: Box<SnapshotMark>,
         /// The membership at that position.
         members: MembersImage,
     },

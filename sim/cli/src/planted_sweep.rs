@@ -43,8 +43,7 @@ struct Search {
 
 impl Search {
     fn new(how: &SearchArgs) -> Search {
-        let seeds = how.seeds.first..=how.seeds.last.unwrap_or(u64::MAX);
-        let explorer = Explorer::new(seeds, FAULTS, how.branches);
+        let explorer = Explorer::new(how.seeds.iter(), FAULTS, how.branches);
         Search { explorer, is_found: false, runs: 0, cpu: Duration::ZERO }
     }
 
@@ -54,8 +53,8 @@ impl Search {
 
     /// Takes note of a run, and reports the first that shows the defect.
     fn observe(&mut self, defect: &str, trial: &Trial, record: &RunRecord, is_found: bool) {
-        let has_passed = record.verdict == Verdict::Passed;
-        let goals = if has_passed { goals::reached(record) } else { Vec::new() };
+        let is_promising = record.verdict == Verdict::Passed && self.explorer.takes_branches();
+        let goals = if is_promising { goals::reached(record) } else { Vec::new() };
         self.explorer.observe(trial, &goals, record.cpu_ns);
         self.runs += 1;
         self.cpu += Duration::from_nanos(record.cpu_ns);

@@ -1,6 +1,7 @@
 //! Seed ranges on the command line.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 /// An inclusive seed range, optionally unbounded.
@@ -19,7 +20,7 @@ impl Seeds {
     }
 
     /// The seeds in ascending order.
-    pub fn iter(self) -> impl Iterator<Item = u64> + Send {
+    pub fn iter(self) -> RangeInclusive<u64> {
         self.first..=self.last.unwrap_or(u64::MAX)
     }
 

@@ -95,9 +95,17 @@ impl<S: Iterator<Item = u64>> Explorer<S> {
         }
     }
 
+    /// Whether any time is spent on branches.
+    pub fn takes_branches(&self) -> bool {
+        self.share_per_10k > 0
+    }
+
     /// Takes note of a finished run. Give no `goals` for a run that failed, since its branches
     /// would mostly repeat the failure.
     pub fn observe(&mut self, trial: &Trial, goals: &[(&'static str, Time)], cpu_ns: u64) {
+        if !self.takes_branches() {
+            return;
+        }
         self.cpu_ns += u128::from(cpu_ns);
         let known: BTreeSet<_> = goals.iter().map(|(goal, _)| *goal).collect();
         if trial.origin.is_none() {

@@ -165,13 +165,13 @@ impl Cluster {
             SnapshotTask::Save { mark, .. } => {
                 assert!(database.mark().index >= mark.index, "the database covers a snapshot");
                 if !database.holds_saves {
-                    database.marks.push(mark.clone());
+                    database.marks.push((*mark).clone());
                     self.inputs.push_back((place, Input::SnapshotDone(mark)));
                 }
             }
             SnapshotTask::Pin(pin) => {
                 database.pins.insert(pin, database.image.clone());
-                let mark = database.mark();
+                let mark = Box::new(database.mark());
                 if !database.holds_pins {
                     self.inputs.push_back((place, Input::SnapshotPinned { pin, mark }));
                 }

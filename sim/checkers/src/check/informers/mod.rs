@@ -36,6 +36,10 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
         report.not_checked("informers: several clusters answered, each with keys of its own");
         return report.finish();
     }
+    let informers = informers(history);
+    if informers.is_empty() {
+        return report.finish();
+    }
     let mut messages: BTreeMap<OpId, Vec<&WatchMessage>> = BTreeMap::new();
     for watched in &history.watched {
         messages.entry(watched.op).or_default().push(&watched.message);
@@ -49,7 +53,7 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
         tally: Tally::default(),
         report,
     };
-    for operations in informers(history).values() {
+    for operations in informers.values() {
         judge.informer(operations);
     }
     judge.finish()

@@ -43,8 +43,11 @@ pub(super) fn check(history: &History) -> CheckReport {
         report.not_checked("leases: several clusters answered, each with leases of its own");
         return report.finish();
     }
-    let (clocks, terms) = (Clocks::of(history), Terms::of(history));
     let lives = life::lives(history);
+    if lives.is_empty() {
+        return report.finish();
+    }
+    let (clocks, terms) = (Clocks::of(history), Terms::of(history));
     let attachments = keys::attachments(history);
     let (mut renewals, mut ends, mut owed) = (0, 0, 0);
     for life in &lives {
@@ -59,7 +62,7 @@ pub(super) fn check(history: &History) -> CheckReport {
     report.checked(renewals, "acknowledged grants and renewals that leases must outlast");
     report.checked(ends, "answers that a lease is gone");
     report.checked(owed, "answers that a lease exists, checked against its expiry deadline");
-    if clocks.steady.is_none() && !lives.is_empty() {
+    if clocks.steady.is_none() {
         report.not_checked(
             "whether leases end in time: the run did not end healed, with a quorum that can serve",
         );

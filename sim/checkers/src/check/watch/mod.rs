@@ -33,6 +33,9 @@ pub(super) fn check(
     timeline: Option<&Timeline>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Watch);
+    if !history.operations.iter().any(|operation| matches!(operation.call, Call::Watch(_))) {
+        return report.finish();
+    }
     let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
     for watched in &history.watched {
         messages.entry(watched.op).or_default().push(watched);
@@ -80,9 +83,7 @@ pub(super) fn check(
     report.checked(events, &format!("events of watches{basis}"));
     report.checked(owed, "watches required to deliver every acknowledged event");
     report.checked(insisted, "watches ended for lack of a leader");
-    if watches > 0 {
-        not_checked(history, timeline, &mut report);
-    }
+    not_checked(history, timeline, &mut report);
     report.finish()
 }
 

@@ -267,7 +267,12 @@ impl DiskQueue {
                 staged.push(write);
                 *before = before.take().or(arrived);
             }
-            _ => self.log.push_back(LogJob::Write { staged: vec![write], arrived }),
+            _ => {
+                // Most jobs are a commit index and the entries that follow it.
+                let mut staged = Vec::with_capacity(2);
+                staged.push(write);
+                self.log.push_back(LogJob::Write { staged, arrived });
+            }
         }
     }
 

@@ -136,18 +136,7 @@ fn compute(state: &State, revision: i64) -> Result<CompactionHash, ApiError> {
         return Ok(last);
     }
     let mut hasher = KeyHasher::new(state.compact_revision, revision);
-    let mut hashed = 0;
-    // Without a compaction, a hash covers every row, and so continues an earlier one.
-    let is_continued = |last: &CompactionHash| {
-        (1..revision).contains(&last.revision)
-            && last.compact_revision.max(state.compact_revision) < 0
-    };
-    if let Some(last) = last().filter(is_continued) {
-        (hasher.hash, hasher.keep) = (last.hash, Keep::Something);
-        hashed = state.log_position(last.revision + 1);
-    }
-    let log = state.log.focus().narrow(hashed..);
-    let changes = state.base.values().chain(log);
+    let changes = state.base.values().chain(state.log.iter());
     for change in changes.take_while(|change| change.revision().main <= revision) {
         let is_old = change.revision().main <= state.compact_revision;
         if !is_old || state.survives(change, state.compact_revision) {

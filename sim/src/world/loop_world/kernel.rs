@@ -22,8 +22,8 @@ use crate::seed::Draw;
 use crate::world::effect_counts::FaultEffect;
 use crate::world::{MemberStatus, WorldEvent};
 
-/// The number of applied entries between full samples of a member's state. A state with more keys
-/// than this is sampled as much more rarely, or samples would take quadratic time and memory.
+/// The number of applied entries between full samples of a member's state. A larger state waits for
+/// as many entries as it has keys, or samples would take quadratic time and memory.
 const SAMPLED: u64 = 1_024;
 
 /// This many events at one instant indicate a livelock: a member keeps asking to be woken.

@@ -14,6 +14,8 @@ static ALLOCATOR: Allocator = Allocator;
 /// `mi_option_purge_delay`, for which the bindings have no name.
 const PURGE_DELAY: mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 1_000;
+/// `mi_option_arena_purge_mult`: how many times as long whole segments are kept.
+const ARENA_PURGE_MULT: mi_option_t = 24;
 
 /// `MiMalloc`, without its detour for alignment where a word's is enough.
 struct Allocator;
@@ -22,7 +24,7 @@ struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match layout.align() <= align_of::<usize>() {
-            true => unsafe { mi_malloc(layout.size()).cast() },
+            true => unsafe { prefetch_next(mi_malloc(layout.size()).cast()) },
             false => unsafe { MiMalloc.alloc(layout) },
         }
     }
@@ -40,11 +42,36 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Starts to load the block that mimalloc will hand out after this one, whose address is still in
+/// this one's first word. Waiting for cold blocks took a twentieth of a sweep's time.
+///
+/// # Safety
+/// `block` is null or at least a word long.
+unsafe fn prefetch_next(block: *mut u8) -> *mut u8 {
+    #[cfg(target_arch = "x86_64")]
+    if !block.is_null() {
+        // SAFETY: the word is readable, and a prefetch of any address is harmless. Rust itself may
+        // not read it, because it counts as uninitialized.
+        unsafe {
+            std::arch::asm!(
+                "mov {0}, [{0}]",
+                "prefetcht0 [{0}]",
+                inout(reg) block => _,
+                options(nostack, readonly, preserves_flags),
+            );
+        }
+    }
+    block
+}
+
 /// Keeps freed memory for the next run. By default it goes back to the system after 10 ms, and
-/// faulting it in again takes a tenth of a sweep's time. Call it before starting any thread.
+/// faulting it in again takes a tenth of a sweep's time. More than a second would add up the
+/// memory of several large runs. Call it before starting any thread.
 pub fn keep_freed_memory() {
-    // SAFETY: the call stores a number in a static table, which no other thread reads yet.
-    unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
+    for (option, value) in [(PURGE_DELAY, PURGE_DELAY_MS), (ARENA_PURGE_MULT, 1)] {
+        // SAFETY: the call stores a number in a static table, which no other thread reads yet.
+        unsafe { mi_option_set(option, value) };
+    }
 }
 
 #[cfg(test)]
@@ -52,8 +79,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_option_has_the_default_of_the_purge_delay() {
+    fn the_options_have_the_defaults_of_those_that_are_meant() {
         // SAFETY: no test sets options.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 10);
+        let default = |option| unsafe { libmimalloc_sys::mi_option_get(option) };
+        assert_eq!([PURGE_DELAY, ARENA_PURGE_MULT].map(default), [10, 10]);
     }
 }

@@ -230,6 +230,20 @@ pub struct Repair {
     pub member: usize,
 }
 
+/// A member's disk began a job that writes, after a job of another kind. Each pair of kinds is
+/// recorded once per process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskTransition {
+    /// When.
+    pub at: Time,
+    /// The member's index.
+    pub member: usize,
+    /// The two kinds: `install after receive snapshot`.
+    pub name: String,
+    /// How many writes, syncs and changes of names the job makes.
+    pub operations: u64,
+}
+
 /// A member began to serve clients: it knows its cluster, and has published itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ready {
@@ -363,6 +377,9 @@ pub struct Internals {
     /// Repairs of torn logs, in order.
     #[serde(default)]
     pub repairs: Vec<Repair>,
+    /// Transitions between kinds of disk jobs, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transitions: Vec<DiskTransition>,
     /// Members that began to serve clients, in order.
     #[serde(default)]
     pub ready: Vec<Ready>,

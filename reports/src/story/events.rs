@@ -81,17 +81,25 @@ fn names(run: &RunRecord, places: &[usize]) -> String {
 
 /// Events for faults and downtime. Non-faults are omitted, since their effects are reported. A
 /// fault that killed processes appears only as their downtime.
-pub fn faults(bands: &[Band]) -> Vec<Event> {
+pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<Event> {
     let ends = |band: &Band| {
         let same = |it: &&Band| it.kind == "down" && it.incident == band.incident;
         band.kind != "down" && bands.iter().any(|it| same(&it))
     };
     let shown = bands.iter().filter(|band| band.kind != "moment" && !ends(band));
+    let text = |band: &Band| {
+        let mut gone = band.members.clone();
+        gone.retain(|place| lives.up_after(*place, band.from).is_none());
+        match band.kind == "down" && (1..band.members.len()).contains(&gone.len()) {
+            true => format!("{}; {} down", band.what, names(run, &gone)),
+            false => band.what.clone(),
+        }
+    };
     let event = |band: &Band| Event {
         from: band.from,
         to: band.to,
         topic: if band.kind == "down" { Topic::Process } else { Topic::Fault },
-        text: band.what.clone(),
+        text: text(band),
         members: band.members.clone(),
     };
     shown.map(event).collect()

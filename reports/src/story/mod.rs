@@ -65,7 +65,7 @@ impl Story {
         let lives = MemberTimelines::of(run);
         let bands = bands(run, &lives);
         let services = services(run, &lives);
-        let mut events = events::faults(&bands);
+        let mut events = events::faults(run, &bands, &lives);
         events.extend(events::disks(run));
         events.extend(events::elections(run, &lives));
         events.extend(events::services(run, &services));

@@ -81,7 +81,7 @@ pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
 
 fn traits(run: &SeedResult) -> BTreeSet<&str> {
     let all = run.features.iter().chain(&run.goals).chain(&run.requests);
-    all.map(String::as_str).collect()
+    all.map(|label| label.as_str()).collect()
 }
 
 /// The negative log of the probability that this many failing runs have a feature, given its rate
@@ -153,7 +153,7 @@ mod tests {
                 seed,
                 ..Outline::of(&if seed % 10 == 0 { stale_read() } else { healthy() })
             },
-            features: features(seed).into_iter().map(str::to_owned).collect(),
+            features: super::super::swarm::labels(&features(seed)),
             goals: Vec::new(),
             requests: Vec::new(),
             repeated: false,

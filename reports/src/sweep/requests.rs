@@ -21,10 +21,10 @@ pub struct RequestCoverage(BTreeMap<String, (u64, (u64, String))>);
 
 impl RequestCoverage {
     /// Adds what a run reached.
-    pub fn add(&mut self, run: &Outline, cells: &[String]) {
+    pub fn add(&mut self, run: &Outline, cells: &[impl ToString]) {
         for cell in cells {
             let this = || (run.seed, run.scenario.clone());
-            let (many, first) = self.0.entry(cell.clone()).or_insert_with(|| (0, this()));
+            let (many, first) = self.0.entry(cell.to_string()).or_insert_with(|| (0, this()));
             *many += 1;
             if (run.seed, &run.scenario) < (first.0, &first.1) {
                 *first = this();

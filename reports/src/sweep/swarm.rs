@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use internment::Intern;
 use serde::{Deserialize, Serialize};
 
 use super::requests::{RequestCoverage, Table};
@@ -12,21 +13,29 @@ use crate::html::{document, escape, grouped};
 use crate::outline::Outline;
 use crate::record::Verdict;
 
+/// A name that many runs share. A night keeps some eighty for each of its seeds.
+pub type Label = Intern<String>;
+
+/// Labels with these names.
+pub fn labels<T: AsRef<str>>(names: &[T]) -> Vec<Label> {
+    names.iter().map(|name| Label::from_ref(name.as_ref())).collect()
+}
+
 /// The result of one seed, or of a branch of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
     /// Its run.
     pub outline: Outline,
     /// The names of the drawn features: `nemesis kill`.
-    pub features: Vec<String>,
+    pub features: Vec<Label>,
     /// The names of the goals that it reached.
-    pub goals: Vec<String>,
+    pub goals: Vec<Label>,
     /// How its requests ended, `put lease: is refused`.
     #[serde(default)]
-    pub requests: Vec<String>,
+    pub requests: Vec<Label>,
     /// It ran twice, and the traces were compared.
     pub repeated: bool,
-    /// The scenario that was drawn.
+    /// The scenario that was drawn; empty after `forget_script`.
     pub script: String,
 }
 
@@ -34,6 +43,13 @@ impl SeedResult {
     /// Identifies the run within a sweep.
     pub fn key(&self) -> (u64, u64) {
         (self.outline.seed, self.outline.branch)
+    }
+
+    /// Frees the scenario of a run that passed, which is most of its memory.
+    pub fn forget_script(&mut self) {
+        if !self.outline.has_failed() {
+            self.script = String::new();
+        }
     }
 }
 
@@ -67,13 +83,13 @@ fn asked(runs: &[SeedResult]) -> RequestCoverage {
     asked
 }
 
-/// How many runs reached each goal, in the goals' order.
+/// How many seeds reached each goal, in the goals' order.
 pub fn reached<'a>(
     runs: &[SeedResult],
     coverage: &[CoverageGoal<'a>],
 ) -> Vec<(CoverageGoal<'a>, u64)> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-    for name in runs.iter().flat_map(|run| &run.goals) {
+    for name in seeds(runs).flat_map(|run| &run.goals) {
         *counts.entry(name).or_default() += 1;
     }
     let count = |aim: &CoverageGoal<'_>| counts.get(aim.name).copied().unwrap_or(0);
@@ -108,7 +124,7 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
     if let many @ 1.. = runs.len() - seeds(runs).count() {
-        let _ = writeln!(text, "{many} of {} runs were branches from rare goals", runs.len());
+        let _ = writeln!(text, "{many} of {} runs were branches", runs.len());
     }
     let repeated = runs.iter().filter(|run| run.repeated).count();
     if repeated > 0 {
@@ -166,7 +182,7 @@ pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last
     more.push(("nothing new since seed no.", grouped(last_new_coverage(runs) as u64)));
     let mut own = correlation::section(runs);
     own.push_str("<div class=\"pair\">\n");
-    goals(&mut own, &reached(runs, &coverage.goals), runs.len());
+    goals(&mut own, &reached(runs, &coverage.goals), seeds(runs).count());
     features(&mut own, runs);
     own.push_str("</div>\n");
     own.push_str(&asked(runs).section(&coverage.asked));
@@ -264,9 +280,9 @@ mod tests {
     fn runs() -> Vec<SeedResult> {
         let swept = |seed, run: &crate::record::RunRecord, goals: &[&str]| SeedResult {
             outline: Outline { seed, cpu_ns: 500_000_000, ..Outline::of(run) },
-            features: vec!["nemesis kill".to_owned()],
-            goals: goals.iter().map(|goal| (*goal).to_owned()).collect(),
-            requests: if seed < 3 { vec!["put: is lost".to_owned()] } else { Vec::new() },
+            features: labels(&["nemesis kill"]),
+            goals: labels(goals),
+            requests: if seed < 3 { labels(&["put: is lost"]) } else { Vec::new() },
             repeated: seed == 1,
             script: String::new(),
         };

@@ -97,7 +97,7 @@ pub(super) struct Origin<'a> {
     pub snapshot: &'a SnapshotMark,
     /// The member's raft configuration; `None` if it is rebuilt from the log.
     pub conf_state: Option<&'a raftpb::ConfState>,
-    pub entries: &'a [LogEntry],
+    pub entries: Vec<LogEntry>,
     /// The number of the next log write.
     pub next_number: u64,
     /// Whether to sync the commit index, because nothing else records it across a power loss.
@@ -166,7 +166,7 @@ impl Consensus {
     pub(super) fn new(
         config: &Config,
         id: MemberId,
-        origin: &Origin<'_>,
+        origin: Origin<'_>,
         entropy: ChaCha8Rng,
         now: Monotonic,
     ) -> Result<Consensus, Fatal> {
@@ -181,7 +181,7 @@ impl Consensus {
             to_raft_hard_state(origin.hard_state),
             origin.conf_state.cloned().map(conf_state_from_raftpb).unwrap_or_default(),
             base,
-            origin.entries.to_vec(),
+            origin.entries,
         );
         let election_ticks = (config.election_timeout_ms / config.heartbeat_interval_ms) as usize;
         let settings = raft_config(config, id, election_ticks, base.0);

@@ -162,8 +162,10 @@ impl Storage for RaftLog {
         if index < self.base_index {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let unavailable = Error::Store(StorageError::Unavailable);
-        self.get(index).map(|entry| entry.term).ok_or(unavailable)
+        match self.get(index) {
+            Some(entry) => Ok(entry.term),
+            None => Err(Error::Store(StorageError::Unavailable)),
+        }
     }
 
     fn first_index(&self) -> raft::Result<u64> {

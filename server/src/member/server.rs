@@ -159,7 +159,7 @@ impl Start {
     }
 
     fn consensus(
-        &self,
+        &mut self,
         config: &Config,
         recovered: Option<&Recovered>,
         entropy: ChaCha8Rng,
@@ -174,11 +174,11 @@ impl Start {
             hard_state: self.hard_state,
             snapshot: &self.snapshot,
             conf_state: conf_state.as_ref(),
-            entries: &self.entries,
+            entries: std::mem::take(&mut self.entries),
             next_number: self.next_number,
             syncs_commit: !self.database.is_kept,
         };
-        Consensus::new(config, self.identity.member, &origin, entropy, now)
+        Consensus::new(config, self.identity.member, origin, entropy, now)
             .map_err(|Fatal(reason)| Stop { exit_code: 2, reason })
     }
 }
@@ -190,7 +190,7 @@ impl Server {
     pub(super) fn new(
         config: Config,
         seed: [u8; 32],
-        start: Start,
+        mut start: Start,
         now: Now,
         out: &mut Outputs,
     ) -> Result<Server, Stop> {

@@ -126,7 +126,7 @@ impl Compaction {
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
         let key = change.key();
-        let history = state.keys.get(key).expect("a change stands under its key");
+        let history = state.keys.get_mut(key).expect("a change stands under its key");
         assert_eq!(history.oldest().revision(), change.revision(), "the oldest is visited first");
         let next = history.second_oldest();
         let is_newest = next.is_none_or(|next| next.revision().main > self.revision);
@@ -134,7 +134,6 @@ impl Compaction {
         if is_newest && !change.is_delete() {
             return true;
         }
-        let history = state.keys.get_mut(key).expect("it was just found");
         if !history.remove_oldest() {
             state.keys.remove(key);
         }

@@ -81,7 +81,8 @@ impl KeyHasher {
         change.encode_bucket_key(pending);
         let value = change.encode_around_value(pending, tail);
         let add = |hash: u32, head: &[u8]| {
-            [head, value, tail].into_iter().fold(hash, crc32c::crc32c_append)
+            let parts = [head, value, tail].into_iter().filter(|part| !part.is_empty());
+            parts.fold(hash, crc32c::crc32c_append)
         };
         if let Keep::Nothing(all) = &mut self.keep {
             *all = add(*all, &pending[start..]);

@@ -1,5 +1,5 @@
-//! The archive of nightly runs, in an embedded database: each night's statistics, each seed's
-//! scenario and outcome, and a plan for each failure signature.
+//! The archive of nightly runs, in an embedded database: each night's statistics, each run's
+//! features and outcome, and a plan for each failure signature.
 
 use std::path::Path;
 
@@ -43,7 +43,7 @@ impl Archive {
     /// The first seed that no night has run.
     pub fn next_seed(&self) -> Result<u64, Usage> {
         let last = self.seeds.last().map_err(|error| self.fail(&error))?;
-        let number = |key: &[u8]| key.try_into().map(u64::from_be_bytes);
+        let number = |key: &[u8]| key[..key.len().min(8)].try_into().map(u64::from_be_bytes);
         match last.map(|(key, _)| number(&key)) {
             None => Ok(1),
             Some(Ok(last)) => Ok(last + 1),
@@ -51,9 +51,10 @@ impl Archive {
         }
     }
 
-    /// Stores a seed's result.
+    /// Stores the result of a seed, or of a branch, whose key follows its seed's.
     pub fn keep_seed(&self, swept: &SeedResult) -> Result<(), Usage> {
-        self.put(&self.seeds, &swept.outline.seed.to_be_bytes(), swept)
+        let (seed, branch) = swept.key();
+        self.put(&self.seeds, &[seed.to_be_bytes(), branch.to_be_bytes()].concat(), swept)
     }
 
     /// Stores a night, and flushes it and its seeds to disk.

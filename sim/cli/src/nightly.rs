@@ -29,6 +29,9 @@ pub struct Nightly {
     /// The archive folder, created if missing. Keep it between nightly runs.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     archive: PathBuf,
+    /// The share of the CPU time for branches, as in `detsim sweep`.
+    #[arg(long, value_name = "SHARE", value_parser = sweep::branch_share, default_value = "0%")]
+    branches: u32,
     /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
@@ -52,14 +55,15 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     };
     let is_blind = !finds_a_defect(&mut night)?;
     night.is_blind = is_blind;
-    let sweep = Sweep::from(first_seed, command.budget, command.jobs, command.out.clone());
+    let Nightly { budget, branches, jobs, ref out, .. } = *command;
+    let sweep = Sweep::from(first_seed, budget, branches, jobs, out.clone());
     let (mut recorder, interrupt) = sweep::execute(&sweep)?;
     known(&archive, &nights, &mut recorder.folder, &mut night)?;
     for swept in &recorder.runs {
         archive.keep_seed(swept)?;
         night.cpu_ns += swept.outline.cpu_ns;
+        night.seeds += u64::from(swept.outline.branch == 0);
     }
-    night.seeds = recorder.runs.len() as u64;
     if interrupt.is_requested() {
         night.remarks.push("the rest of the budget: the nightly run was interrupted".to_owned());
     }

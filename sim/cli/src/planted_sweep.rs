@@ -18,8 +18,8 @@ use super::library::{Library, Loaded, read};
 use super::pool::{self, Pool, lock};
 use super::seeds::Seeds;
 use super::{planted, sweep};
+use detsim::swarm::FAULTS;
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{FAULTS, goals};
 
 /// How to sweep for defects.
 #[derive(Args, Debug)]
@@ -27,7 +27,7 @@ pub struct SearchArgs {
     /// The seeds of `--sweep`.
     #[arg(long, value_name = "A..B", default_value = "1..", requires = "sweep")]
     seeds: Seeds,
-    /// The share of the CPU time that `--sweep` spends on branches from rare goals.
+    /// The share of the CPU time that `--sweep` spends on branches.
     #[arg(long, value_name = "SHARE", default_value = "0%", requires = "sweep")]
     #[arg(value_parser = sweep::branch_share)]
     branches: u32,
@@ -53,9 +53,7 @@ impl Search {
 
     /// Takes note of a run, and reports the first that shows the defect.
     fn observe(&mut self, defect: &str, trial: &Trial, record: &RunRecord, is_found: bool) {
-        let is_promising = record.verdict == Verdict::Passed && self.explorer.takes_branches();
-        let goals = if is_promising { goals::reached(record) } else { Vec::new() };
-        self.explorer.observe(trial, &goals, record.cpu_ns);
+        self.explorer.observe(trial, record);
         self.runs += 1;
         self.cpu += Duration::from_nanos(record.cpu_ns);
         if is_found && !self.is_found {

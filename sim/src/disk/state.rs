@@ -1,6 +1,7 @@
 //! The whole state of a virtual disk behind its handles: the files, the names, the queue, the
 //! faults and the trace.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
 use super::Lines;
@@ -55,7 +56,10 @@ pub(super) struct State {
     pub(super) awaited: Option<(&'static [Kind], u32)>,
     pub(super) seen: Option<(u64, u64)>,
     pub(super) names: Names,
-    files: Vec<Option<Inode>>,
+    /// The files that have a name or a handle, or may regain a name.
+    files: BTreeMap<Node, Inode>,
+    /// The newest file or directory. Numbers are never reused.
+    last_node: Node,
     fault_rng: Stream,
     handles: u64,
     operations: u64,
@@ -132,7 +136,8 @@ impl State {
             awaited: None,
             seen: None,
             names: Names::new(),
-            files: vec![None],
+            files: BTreeMap::new(),
+            last_node: ROOT,
             fault_rng,
             handles: 0,
             operations: 0,
@@ -211,11 +216,11 @@ impl State {
     }
 
     pub(super) fn file(&self, node: Node) -> &Inode {
-        self.files[node].as_ref().expect("an open or named file is in the table")
+        self.files.get(&node).expect("an open or named file is in the table")
     }
 
     pub(super) fn file_mut(&mut self, node: Node) -> &mut Inode {
-        self.files[node].as_mut().expect("an open or named file is in the table")
+        self.files.get_mut(&node).expect("an open or named file is in the table")
     }
 
     /// The file at a path.
@@ -246,8 +251,8 @@ impl State {
         self.require_space()?;
         let end = self.name_operation(2, path);
         self.collect();
-        let node = self.files.len();
-        self.files.push(Some(Inode::default()));
+        let node = self.new_node();
+        self.files.insert(node, Inode::default());
         self.names.set(dir, name, Some(node), end);
         Ok((node, self.add_handle(node)))
     }
@@ -262,8 +267,7 @@ impl State {
                 None => {
                     self.require_space()?;
                     let end = self.name_operation(3, path);
-                    let node = self.files.len();
-                    self.files.push(None);
+                    let node = self.new_node();
                     self.names.add_dir(node);
                     self.names.set(dir, name, Some(node), end);
                 }
@@ -418,7 +422,7 @@ impl State {
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
             self.fault_counts.failed += 1;
-            let inode = self.files[node].as_mut().expect("an open file is in the table");
+            let inode = self.files.get_mut(&node).expect("an open file is in the table");
             inode.fail_sync(now, end, &mut self.fault_rng);
             return Err(injected());
         }
@@ -455,11 +459,12 @@ impl State {
         }
         let reachable = self.names.reachable();
         self.names.retain(&reachable);
-        for (node, file) in self.files.iter_mut().enumerate() {
-            if file.as_ref().is_some_and(|file| file.handles == 0) && !reachable.contains(&node) {
-                *file = None;
-            }
-        }
+        self.files.retain(|node, file| file.handles > 0 || reachable.contains(node));
+    }
+
+    fn new_node(&mut self) -> Node {
+        self.last_node += 1;
+        self.last_node
     }
 
     /// Clamps `at` to the start of a hang, after which the device made no progress.
@@ -471,7 +476,7 @@ impl State {
         self.epoch += 1;
         self.queue.clear(at);
         self.faults.hung_since = self.faults.hung_since.map(|since| since.max(at));
-        for file in self.files.iter_mut().flatten() {
+        for file in self.files.values_mut() {
             file.handles = 0;
             file.locked_by = None;
         }
@@ -480,7 +485,7 @@ impl State {
     pub(super) fn kill(&mut self, at: u64) {
         let done = self.effective(at);
         self.names.roll_back(done);
-        self.files.iter_mut().flatten().for_each(|file| file.roll_back(done));
+        self.files.values_mut().for_each(|file| file.roll_back(done));
         self.end_process(at);
     }
 
@@ -489,13 +494,13 @@ impl State {
         self.kill(at);
         self.faults.read_only = false;
         let mut ends: Vec<u64> = self.names.volatile_ends().collect();
-        ends.extend(self.files.iter().flatten().flat_map(Inode::volatile_ends));
+        ends.extend(self.files.values().flat_map(Inode::volatile_ends));
         // Each crash point has its own random stream, so that enumerating crash points covers every
         // kind of loss.
         let mut rng = self.fault_rng.beside(self.changes + 1);
         let survival = Survival::draw(&ends, &mut rng);
         self.names.lose_power(done, survival, &mut rng);
-        for file in self.files.iter_mut().flatten() {
+        for file in self.files.values_mut() {
             file.lose_power(done, survival, &mut rng);
         }
     }
@@ -531,7 +536,7 @@ impl State {
 
     fn shift(&mut self, shift: Shift) {
         self.names.shift(shift);
-        self.files.iter_mut().flatten().for_each(|file| file.shift(shift));
+        self.files.values_mut().for_each(|file| file.shift(shift));
         if let Some((begins, ends)) = &mut self.seen {
             // Also shift an operation that begins exactly at `since`.
             *begins += 1;
@@ -550,7 +555,7 @@ impl State {
         if std::mem::take(&mut self.faults.syncs_lie) {
             let end = self.queue.free_at().max(now);
             let begun = self.queue.now();
-            self.files.iter_mut().flatten().for_each(|file| file.sync(begun, end));
+            self.files.values_mut().for_each(|file| file.sync(begun, end));
         }
     }
 
@@ -559,7 +564,8 @@ impl State {
     pub(super) fn take_content(&mut self, other: &State) {
         self.names = other.names.clone();
         self.files.clone_from(&other.files);
-        for file in self.files.iter_mut().flatten() {
+        self.last_node = other.last_node;
+        for file in self.files.values_mut() {
             file.handles = 0;
             file.locked_by = None;
         }
@@ -576,7 +582,7 @@ impl State {
             self.trace = mix(self.trace, digest(name.as_bytes()));
         }
         self.names.sync_all(end);
-        self.files.iter_mut().flatten().for_each(|file| file.sync(begun, end));
+        self.files.values_mut().for_each(|file| file.sync(begun, end));
         self.epoch += 1;
     }
 

@@ -28,7 +28,7 @@ mod traffic;
 
 use detcd::planted::Planted;
 use detsim_reports::record::{
-    CheckReport, Finding, Internals, Mark, RunRecord, Severity, Time, Verdict,
+    CheckReport, Finding, History, Internals, Mark, RunRecord, Severity, Time, Verdict,
 };
 
 use crate::check::{self, Checker, Selection};
@@ -232,8 +232,11 @@ fn conclude(
     }
     let simulated = end_history(&mut runner);
     let internals = runner.world.internals();
+    runner.world.free_members();
     let reports = match (&runner.checkers, least) {
-        (Some(names), Verdict::Passed | Verdict::Undecided) => check(&runner, &internals, names),
+        (Some(names), Verdict::Passed | Verdict::Undecided) => {
+            check(&mut runner.history, &internals, names)
+        }
         (Some(_), _) => Vec::new(),
         (None, _) => {
             runner.not_checked.push("the history: the scenario does not say `check`".to_owned());
@@ -287,11 +290,11 @@ fn conclude(
     }
 }
 
-fn check(runner: &Runner<'_>, internals: &Internals, names: &[String]) -> Vec<CheckReport> {
+fn check(history: &mut History, internals: &Internals, names: &[String]) -> Vec<CheckReport> {
     let selection = Selection::named(names.iter().map(String::as_str))
         .expect("the parser knows the checkers' names");
     let seen = (*internals != Internals::default()).then_some(internals);
-    check::all(&runner.history, seen, &selection)
+    check::all(history, seen, &selection)
 }
 
 /// Remarks on the parts of its script that a passing run did not test.

@@ -344,4 +344,6 @@ pub trait World {
     fn internals(&mut self) -> Internals {
         Internals::default()
     }
+    /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
+    fn free_members(&mut self) {}
 }

@@ -23,16 +23,27 @@ const ELSEWHERE: &str = "an operation of another cluster";
 pub(super) struct Era {
     /// The operations sent to this cluster.
     pub own: History,
-    /// `own`, preceded by the inherited writes.
-    pub whole: History,
     /// The internals of this cluster's members.
     pub own_internals: Option<Internals>,
-    /// `own_internals`, preceded by the inherited log. Indexes refer to the combined log.
-    pub whole_internals: Option<Internals>,
+    /// `own` and `own_internals`, preceded by the inherited writes and log, if there are any.
+    /// Indexes refer to the combined log.
+    pub inherited: Option<(History, Internals)>,
     /// The last index of the inherited log.
     pub shift: u64,
     /// Why the cluster's initial state is unknown, if it is.
     pub unknown: Option<String>,
+}
+
+impl Era {
+    /// The operations, including the inherited writes.
+    pub fn whole(&self) -> &History {
+        self.inherited.as_ref().map_or(&self.own, |(history, _)| history)
+    }
+
+    /// The internals, including the inherited log.
+    pub fn whole_internals(&self) -> Option<&Internals> {
+        self.inherited.as_ref().map(|(_, internals)| internals).or(self.own_internals.as_ref())
+    }
 }
 
 /// Assigns each operation to a cluster.
@@ -112,14 +123,7 @@ pub(super) fn eras(history: &History, internals: Option<&Internals>) -> Vec<Era>
     for number in 0..=history.restored.len() {
         let own = own_history(history, &owners, number);
         let own_internals = internals.map(|internals| own_facts(internals, &owners, number));
-        let mut era = Era {
-            whole: own.clone(),
-            own,
-            whole_internals: own_internals.clone(),
-            own_internals,
-            shift: 0,
-            unknown: None,
-        };
+        let mut era = Era { own, own_internals, inherited: None, shift: 0, unknown: None };
         if let Some(restored) = number.checked_sub(1).map(|at| &history.restored[at]) {
             let parent = origin(history, restored, &owners).filter(|(parent, _)| *parent < number);
             let inherited = match parent {
@@ -173,7 +177,7 @@ fn inherit(
     if let Some(unknown) = &parent.unknown {
         return Err(unknown.clone());
     }
-    let (Some(own), Some(old)) = (&era.own_internals, &parent.whole_internals) else {
+    let (Some(own), Some(old)) = (&era.own_internals, parent.whole_internals()) else {
         return Err("the world records no log of its initial state".to_owned());
     };
     let shift = parent.shift + index;
@@ -200,15 +204,15 @@ fn inherit(
     applied.extend(own.applied.iter().map(shifted));
     let samples = own.samples.iter();
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
+    let mut whole = era.own.clone();
     for op in held.iter().filter_map(|entry| entry.op) {
         let mut operation = history.operations[op.0 as usize].clone();
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = cluster;
         }
-        era.whole.operations[op.0 as usize] = operation;
+        whole.operations[op.0 as usize] = operation;
     }
-    let whole = Internals { committed, applied, samples, ..own.clone() };
-    era.whole_internals = Some(whole);
+    era.inherited = Some((whole, Internals { committed, applied, samples, ..own.clone() }));
     era.shift = shift;
     Ok(())
 }
@@ -224,6 +228,7 @@ fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History
     }
     let is_own = |op: OpId| owners.era(&history.operations[op.0 as usize]) == number;
     own.watched.retain(|watched| is_own(watched.op));
+    own.watched.shrink_to_fit();
     own.survivors.retain(|member| owners.member(*member, history.ended) == number);
     if own.survivors.is_empty() && !history.survivors.is_empty() {
         own.healed = None;
@@ -249,6 +254,9 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
     own.measured.retain(|it| is_own(it.member, it.at));
     own.repairs.retain(|it| is_own(it.member, it.at));
     own.samples.retain(|it| it.era == number);
+    own.committed.shrink_to_fit();
+    own.applied.shrink_to_fit();
+    own.facts.shrink_to_fit();
     own
 }
 

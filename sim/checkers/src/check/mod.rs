@@ -44,109 +44,112 @@ mod watch;
 
 use detsim_reports::record::{CheckReport, History, Internals};
 
+use self::eras::Era;
+use self::linearizability::Timeline;
 use self::report::Report;
 
 pub use fate::is_no_space_error;
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 
-/// Runs the selected checkers, each once, in the order of `Checker::ALL`.
+/// Runs the selected checkers, each once, in the order of `Checker::ALL`. The history is cut and
+/// put together again meanwhile; it is unchanged afterwards.
 pub fn all(
-    history: &History,
+    history: &mut History,
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
     let selected = || Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
     if history.restored.is_empty() {
-        let cluster = Cluster::new((history, internals), (history, internals), selection);
-        return selected()
-            .map(|checker| match checker {
-                Checker::Restores => restores::check(history, internals, &[]),
-                checker => cluster.check(checker),
-            })
-            .collect();
+        let mut cluster = Cluster::check((history, internals), None, selection, None);
+        let report = |checker| match checker {
+            Checker::Restores => restores::check(history, internals, &[]),
+            checker => cluster.take(checker),
+        };
+        return selected().map(report).collect();
     }
-    let eras = eras::eras(history, internals);
-    let clusters: Vec<Cluster<'_>> = eras
-        .iter()
-        .map(|era| {
-            let (own, whole) = (era.own_internals.as_ref(), era.whole_internals.as_ref());
-            Cluster::new((&era.own, own), (&era.whole, whole), selection)
-        })
-        .collect();
-    let of_all = |checker: Checker| match checker {
-        Checker::Restores => restores::check(history, internals, &eras),
-        checker => {
-            let each = eras.iter().zip(&clusters);
-            let reports = each.map(|(era, cluster)| match &era.unknown {
-                Some(why) if checker.needs_initial_state() => {
-                    let mut report = Report::new(checker);
-                    report.not_checked(format!("its initial state: {why}"));
-                    report.finish()
-                }
-                _ => cluster.check(checker),
-            });
-            let merged = eras::merge(reports.collect());
-            match checker {
-                Checker::Informers => {
-                    let owners = eras::Owners::of(history, internals);
-                    let timelines: Vec<_> =
-                        clusters.iter().map(|it| it.linear.timeline.as_ref()).collect();
-                    let across = informers::carried(history, &owners, &timelines);
-                    eras::joined(merged, across)
-                }
-                _ => merged,
-            }
+    let mut eras = eras::eras(history, internals);
+    let check = |era: &mut Era| {
+        let own = (&mut era.own, era.own_internals.as_ref());
+        let whole = era.inherited.as_mut().map(|(history, internals)| (history, Some(&*internals)));
+        Cluster::check(own, whole, selection, era.unknown.as_deref())
+    };
+    let mut clusters: Vec<Cluster> = eras.iter_mut().map(check).collect();
+    let of_all = |checker: Checker| {
+        if checker == Checker::Restores {
+            return restores::check(history, internals, &eras);
         }
+        let merged = eras::merge(clusters.iter_mut().map(|it| it.take(checker)).collect());
+        if checker != Checker::Informers {
+            return merged;
+        }
+        let timelines: Vec<_> = clusters.iter().map(|it| it.linear.timeline.as_ref()).collect();
+        let owners = eras::Owners::of(history, internals);
+        eras::joined(merged, informers::carried(history, &owners, &timelines))
     };
     selected().map(of_all).collect()
 }
 
 /// A history with its internals, if recorded.
 type Seen<'a> = (&'a History, Option<&'a Internals>);
+type SeenMut<'a> = (&'a mut History, Option<&'a Internals>);
 
-/// A cluster's own history, and the same history preceded by the writes it inherited.
-struct Cluster<'a> {
-    own: Seen<'a>,
-    whole: Seen<'a>,
+/// The results for one of a run's clusters.
+struct Cluster {
     linear: linearizability::Outcome,
-    quiet_periods: Vec<QuietPeriodHistory>,
+    reports: Vec<(Checker, CheckReport)>,
 }
 
-/// A quiet period before the last one: both histories, up to its end.
-struct QuietPeriodHistory {
-    own: History,
-    /// `None` if equal to `own`.
-    whole: Option<History>,
-}
-
-impl<'a> Cluster<'a> {
-    fn new(own: Seen<'a>, whole: Seen<'a>, selection: &Selection) -> Cluster<'a> {
-        let linear = linearizability::check(whole.0, whole.1, selection.steps());
-        let is_whole = std::ptr::eq(own.0, whole.0);
-        let spells = own.0.quiet_periods.iter().zip(&whole.0.quiet_periods).map(
-            |(quiet_periods, of_whole)| {
-                let whole =
-                    (!is_whole).then(|| quiet_periods::history_until_end(whole.0, of_whole));
-                QuietPeriodHistory {
-                    own: quiet_periods::history_until_end(own.0, quiet_periods),
-                    whole,
+impl Cluster {
+    /// Checks a cluster's own history. `whole` is the same, preceded by the writes that it
+    /// inherited, if there are any; `unknown` says why its initial state is not known.
+    fn check(
+        (own, own_internals): SeenMut<'_>,
+        mut whole: Option<SeenMut<'_>>,
+        selection: &Selection,
+        unknown: Option<&str>,
+    ) -> Cluster {
+        let of_own = (&*own, own_internals);
+        let of_whole = whole.as_ref().map_or(of_own, |(whole, internals)| (&**whole, *internals));
+        let linear = linearizability::check(of_whole.0, of_whole.1, selection.steps());
+        let mut cluster = Cluster { linear, reports: Vec::new() };
+        let lacks_state = |checker: Checker| unknown.filter(|_| checker.needs_initial_state());
+        let is_wanted =
+            |checker: &Checker| selection.holds(*checker) && *checker != Checker::Restores;
+        for checker in Checker::ALL.iter().copied().filter(is_wanted) {
+            let report = match lacks_state(checker) {
+                None => cluster.judge(checker, of_own, of_whole),
+                Some(why) => {
+                    let mut report = Report::new(checker);
+                    report.not_checked(format!("its initial state: {why}"));
+                    report.finish()
                 }
-            },
-        );
-        Cluster { own, whole, linear, quiet_periods: spells.collect() }
+            };
+            cluster.reports.push((checker, report));
+        }
+        let timeline = cluster.linear.timeline.as_ref();
+        for nth in 0..own.quiet_periods.len() {
+            let mut judge = |own: &History, whole: &History| {
+                for (checker, report) in &mut cluster.reports {
+                    if lacks_state(*checker).is_none()
+                        && let Some(period) = owed(*checker, (own, own_internals), whole, timeline)
+                    {
+                        quiet_periods::join(report, period);
+                    }
+                }
+            };
+            quiet_periods::until_end(own, nth, |own| match &mut whole {
+                None => judge(own, own),
+                Some((whole, _)) => quiet_periods::until_end(whole, nth, |whole| judge(own, whole)),
+            });
+        }
+        cluster
     }
 
-    fn check(&self, checker: Checker) -> CheckReport {
-        let report = self.judge(checker, self.own, self.whole);
-        if !checker.checks_quiet_periods() {
-            return report;
-        }
-        let judged = self.quiet_periods.iter().map(|period| {
-            let own = (&period.own, self.own.1);
-            self.judge(checker, own, (period.whole.as_ref().unwrap_or(&period.own), self.whole.1))
-        });
-        quiet_periods::joined(report, judged.collect())
+    /// Takes a selected checker's report.
+    fn take(&mut self, checker: Checker) -> CheckReport {
+        let place = self.reports.iter().position(|(it, _)| *it == checker);
+        self.reports.swap_remove(place.expect("it was selected")).1
     }
 
     fn judge(&self, checker: Checker, own: Seen<'_>, whole: Seen<'_>) -> CheckReport {
@@ -174,5 +177,21 @@ impl<'a> Cluster<'a> {
             Checker::Resources => resources::check(own, own_internals),
             Checker::Restores => unreachable!("it is about all clusters of a run"),
         }
+    }
+}
+
+/// Checks what is owed once faults are healed; `None` if the checker knows nothing of that kind.
+fn owed(
+    checker: Checker,
+    (own, own_internals): Seen<'_>,
+    whole: &History,
+    timeline: Option<&Timeline>,
+) -> Option<CheckReport> {
+    match checker {
+        Checker::Recovery => Some(recovery::check(own, own_internals)),
+        Checker::Watch => Some(watch::check_delivery(whole, timeline)),
+        Checker::Leases => Some(leases::check(whole)),
+        Checker::Informers => Some(informers::check(whole, timeline)),
+        _ => None,
     }
 }

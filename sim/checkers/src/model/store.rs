@@ -49,7 +49,7 @@ impl Store {
         }
         let start = self.revisions.partition_point(|&revision| revision < first);
         let end = self.revisions.partition_point(|&revision| revision <= last);
-        &self.changes[start..end.max(start)]
+        &self.changes[start..end]
     }
 
     /// Finds a live key.

@@ -15,7 +15,9 @@ use clap::Args;
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::summary;
-use detsim_reports::sweep::swarm::{self as report, CoverageGoal, CoverageGoals, SeedResult};
+use detsim_reports::sweep::swarm::{
+    self as report, CoverageGoal, CoverageGoals, SeedResult, labels,
+};
 
 use self::state::{Head, State};
 use super::campaign::simulate;
@@ -72,7 +74,8 @@ pub struct Sweep {
         default_missing_value = "1%"
     )]
     check_determinism: u32,
-    /// Spend this share of the CPU time on branches from moments at which rare goals were reached.
+    /// Spend this share of the CPU time on branches: short reruns in which a member crashes during a
+    /// rare job of its disk.
     #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
     branches: u32,
     /// Resume the latest sweep, or the one in `--out`, skipping finished seeds.
@@ -109,7 +112,13 @@ pub struct Report {
 
 impl Sweep {
     /// A sweep of the seeds from `first` on, within a budget; 1% are checked for determinism.
-    pub fn from(first: u64, budget: Duration, jobs: Option<usize>, out: Option<PathBuf>) -> Sweep {
+    pub fn from(
+        first: u64,
+        budget: Duration,
+        branches: u32,
+        jobs: Option<usize>,
+        out: Option<PathBuf>,
+    ) -> Sweep {
         #[derive(clap::Parser)]
         struct Defaults {
             #[command(flatten)]
@@ -119,7 +128,7 @@ impl Sweep {
             <Defaults as clap::Parser>::parse_from(["sweep", "--check-determinism"]).sweep;
         let seeds = Some(Seeds { first, last: None });
         let report = Report { out, ..defaults.report };
-        Sweep { seeds, budget: Some(budget), jobs, report, ..defaults }
+        Sweep { seeds, budget: Some(budget), branches, jobs, report, ..defaults }
     }
 }
 
@@ -169,8 +178,9 @@ pub fn execute(command: &Sweep) -> Result<(SweepRecorder, Interrupt), Usage> {
     let (folder, (state, runs)) = match command.resume {
         true => {
             let folder = Folder::resume(command.report.out.as_deref(), "sweep")?;
-            let resumed = State::resume(folder.path(), &head)?;
-            (folder, resumed)
+            let (state, mut runs) = State::resume(folder.path(), &head)?;
+            runs.iter_mut().for_each(SeedResult::forget_script);
+            (folder, (state, runs))
         }
         false => {
             let folder = Folder::open(command.report.out.as_deref(), "sweep")?;
@@ -216,11 +226,10 @@ fn sweep_one(
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };
-    let goals = goals::reached(&record);
-    let promising = if outline.has_failed() { &[] } else { &goals[..] };
-    pool::lock(explorer).observe(&trial, promising, record.cpu_ns);
-    let goals = goals.into_iter().map(|(name, _)| name.to_owned()).collect();
-    let (features, requests) = (trial.drawn.features, requests::reached(&record));
+    pool::lock(explorer).observe(&trial, &record);
+    let goals: Vec<_> = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
+    let (features, goals) = (labels(&trial.drawn.features), labels(&goals));
+    let requests = labels(&requests::reached(&record));
     (SeedResult { outline, features, goals, requests, repeated, script }, record)
 }
 
@@ -360,6 +369,7 @@ impl SweepRecorder {
         if let (true, Some(record)) = (command.report.json, record) {
             println!("{}", json_line(record, &swept.outline.command));
         }
+        swept.forget_script();
         self.runs.push(swept);
     }
 

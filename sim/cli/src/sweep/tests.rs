@@ -39,10 +39,13 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     let runs = execute(&command(&words)).unwrap().0.runs;
     // Only the first branch does not depend on CPU times.
     let branches = runs.iter().filter(|run| run.outline.branch > 0);
-    let branch = branches.min_by_key(|run| run.outline.branch).expect("some goal is rare");
+    let branch = branches.min_by_key(|run| run.outline.branch).expect("some disk changes its job");
     let parent = runs.iter().find(|run| run.key() == (branch.outline.seed, 0)).unwrap();
     assert_ne!(branch.outline.trace_hash, parent.outline.trace_hash);
-    let script = super::super::library::read(NAME, &branch.script).unwrap();
+    let log = std::fs::read_to_string(format!("{out}/sweep.jsonl")).unwrap();
+    let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
+    let script = logged.find(|run| run.key() == branch.key()).unwrap().script;
+    let script = super::super::library::read(NAME, &script).unwrap();
     let again = simulate(&loaded(script), branch.outline.seed);
     assert_eq!(again.trace_hash, branch.outline.trace_hash);
     assert_eq!(execute(&command(&[&words[..], &["--resume"]].concat())).unwrap().0.runs, runs);

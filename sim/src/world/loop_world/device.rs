@@ -22,6 +22,7 @@ use detcd::storage::wal::WalSettings;
 use detsim_reports::record::{FileStats, MemberName};
 use rand_chacha::rand_core::RngCore;
 
+use super::transitions::Transitions;
 use crate::disk::{DiskTimes, Fault, Lines, OperationKind, VirtualDisk};
 use crate::fault::{CrashTrigger, DiskFault, Side, Trap};
 use crate::seed::{Stream, Streams};
@@ -60,6 +61,8 @@ pub struct StartedJob {
     pub what: &'static str,
     /// Log lines.
     pub lines: Vec<LogLine>,
+    /// The name of the transition that it makes, if that is new, and how many changes it makes.
+    pub transition: Option<(String, u64)>,
 }
 
 const LANES: [Lane; 2] = [Lane::Log, Lane::Database];
@@ -81,6 +84,7 @@ pub struct Device {
     /// Jobs that no worker has started yet.
     queue: DiskQueue,
     workers: [Worker; 2],
+    transitions: Transitions,
     /// The trap's position relative to the awaited disk operation, until `take_trigger_time`.
     side: Option<Side>,
     /// The same position after `take_trigger_time`.
@@ -121,6 +125,7 @@ impl Device {
             database: None,
             queue: DiskQueue::default(),
             workers: Default::default(),
+            transitions: Transitions::default(),
             side: None,
             triggered_side: None,
             remembered: None,
@@ -200,7 +205,7 @@ impl Device {
         lines: &mut Vec<LogLine>,
     ) -> Result<Opened, OpenError> {
         self.begin_anew(now);
-        self.files = FileStats::default();
+        (self.files, self.transitions) = Default::default();
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         (self.dir, self.snap_dir) = (wal_dir, snap_dir);
         let damage = self.damage();
@@ -276,6 +281,7 @@ impl Device {
     /// Starts the next job of a free lane.
     pub fn begin(&mut self, lane: Lane, now: u64) -> Result<StartedJob, Failure> {
         self.disk.begin_in(lane, now);
+        let earlier = self.changes();
         let (what, doing, lines) = match lane {
             Lane::Log => {
                 let job = self.queue.next_log().expect("one is due");
@@ -295,7 +301,9 @@ impl Device {
             self.purged(lane);
         }
         self.workers[lane as usize] = Worker { doing: Some(doing), announced: None };
-        Ok(StartedJob { what, lines })
+        let changes = self.changes() - earlier;
+        let named = (changes > 0).then(|| self.transitions.note(lane, what)).flatten();
+        Ok(StartedJob { what, lines, transition: named.map(|name| (name, changes)) })
     }
 
     /// Copies a snapshot file to the disk and restores a data directory from it. Completes at

@@ -36,6 +36,7 @@ mod sending;
 mod sockets;
 mod tcp;
 mod trace;
+mod transitions;
 mod transport;
 mod writing;
 
@@ -505,5 +506,9 @@ impl World for LoopWorld {
 
     fn internals(&mut self) -> Internals {
         self.collect_internals()
+    }
+
+    fn free_members(&mut self) {
+        self.hosts.iter_mut().for_each(|host| host.process = None);
     }
 }

@@ -13,8 +13,9 @@ use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detcd::time::Monotonic;
 use detsim_reports::record::{
-    Applied, Call, Command, Committed, FileStats, Imported, Internals, LogStats, MembershipChange,
-    OpId, RaftRole, RaftState, Ready, Repair, ResourceSample, Sample, Time, VoteSent,
+    Applied, Call, Command, Committed, DiskTransition, FileStats, Imported, Internals, LogStats,
+    MembershipChange, OpId, RaftRole, RaftState, Ready, Repair, ResourceSample, Sample, Time,
+    VoteSent,
 };
 
 use super::host::{Process, Stage};
@@ -294,6 +295,11 @@ impl Observer {
     /// Records that a member repaired the torn tail of its log.
     pub fn repaired(&mut self, at: u64, member: usize) {
         self.internals.repairs.push(Repair { at: Time(at), member });
+    }
+
+    /// Records a transition between kinds of disk jobs.
+    pub fn transition(&mut self, transition: DiskTransition) {
+        self.internals.transitions.push(transition);
     }
 
     /// Records that a member became ready to serve clients.

@@ -7,6 +7,7 @@ use detcd::member::io::Input;
 use detcd::message::RaftMessage;
 use detcd::storage::backend::Piece;
 use detcd::storage::database::{PinId, SnapshotTask};
+use detsim_reports::record::{DiskTransition, Time};
 
 use super::LoopWorld;
 use super::device::StartedJob;
@@ -24,13 +25,18 @@ impl LoopWorld {
             let host = &mut self.hosts[place];
             let Some(at) = host.process_ref(place) else { return };
             let device = &mut host.device;
-            let StartedJob { what, lines } = match panic::guard(|| device.begin(lane, leaves)) {
-                Ok(Ok(begun)) => begun,
-                Ok(Err(failure)) => return self.disk_failed(place, &failure),
-                Err(panic) => return self.panicked(place, panic),
-            };
+            let StartedJob { what, lines, transition } =
+                match panic::guard(|| device.begin(lane, leaves)) {
+                    Ok(Ok(begun)) => begun,
+                    Ok(Err(failure)) => return self.disk_failed(place, &failure),
+                    Err(panic) => return self.panicked(place, panic),
+                };
             for line in lines {
                 self.hosts[place].log(self.now, line);
+            }
+            if let Some((name, operations)) = transition {
+                let at = Time(self.now);
+                self.observer.transition(DiskTransition { at, member: place, name, operations });
             }
             if what != "log" {
                 self.trace.fact(self.now, (what, place));

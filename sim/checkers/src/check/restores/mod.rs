@@ -111,9 +111,9 @@ fn held(
     let Some((revision, _)) = saved(save) else { return };
     let known = from.and_then(|(parent, index)| {
         let era = eras.get(parent).filter(|era| era.unknown.is_none())?;
-        let log = era.whole_internals.as_ref()?;
+        let log = era.whole_internals()?;
         let entries = log.committed.get(..(era.shift + index) as usize)?;
-        Some((&era.whole, log, entries))
+        Some((era.whole(), log, entries))
     });
     let Some((whole, log, entries)) = known else {
         return report.not_checked(format!(

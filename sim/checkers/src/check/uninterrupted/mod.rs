@@ -53,7 +53,7 @@ impl<'a> Uninterrupted<'a> {
         } else {
             let eras = eras::eras(history, Some(internals));
             let known = eras.iter().map(|era| {
-                let whole = era.whole_internals.as_ref().filter(|_| era.unknown.is_none());
+                let whole = era.whole_internals().filter(|_| era.unknown.is_none());
                 whole.and_then(|internals| model(record, internals))
             });
             known.collect()

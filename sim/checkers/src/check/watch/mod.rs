@@ -32,13 +32,33 @@ pub(super) fn check(
     internals: Option<&Internals>,
     timeline: Option<&Timeline>,
 ) -> CheckReport {
+    check_some(history, internals, timeline, &|_, _| true)
+}
+
+/// Checks only the watches that must have delivered by the end of the history.
+pub(super) fn check_delivery(history: &History, timeline: Option<&Timeline>) -> CheckReport {
+    let is_due = |it: &Operation, watch: &Watch| delivery_due_since(history, it, watch).is_some();
+    check_some(history, None, timeline, &is_due)
+}
+
+fn check_some(
+    history: &History,
+    internals: Option<&Internals>,
+    timeline: Option<&Timeline>,
+    is_wanted: &dyn Fn(&Operation, &Watch) -> bool,
+) -> CheckReport {
     let mut report = Report::new(Checker::Watch);
-    if !history.operations.iter().any(|operation| matches!(operation.call, Call::Watch(_))) {
+    let wanted = history.operations.iter().filter(|operation| match &operation.call {
+        Call::Watch(watch) => is_wanted(operation, watch),
+        _ => false,
+    });
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> =
+        wanted.map(|operation| (operation.id, Vec::new())).collect();
+    if messages.is_empty() {
         return report.finish();
     }
-    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
     for watched in &history.watched {
-        messages.entry(watched.op).or_default().push(watched);
+        messages.get_mut(&watched.op).into_iter().for_each(|received| received.push(watched));
     }
     let (mut watches, mut events, mut owed, mut insisted) = (0, 0, 0, 0);
     let acknowledged = Acknowledged::of(history);
@@ -50,7 +70,7 @@ pub(super) fn check(
     let leaders = internals.map(|internals| Leaders::of(history, internals));
     for operation in &history.operations {
         let Call::Watch(watch) = &operation.call else { continue };
-        let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
+        let Some(received) = messages.get(&operation.id).map(Vec::as_slice) else { continue };
         let mut viewer = WatchState::new(history, operation, watch, timeline, &mut report);
         for watched in received {
             viewer.receive(watched);

@@ -14,7 +14,8 @@ fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
     let found = imported.parts.iter().map(|part| {
         let rules = match &part.evidence {
             Evidence::Recorded { history, checkers, .. } => {
-                let reports = check::all(history, None, &Selection::of(checkers));
+                let reports =
+                    check::all(&mut History::clone(history), None, &Selection::of(checkers));
                 assert!(reports.iter().all(|report| !report.undecided), "{reports:?}");
                 let findings = reports.into_iter().flat_map(|report| report.findings);
                 findings.map(|finding| finding.rule).collect()

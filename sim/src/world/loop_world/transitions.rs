@@ -1,0 +1,42 @@
+//! Notices when a member's disk turns from one kind of job to another, which is where crashes find
+//! state half changed. Sweeps branch from these moments.
+
+use detcd::driver::disk::Lane;
+
+/// What a lane did before its process's first job.
+const OPEN: &str = "open";
+
+/// The kinds of disk jobs that one process has run.
+#[derive(Debug, Default)]
+pub struct Transitions {
+    /// Each lane's latest job.
+    latest: [Option<&'static str>; 2],
+    seen: Vec<(&'static str, &'static str)>,
+}
+
+impl Transitions {
+    /// Takes note of a job. Names the transition if this process has not made it before.
+    pub fn note(&mut self, lane: Lane, job: &'static str) -> Option<String> {
+        let before = self.latest[lane as usize].replace(job).unwrap_or(OPEN);
+        if before == job || self.seen.contains(&(before, job)) {
+            return None;
+        }
+        self.seen.push((before, job));
+        Some(format!("{job} after {before}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_transition_within_a_lane_is_named_once() {
+        let (log, database) = (Lane::Log, Lane::Database);
+        let jobs = [(log, "log"), (log, "log"), (database, "install"), (log, "save"), (log, "log")];
+        let mut transitions = Transitions::default();
+        let all = jobs.iter().chain(&jobs).filter_map(|(lane, job)| transitions.note(*lane, job));
+        let named = ["log after open", "install after open", "save after log", "log after save"];
+        assert_eq!(all.collect::<Vec<_>>(), named);
+    }
+}

@@ -1,5 +1,5 @@
 //! The archive of nightly runs, in an embedded database: each night's statistics, each run's
-//! features and outcome, and a plan for each failure signature.
+//! features and outcome, each seed's scenario, and a plan for each failure signature.
 
 use std::path::Path;
 
@@ -90,4 +90,27 @@ impl Archive {
 
 fn fail(place: &str, error: &dyn std::fmt::Display) -> Usage {
     Usage(format!("cannot use the archive in {place}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_reports::outline::Outline;
+    use detsim_reports::record::RunRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_branch_is_stored_beside_its_seed_and_takes_no_seed_of_its_own() {
+        let place = std::env::temp_dir().join(format!("detsim-archive-{}", std::process::id()));
+        let archive = Archive::open(&place).unwrap();
+        for (seed, branch) in [(6, 0), (7, 0), (7, 300), (6, 301)] {
+            let outline = Outline { branch, ..Outline::of(&RunRecord::of("swarm", seed)) };
+            let (features, goals, requests, repeated, script) = Default::default();
+            let run = SeedResult { outline, features, goals, requests, repeated, script };
+            archive.keep_seed(&run).unwrap();
+        }
+        assert_eq!((archive.seeds.len(), archive.next_seed().unwrap()), (4, 8));
+        drop(archive);
+        std::fs::remove_dir_all(place).unwrap();
+    }
 }

@@ -16,6 +16,7 @@ use super::library::{Library, Loaded, read, shown};
 use super::sweep::{self, Sweep};
 use super::{HARNESS, Usage, binary, output, planted, time};
 use detsim::run::{HAS_PLANTED_DEFECTS, planned_seed};
+use detsim::swarm;
 
 /// A planted defect that a working harness finds at once.
 const DEFECT: &str = "planted/read-local";
@@ -60,7 +61,12 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let (mut recorder, interrupt) = sweep::execute(&sweep)?;
     known(&archive, &nights, &mut recorder.folder, &mut night)?;
     for swept in &recorder.runs {
-        archive.keep_seed(swept)?;
+        let mut kept = swept.clone();
+        if kept.outline.branch == 0 {
+            // The sweep has freed it, and a later build may draw another from the same seed.
+            kept.script = swarm::draw(kept.outline.seed, swarm::FAULTS).script.to_string();
+        }
+        archive.keep_seed(&kept)?;
         night.cpu_ns += swept.outline.cpu_ns;
         night.seeds += u64::from(swept.outline.branch == 0);
     }

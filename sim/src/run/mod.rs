@@ -206,15 +206,18 @@ fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, Stri
     (verdict, reason)
 }
 
-/// Finalizes the history with the end time and the faults that are still active.
-fn end_history(runner: &mut Runner<'_>) -> Time {
+/// Finalizes the history with the end time and the faults that are still active, and takes the
+/// internals.
+fn end_history(runner: &mut Runner<'_>) -> (Time, Internals) {
     let now = runner.world.now();
     runner.history.ended = now;
     // The last quiet period is checked as the end of the run.
     let healed = runner.history.healed;
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
     runner.history.unended = runner.active_faults.active_effects(runner.world);
-    now
+    let internals = runner.world.internals();
+    runner.world.free_members();
+    (now, internals)
 }
 
 /// Checks what was recorded and forms the verdict.
@@ -230,9 +233,7 @@ fn conclude(
             "databases: what crashes do to their pages, because the harness keeps their rows";
         runner.not_checked.push(what.to_owned());
     }
-    let simulated = end_history(&mut runner);
-    let internals = runner.world.internals();
-    runner.world.free_members();
+    let (simulated, internals) = end_history(&mut runner);
     let reports = match (&runner.checkers, least) {
         (Some(names), Verdict::Passed | Verdict::Undecided) => {
             check(&mut runner.history, &internals, names)

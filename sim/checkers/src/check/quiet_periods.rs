@@ -5,8 +5,8 @@ use std::mem::{replace, take};
 
 use detsim_reports::record::{CheckReport, Finding, History, Severity, Time};
 
-/// Calls `look` with the history as it was at the end of its nth quiet period, and then restores it.
-/// A copy would double the memory of a long run.
+/// Calls `look` with the history as it was at the end of its nth quiet period, and then restores
+/// it. A copy would double the memory of a long run.
 pub(super) fn until_end<T>(
     history: &mut History,
     nth: usize,

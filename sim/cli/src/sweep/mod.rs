@@ -74,8 +74,8 @@ pub struct Sweep {
         default_missing_value = "1%"
     )]
     check_determinism: u32,
-    /// Spend this share of the CPU time on branches: short reruns in which a member crashes during a
-    /// rare job of its disk.
+    /// Spend this share of the CPU time on branches: short reruns in which a member crashes during
+    /// a rare job of its disk.
     #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
     branches: u32,
     /// Resume the latest sweep, or the one in `--out`, skipping finished seeds.
@@ -227,9 +227,14 @@ fn sweep_one(
         _ => String::new(),
     };
     pool::lock(explorer).observe(&trial, &record);
-    let goals: Vec<_> = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
-    let (features, goals) = (labels(&trial.drawn.features), labels(&goals));
-    let requests = labels(&requests::reached(&record));
+    let (mut goals, mut requests) = (Vec::new(), Vec::new());
+    // Branches are many, and only those that fail count in any statistic.
+    if branch == 0 || outline.has_failed() {
+        goals = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
+        requests = requests::reached(&record);
+    }
+    let (features, goals, requests) =
+        (labels(&trial.drawn.features), labels(&goals), labels(&requests));
     (SeedResult { outline, features, goals, requests, repeated, script }, record)
 }
 

@@ -42,6 +42,8 @@ mod uninterrupted;
 mod unrecorded;
 mod watch;
 
+use std::collections::BTreeMap;
+
 use detsim_reports::record::{CheckReport, History, Internals};
 
 use self::eras::Era;
@@ -97,7 +99,7 @@ type SeenMut<'a> = (&'a mut History, Option<&'a Internals>);
 /// The results for one of a run's clusters.
 struct Cluster {
     linear: linearizability::Outcome,
-    reports: Vec<(Checker, CheckReport)>,
+    reports: BTreeMap<Checker, CheckReport>,
 }
 
 impl Cluster {
@@ -112,7 +114,7 @@ impl Cluster {
         let of_own = (&*own, own_internals);
         let of_whole = whole.as_ref().map_or(of_own, |(whole, internals)| (&**whole, *internals));
         let linear = linearizability::check(of_whole.0, of_whole.1, selection.steps());
-        let mut cluster = Cluster { linear, reports: Vec::new() };
+        let mut cluster = Cluster { linear, reports: BTreeMap::new() };
         let lacks_state = |checker: Checker| unknown.filter(|_| checker.needs_initial_state());
         let is_wanted =
             |checker: &Checker| selection.holds(*checker) && *checker != Checker::Restores;
@@ -125,7 +127,7 @@ impl Cluster {
                     report.finish()
                 }
             };
-            cluster.reports.push((checker, report));
+            cluster.reports.insert(checker, report);
         }
         let timeline = cluster.linear.timeline.as_ref();
         for nth in 0..own.quiet_periods.len() {
@@ -148,8 +150,7 @@ impl Cluster {
 
     /// Takes a selected checker's report.
     fn take(&mut self, checker: Checker) -> CheckReport {
-        let place = self.reports.iter().position(|(it, _)| *it == checker);
-        self.reports.swap_remove(place.expect("it was selected")).1
+        self.reports.remove(&checker).expect("it was selected")
     }
 
     fn judge(&self, checker: Checker, own: Seen<'_>, whole: Seen<'_>) -> CheckReport {

@@ -48,19 +48,19 @@ fn check_some(
     is_wanted: &dyn Fn(&Operation, &Watch) -> bool,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Watch);
-    let wanted = history.operations.iter().filter(|operation| match &operation.call {
-        Call::Watch(watch) => is_wanted(operation, watch),
-        _ => false,
+    let watches = history.operations.iter().filter_map(|operation| match &operation.call {
+        Call::Watch(watch) if is_wanted(operation, watch) => Some((operation, watch)),
+        _ => None,
     });
-    let mut messages: BTreeMap<OpId, Vec<&Watched>> =
-        wanted.map(|operation| (operation.id, Vec::new())).collect();
-    if messages.is_empty() {
+    let watches: Vec<(&Operation, &Watch)> = watches.collect();
+    if watches.is_empty() {
         return report.finish();
     }
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
     for watched in &history.watched {
-        messages.get_mut(&watched.op).into_iter().for_each(|received| received.push(watched));
+        messages.entry(watched.op).or_default().push(watched);
     }
-    let (mut watches, mut events, mut owed, mut insisted) = (0, 0, 0, 0);
+    let (mut events, mut owed, mut insisted) = (0, 0, 0);
     let acknowledged = Acknowledged::of(history);
     let newest = acknowledged.by(history.ended);
     // A slowly drained watch delays the others on its stream. No watch on a stream gets progress
@@ -68,14 +68,12 @@ fn check_some(
     let slow = shared_streams(history, |watch| watch.drain_bytes_per_s > 0);
     let early = shared_streams(history, |watch| watch.start_revision > newest);
     let leaders = internals.map(|internals| Leaders::of(history, internals));
-    for operation in &history.operations {
-        let Call::Watch(watch) = &operation.call else { continue };
-        let Some(received) = messages.get(&operation.id).map(Vec::as_slice) else { continue };
+    for &(operation, watch) in &watches {
+        let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
         let mut viewer = WatchState::new(history, operation, watch, timeline, &mut report);
         for watched in received {
             viewer.receive(watched);
         }
-        watches += 1;
         events += viewer.events();
         let (next, is_complete) = (viewer.next(), timeline.is_some() && viewer.next().is_some());
         let is_slow =
@@ -98,7 +96,7 @@ fn check_some(
             |leaders: &Leaders<'_>| leaders.check(operation, watch, prompt, &mut report);
         insisted += usize::from(leaders.as_ref().is_some_and(has_ended));
     }
-    report.checked(watches, "watches");
+    report.checked(watches.len(), "watches");
     let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
     report.checked(events, &format!("events of watches{basis}"));
     report.checked(owed, "watches required to deliver every acknowledged event");

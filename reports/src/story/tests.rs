@@ -81,6 +81,17 @@ fn a_story_reports_availability_changes() {
 }
 
 #[test]
+fn a_kill_of_several_names_those_that_stay_down() {
+    let mut history = History::new(3);
+    history.starts(0, &[0, 1, 2], "start n1 n2 n3");
+    history.stops(1_000, &[0, 1, 2], "kill n1 n2 n3");
+    history.starts(2_000, &[0, 2], "start n1 n3");
+    history.incident(3_000, &[], "heal");
+    let lines = rendered(&history.run);
+    assert!(lines.iter().any(|it| it.starts_with("1000 kill n1 n2 n3; n2 down")), "{lines:#?}");
+}
+
+#[test]
 fn a_healthy_run_has_a_short_story() {
     let story = Story::of(&healthy());
     assert_eq!(story.text(), "     0.000 s  n1 starts\n     1.010 s  n1 serves clients\n");

@@ -176,6 +176,10 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
 pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last: &str) -> String {
     let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
     let mut more = Vec::new();
+    if let branches @ 1.. = (runs.len() - seeds(runs).count()) as u64 {
+        let seeds = runs.len() as u64 - branches;
+        more.extend([("seeds", grouped(seeds)), ("branches", grouped(branches))]);
+    }
     more.extend(per_core_hour(runs).map(|rate| ("seeds per core-hour", grouped(rate))));
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;
     more.extend((repeated > 0).then(|| ("repeated", grouped(repeated))));
@@ -189,19 +193,19 @@ pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last
     document(title, super::STYLE, &body(title, &outlines, &more, (&own, last)))
 }
 
-fn goals(text: &mut String, reached: &[(CoverageGoal<'_>, u64)], runs: usize) {
+fn goals(text: &mut String, reached: &[(CoverageGoal<'_>, u64)], seeds: usize) {
     if reached.is_empty() {
         return;
     }
     text.push_str(
         "<section>\n<h2>Goals</h2>\n<p class=\"rest\">Conditions that a long sweep should \
-         sometimes reach. A goal that no run reaches is a coverage gap, not a failure.</p>\n\
-         <table><thead><tr><th>goal<th>meaning<th class=\"n\">runs<th class=\"n\">per \
+         sometimes reach. A goal that no seed reaches is a coverage gap, not a failure.</p>\n\
+         <table><thead><tr><th>goal<th>meaning<th class=\"n\">seeds<th class=\"n\">per \
          1000</tr></thead><tbody>\n",
     );
     for (aim, many) in reached {
         let class = if *many == 0 { " class=\"never\"" } else { "" };
-        let share = many * 1_000 / (runs.max(1) as u64);
+        let share = many * 1_000 / (seeds.max(1) as u64);
         let shown = if *many == 0 { "never".to_owned() } else { grouped(*many) };
         let _ = writeln!(
             text,
@@ -223,7 +227,7 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
     }
 }
 
-/// How many runs had a feature, how many of these failed, and what they cost.
+/// How many seeds had a feature, how many of these failed, and what they cost.
 fn features(text: &mut String, runs: &[SeedResult]) {
     let mut rows: BTreeMap<(&str, u64, &str), (u64, u64, u64)> = BTreeMap::new();
     for run in seeds(runs) {
@@ -239,9 +243,9 @@ fn features(text: &mut String, runs: &[SeedResult]) {
     }
     text.push_str(
         "<section>\n<h2>Features</h2>\n<p class=\"rest\">Failure rate by feature. Look at the \
-         outliers first.</p>\n<table><thead><tr><th>feature<th class=\"n\">runs\
+         outliers first.</p>\n<table><thead><tr><th>feature<th class=\"n\">seeds\
          <th class=\"n\">failed<th class=\"n\">per 1000<th class=\"n\">cpu s per \
-         run</tr></thead><tbody>\n",
+         seed</tr></thead><tbody>\n",
     );
     for ((.., feature), (many, failed, cpu_ns)) in rows {
         let _ = writeln!(
@@ -305,6 +309,16 @@ mod tests {
         assert_eq!(line["goals"]["split-vote"], 2);
         assert_eq!(line["goals_never_reached"], serde_json::json!(["torn-tail"]));
         assert_eq!(line["signatures"]["linearizability/stale-read"], 1);
+    }
+
+    #[test]
+    fn the_page_counts_branches_apart_from_seeds() {
+        let mut runs = runs();
+        assert!(!page("", &runs, &coverage(), "").contains("<dt>branches"));
+        runs[0].outline.branch = 1;
+        let text = page("", &runs, &coverage(), "");
+        assert!(text.contains("<dt>seeds</dt><dd>2</dd></div>\n<div><dt>branches</dt><dd>1<"));
+        assert!(text.contains("<td>nemesis kill<td class=\"n\">2<"));
     }
 
     #[test]

@@ -14,6 +14,8 @@ use crate::seed::{Draw, Stream};
 
 pub(super) const SECTOR: u64 = 512;
 const JOURNAL_MAX: usize = 4096;
+/// How much room for overwritten bytes an empty journal keeps.
+const UNDO_KEPT: usize = 256 << 10;
 
 /// One change of content or length.
 #[derive(Clone, Debug)]
@@ -99,6 +101,7 @@ impl Inode {
         if end <= now && covered == self.journal.len() {
             self.journal.clear();
             self.undo.clear();
+            self.undo.shrink_to(UNDO_KEPT);
             self.syncs.clear();
         } else if self.journal.len() > JOURNAL_MAX {
             self.prune_part(now);

@@ -1,4 +1,5 @@
-//! The bytes of one file, sparse: pages that were never written cost nothing and read as zeros.
+//! The bytes of one file, sparse: a page of one repeated byte costs nothing. Holes are such pages,
+//! and so is most of a large value, which workloads pad.
 //!
 //! Invariant: all bytes past the end of the file are zero.
 
@@ -6,8 +7,28 @@ use std::sync::Arc;
 
 const PAGE: usize = 4096;
 
-/// Copies of a disk share a page until one of them writes to it.
-type Page = Arc<[u8; PAGE]>;
+#[derive(Clone, Debug)]
+enum Page {
+    Repeated(u8),
+    /// Copies of a disk share the bytes until one of them writes.
+    Bytes(Arc<[u8; PAGE]>),
+}
+
+const HOLE: Page = Page::Repeated(0);
+
+impl Page {
+    fn bytes_mut(&mut self) -> &mut [u8; PAGE] {
+        if let Page::Repeated(byte) = *self {
+            *self = Page::Bytes(Arc::new([byte; PAGE]));
+        }
+        let Page::Bytes(bytes) = self else { unreachable!("just replaced") };
+        Arc::make_mut(bytes)
+    }
+
+    fn is_hole(&self) -> bool {
+        matches!(self, Page::Repeated(0))
+    }
+}
 
 /// The maximum file size: enough for any database, yet small enough to catch a stray offset.
 pub(super) const LENGTH_MAX: u64 = 1 << 36;
@@ -15,7 +36,7 @@ pub(super) const LENGTH_MAX: u64 = 1 << 36;
 /// The content of a file.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pages {
-    pages: Vec<Option<Page>>,
+    pages: Vec<Page>,
     len: u64,
 }
 
@@ -49,25 +70,25 @@ impl Pages {
         let mut done = 0;
         for (page, within, size) in parts(offset, buffer.len()) {
             let into = &mut buffer[done..done + size];
-            match self.pages.get(page) {
-                Some(Some(bytes)) => into.copy_from_slice(&bytes[within..within + size]),
-                _ => into.fill(0),
+            match self.page(page) {
+                Page::Bytes(bytes) => into.copy_from_slice(&bytes[within..within + size]),
+                Page::Repeated(byte) => into.fill(*byte),
             }
             done += size;
         }
     }
 
-    /// Whether these bytes lie on pages that were never written.
+    /// Whether these bytes lie in holes.
     pub(super) fn is_hole(&self, offset: u64, len: usize) -> bool {
-        parts(offset, len).all(|(page, ..)| self.pages.get(page).is_none_or(Option::is_none))
+        parts(offset, len).all(|(page, ..)| self.page(page).is_hole())
     }
 
     /// Appends bytes to `buffer`. Holes read as zeros.
     pub(super) fn append_to(&self, offset: u64, len: usize, buffer: &mut Vec<u8>) {
         for (page, within, size) in parts(offset, len) {
-            match self.pages.get(page) {
-                Some(Some(bytes)) => buffer.extend_from_slice(&bytes[within..within + size]),
-                _ => buffer.resize(buffer.len() + size, 0),
+            match self.page(page) {
+                Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[within..within + size]),
+                Page::Repeated(byte) => buffer.resize(buffer.len() + size, *byte),
             }
         }
     }
@@ -76,7 +97,11 @@ impl Pages {
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         let mut done = 0;
         for (page, within, size) in parts(offset, data.len()) {
-            self.page(page)[within..within + size].copy_from_slice(&data[done..done + size]);
+            let (page, part) = (self.page_mut(page), &data[done..done + size]);
+            match size == PAGE && part[1..] == part[..PAGE - 1] {
+                true => *page = Page::Repeated(part[0]),
+                false => page.bytes_mut()[within..within + size].copy_from_slice(part),
+            }
             done += size;
         }
     }
@@ -85,17 +110,21 @@ impl Pages {
     pub(super) fn swap(&mut self, offset: u64, data: &mut [u8]) {
         let mut done = 0;
         for (page, within, size) in parts(offset, data.len()) {
-            let bytes = &mut self.page(page)[within..within + size];
+            let bytes = &mut self.page_mut(page).bytes_mut()[within..within + size];
             bytes.swap_with_slice(&mut data[done..done + size]);
             done += size;
         }
     }
 
-    fn page(&mut self, page: usize) -> &mut [u8; PAGE] {
+    fn page(&self, page: usize) -> &Page {
+        self.pages.get(page).unwrap_or(&HOLE)
+    }
+
+    fn page_mut(&mut self, page: usize) -> &mut Page {
         if self.pages.len() <= page {
-            self.pages.resize_with(page + 1, || None);
+            self.pages.resize(page + 1, HOLE);
         }
-        Arc::make_mut(self.pages[page].get_or_insert_with(|| Arc::new([0; PAGE])))
+        &mut self.pages[page]
     }
 
     /// Extends the file to `len` if it is shorter.
@@ -109,15 +138,14 @@ impl Pages {
         let (first, within) = ((len / PAGE as u64) as usize, (len % PAGE as u64) as usize);
         let mut taken = Vec::new();
         if self.pages.len() > first {
-            if within > 0
-                && let Some(page) = &mut self.pages[first]
-            {
+            let page = &mut self.pages[first];
+            if within > 0 && !page.is_hole() {
                 taken.push((first, page.clone()));
-                Arc::make_mut(page)[within..].fill(0);
+                page.bytes_mut()[within..].fill(0);
             }
             let from = if within > 0 { first + 1 } else { first };
-            let behind = self.pages.drain(from..).enumerate();
-            taken.extend(behind.filter_map(|(at, page)| Some((from + at, page?))));
+            let behind = (from..).zip(self.pages.drain(from..));
+            taken.extend(behind.filter(|(_, page)| !page.is_hole()));
         }
         Taken(taken)
     }
@@ -126,7 +154,7 @@ impl Pages {
     pub(super) fn restore(&mut self, len: u64, taken: Taken) {
         self.len = len;
         for (at, page) in taken.0 {
-            self.page(at).copy_from_slice(&page[..]);
+            *self.page_mut(at) = page;
         }
     }
 
@@ -134,9 +162,44 @@ impl Pages {
     pub(super) fn used(&self) -> u64 {
         let pages = self.pages.iter().enumerate().rev();
         let mut ends = pages.filter_map(|(at, page)| {
-            let last = page.as_ref()?.iter().rposition(|&byte| byte != 0)?;
+            let last = match page {
+                Page::Bytes(bytes) => bytes.iter().rposition(|&byte| byte != 0)?,
+                Page::Repeated(byte) => (*byte != 0).then_some(PAGE - 1)?,
+            };
             Some((at * PAGE + last + 1) as u64)
         });
         ends.next().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn content(pages: &Pages) -> Vec<u8> {
+        let (mut read, mut appended) = (vec![1; pages.len() as usize], Vec::new());
+        pages.read(0, &mut read);
+        pages.append_to(0, read.len(), &mut appended);
+        assert_eq!(read, appended);
+        read
+    }
+
+    #[test]
+    fn pages_of_one_repeated_byte_take_no_memory_and_change_like_others() {
+        let mut written = vec![b'.'; 4 * PAGE];
+        written[PAGE - 1] = b'x';
+        let mut pages = Pages::default();
+        pages.write(0, &written);
+        pages.grow(written.len() as u64);
+        assert!(matches!(pages.pages[..], [Page::Bytes(_), Page::Repeated(b'.'), _, _]));
+        assert_eq!(pages.used(), pages.len());
+
+        pages.write(PAGE as u64 + 7, b"y");
+        written[PAGE + 7] = b'y';
+        let taken = pages.set_len(2 * PAGE as u64 + 9);
+        pages.grow(written.len() as u64);
+        assert_eq!(content(&pages), [&written[..2 * PAGE + 9], &[0; 2 * PAGE - 9]].concat());
+        pages.restore(written.len() as u64, taken);
+        assert_eq!(content(&pages), written);
     }
 }

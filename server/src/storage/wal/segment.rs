@@ -9,6 +9,8 @@ use crate::storage::disk::{Disk, File, Path};
 
 const PAGE: u64 = 4096;
 const BUFFER_MAX: usize = 128 * 1024;
+/// The buffer's capacity between syncs. A follower that catches up needs many times more, once.
+const BUFFER_KEPT: usize = 2 << 20;
 
 /// A parsed segment file name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,6 +136,7 @@ impl Tail {
     /// Makes everything durable.
     pub(super) fn sync(&mut self) -> Result<(), WalError> {
         self.write(self.buffer.len())?;
+        self.buffer.shrink_to(BUFFER_KEPT);
         self.file.sync_data().map_err(WalError::io("fdatasync", &self.path))
     }
 

@@ -18,6 +18,7 @@ use detcd::storage::disk::{Disk, File, Path};
 use detcd::storage::schema::DatabaseImage;
 
 use super::PIECE_BYTES;
+use super::interner::Interner;
 use super::trace::TraceHasher;
 
 /// The first bytes of a database file.
@@ -75,6 +76,8 @@ type States = Rc<RefCell<Vec<Retained>>>;
 #[derive(Clone, Debug, Default)]
 pub struct LogicalEngine {
     states: States,
+    /// The values of rows.
+    values: Rc<RefCell<Interner>>,
     /// Databases are padded to their reported size when sent.
     is_padded: bool,
 }
@@ -190,9 +193,12 @@ impl LogicalDatabase {
 }
 
 impl Database for LogicalDatabase {
-    fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
+    fn commit(&mut self, mut changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
         if self.has_failed {
             return Err(DatabaseError::Failed);
+        }
+        for value in changes.iter_mut().filter_map(|change| change.value.as_mut()) {
+            self.engine.values.borrow_mut().intern(value);
         }
         self.state.apply(&changes);
         self.chain = (self.chain + 1) % CHAIN_MAX;

@@ -18,6 +18,7 @@ mod device;
 mod exchange;
 mod faults;
 mod host;
+mod interner;
 mod kernel;
 mod ledger;
 mod logical;
@@ -63,6 +64,7 @@ use self::client::Clients;
 use self::connection::{ConnRef, Connections};
 use self::device::Device;
 use self::host::Host;
+use self::interner::Interner;
 use self::logical::LogicalEngine;
 use self::network::Network;
 use self::observer::Observer;
@@ -195,6 +197,8 @@ pub struct LoopWorld {
     backups: MemoryDisk,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
+    /// The payloads of log entries that starting members have read.
+    payloads: Interner,
     observer: Observer,
     trace: Trace,
     streams: Streams,
@@ -283,6 +287,7 @@ impl LoopWorld {
             credentials: Credentials::None,
             backups: MemoryDisk::new(),
             happened: VecDeque::new(),
+            payloads: Interner::default(),
             observer: Observer::default(),
             trace: Trace::default(),
             outputs: Outputs::new(),

@@ -133,12 +133,15 @@ impl LoopWorld {
             }
             host.log(self.now, line);
         }
-        let opened = match opened {
+        let mut opened = match opened {
             Ok(Ok(opened)) => opened,
             Ok(Err(OpenError::Refused(stop))) => return self.stopped(place, stop),
             Ok(Err(OpenError::Failed(failure))) => return self.disk_failed(place, &failure),
             Err(panic) => return self.panicked(place, panic),
         };
+        for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
+            self.payloads.intern(&mut entry.data);
+        }
         if let Some(process) = &mut host.process {
             process.stage = Stage::Booting(Box::new((config, opened.image, opened.damage)));
         }

@@ -254,23 +254,21 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
     let folder = Folder::open(command.out.as_deref(), "size")?;
     let interrupt = Interrupt::catch()?;
     let (faults, scripts): (Vec<Fault>, Vec<String>) = plan.faults().into_iter().unzip();
-    let mut jobs = Vec::new();
-    for seed in command.seeds.iter() {
-        for (setting, set) in settings.iter().enumerate() {
-            for (fault, script) in scripts.iter().enumerate() {
-                let text = plan.scenario(*set, script, seed);
-                jobs.push((setting, fault, seed, Loaded::new("size", read("size", &text)?)));
-            }
-        }
-    }
+    let cases = (0..settings.len()).flat_map(|it| (0..scripts.len()).map(move |fault| (it, fault)));
+    let load = |(setting, fault): (usize, usize), seed| {
+        let text = plan.scenario(settings[setting], &scripts[fault], seed);
+        read("size", &text).map(|script| Loaded::new("size", script))
+    };
+    cases.clone().try_for_each(|case| load(case, command.seeds.first).map(drop))?;
     let threads = match (&choice, command.jobs) {
         (Choice::Process { .. }, None) => 1,
         (_, jobs) => pool::threads(jobs),
     };
-    let goal = Goal { runs: Some(jobs.len() as u64), time: None, least: 0 };
-    let work = |(setting, fault, seed, scenario): &(usize, usize, u64, Loaded)| {
-        let (record, _) = run_one(&Job { scenario, seed: *seed }, &choice, Keep::Nothing);
-        let (setting, fault, seed) = (*setting, *fault, *seed);
+    let runs = command.seeds.count().map(|it| it.saturating_mul(cases.clone().count() as u64));
+    let goal = Goal { runs, time: None, least: 0 };
+    let work = |((setting, fault), seed)| {
+        let scenario = &load((setting, fault), seed).expect("a seed changes only a duration");
+        let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
         match record.verdict {
             Verdict::Passed => {
                 Ok(Some(Run { setting, fault, seed, figures: Measurements::of(&record) }))
@@ -281,8 +279,9 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         }
     };
     let mut failed = BTreeMap::new();
+    let settings = settings.clone();
     let mut report = Report { settings, faults, runs: Vec::new(), fault_free: FAULT_FREE };
-    let jobs = jobs.iter();
+    let jobs = command.seeds.iter().flat_map(|seed| cases.clone().map(move |case| (case, seed)));
     progress::follow((threads, None), goal, &interrupt, jobs, work, &mut |done, progress| {
         progress.done(done.is_err());
         match done {

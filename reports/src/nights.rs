@@ -95,7 +95,7 @@ pub enum State {
 /// A failure over all nights.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailureHistory<'a> {
-    /// Checker and rule.
+    /// Its [`signature`](crate::outline::signature).
     pub signature: &'a str,
     /// Its current status.
     pub state: State,

@@ -5,7 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::command;
 use crate::names::Names;
-use crate::record::{RunRecord, Verdict};
+use crate::record::{ProcessExit, RunRecord, Verdict};
+
+/// How many words of an exit message a signature has.
+const WORDS_MAX: usize = 16;
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +24,7 @@ pub struct Outline {
     pub world: String,
     /// The verdict.
     pub verdict: Verdict,
-    /// Checker and rule of the worst finding; empty when there is none.
+    /// The worst finding's [`signature`]; empty when there is none.
     pub signature: String,
     /// The worst finding's explanation, or why the run was skipped or undecided; may be empty.
     pub explanation: String,
@@ -69,7 +72,7 @@ impl Outline {
             branch: 0,
             world: run.world.clone(),
             verdict: run.verdict,
-            signature: run.signature.clone(),
+            signature: signature(run),
             explanation,
             remarks: run.remarks.clone(),
             trace_hash: run.trace_hash,
@@ -99,6 +102,31 @@ impl Outline {
     pub fn failure(&self) -> &str {
         if self.signature.is_empty() { self.verdict.name() } else { &self.signature }
     }
+}
+
+/// What tells a run's failure from others: checker and rule of its worst finding and, if that is
+/// about a process's exit, the shape of the message, because all crashes violate the same rules.
+pub fn signature(run: &RunRecord) -> String {
+    let first = run.findings.first();
+    let is_found = |exit: &&ProcessExit| {
+        first.is_some_and(|it| it.at == exit.at && it.members.contains(&exit.member))
+    };
+    let exit = run.history.exits.iter().find(is_found);
+    match exit.map(|exit| shape(&exit.reason)).filter(|shape| !shape.is_empty()) {
+        Some(shape) => format!("{} ({shape})", run.signature),
+        None => run.signature.clone(),
+    }
+}
+
+/// A message's plain words and source files. Names, numbers and folders differ between runs, builds
+/// or machines.
+fn shape(message: &str) -> String {
+    let words = message.split(|it: char| it.is_whitespace() || ",:;()[]\"".contains(it));
+    let plain = words.filter_map(|word| match word.ends_with(".rs") {
+        true => word.rsplit('/').next(),
+        false => (!word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word),
+    });
+    plain.take(WORDS_MAX).collect::<Vec<_>>().join(" ")
 }
 
 /// A run as one line of JSON.
@@ -174,5 +202,30 @@ mod tests {
         assert_eq!(outline.explanation, run.findings[0].explanation);
         let text = serde_json::to_string(&outline).unwrap();
         assert_eq!(serde_json::from_str::<Outline>(&text).unwrap(), outline);
+    }
+
+    #[test]
+    fn crashes_are_told_apart_by_their_messages_without_names_and_numbers() {
+        let crash = |reason: &str| {
+            let mut run = stale_read();
+            (run.verdict, run.signature) = (Verdict::Crash, "process/panic".to_owned());
+            run.findings[0].members = vec![1];
+            let (at, reason) = (run.findings[0].at, reason.to_owned());
+            run.history.exits.push(ProcessExit {
+                at,
+                member: 1,
+                code: 101,
+                reason,
+                panicked: true,
+                expected: false,
+            });
+            Outline::of(&run).signature
+        };
+        assert_eq!(
+            crash("member ee274cacce804b21 has already been bootstrapped: \"n4\""),
+            "process/panic (member has already been bootstrapped)"
+        );
+        assert_eq!(crash("at src/raft_log.rs:292:13: 7 > 5"), "process/panic (at raft_log.rs)");
+        assert_eq!(crash("101"), "process/panic");
     }
 }

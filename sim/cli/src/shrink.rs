@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use detsim_reports::outline::{Outline, ShrunkRun};
-use detsim_reports::record::{Call, Finding, ProcessExit, RunRecord, Verdict};
+use detsim_reports::outline::{self, Outline, ShrunkRun};
+use detsim_reports::record::{Call, Finding, RunRecord, Verdict};
 use detsim_reports::{command, page, story, summary};
 
 use super::campaign::simulate;
@@ -109,7 +109,7 @@ impl AutoShrinkArgs {
         let plan = Library::find().one(&plan.to_string_lossy())?;
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
         let record = simulate(&loaded, run.seed);
-        if record.signature != run.signature {
+        if outline::signature(&record) != run.signature {
             return Err(Usage("its plan does not fail the same way".to_owned()));
         }
         let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
@@ -234,13 +234,11 @@ fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     script.to_string()
 }
 
-/// What identifies a failure: verdict, rule, the kinds of requests in its evidence, and the exit
-/// message if a process exited on its own.
+/// What identifies a failure: verdict, signature, and the kinds of requests in its evidence.
 struct Failure {
     verdict: Verdict,
     signature: String,
     calls: Vec<Discriminant<Call>>,
-    exit_reason: Vec<String>,
     /// The signatures of all findings.
     rules: BTreeSet<String>,
     /// Part of the run was undecided.
@@ -254,16 +252,10 @@ impl Failure {
         let proof = first.map_or(&[][..], |finding| &finding.operations);
         let calls = proof.iter().filter_map(|op| operations.get(op.0 as usize));
         let calls = calls.map(|operation| discriminant(&operation.call)).collect();
-        let ended = |exit: &&ProcessExit| {
-            first.is_some_and(|it| it.at == exit.at && it.members.contains(&exit.member))
-        };
-        let exit = record.history.exits.iter().find(ended);
-        let exit_reason = exit.map(|exit| plain_words(&exit.reason)).unwrap_or_default();
         Failure {
             verdict: record.verdict,
-            signature: record.signature.clone(),
+            signature: outline::signature(record),
             calls,
-            exit_reason,
             rules: record.findings.iter().map(Finding::signature).collect(),
             is_undecided: !record.reason.is_empty(),
         }
@@ -274,19 +266,10 @@ impl Failure {
     fn is_like(&self, record: &RunRecord) -> bool {
         let other = Failure::of(record);
         (other.verdict, &other.signature) == (self.verdict, &self.signature)
-            && other.exit_reason == self.exit_reason
             && other.rules.is_subset(&self.rules)
             && other.is_undecided <= self.is_undecided
             && other.calls.iter().all(|call| self.calls.contains(call))
     }
-}
-
-/// The words of a message without names and numbers, which differ between runs.
-fn plain_words(message: &str) -> Vec<String> {
-    let words =
-        message.split(|letter: char| letter.is_whitespace() || ",:;()[]\"".contains(letter));
-    let is_plain = |word: &&str| !word.is_empty() && word.chars().all(|it| it.is_alphabetic());
-    words.filter(is_plain).map(str::to_owned).collect()
 }
 
 /// Runs attempts in the loop world until the deadline.
@@ -356,16 +339,4 @@ impl Judge for Runs<'_> {
 
 fn run(name: &str, attempt: &Attempt) -> RunRecord {
     simulate(&Loaded::new(name, attempt.script.clone()), attempt.seed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_are_compared_without_names_and_numbers() {
-        let one = plain_words("member ee274cacce804b21 has already been bootstrapped: \"n4\"");
-        assert_eq!(one, ["member", "has", "already", "been", "bootstrapped"]);
-        assert_ne!(one, plain_words("member 1 has been removed"));
-    }
 }

@@ -2,6 +2,7 @@
 //! a setting.
 
 use std::fmt::Write;
+use std::io;
 use std::time::Duration;
 
 use super::{Measurements, Percentiles};
@@ -192,25 +193,26 @@ impl Report {
         text
     }
 
-    /// All values as CSV: times in nanoseconds, counts in thousandths.
-    pub fn csv(&self) -> String {
-        let mut text =
-            "what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n".to_owned();
+    /// Writes all values as CSV: times in nanoseconds, counts in thousandths. A thousand seeds give
+    /// half a gigabyte.
+    pub fn write_csv(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        writeln!(out, "what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value")?;
         for run in &self.runs {
             let Setting { election, heartbeat } = self.settings[run.setting];
-            let mut line = |what: &str, unit: Unit, value: u64| {
+            let (election, heartbeat) = (election.as_millis(), heartbeat.as_millis());
+            let mut lines = |what: &str, unit: Unit, values: &[u64]| {
                 let what = what.replace(", ", "; ");
                 let unit = if unit == Unit::Milli { "thousandths" } else { "ns" };
-                let (election, heartbeat) = (election.as_millis(), heartbeat.as_millis());
-                let _ = writeln!(text, "{what},{election},{heartbeat},{},{unit},{value}", run.seed);
+                let head = format!("{what},{election},{heartbeat},{},{unit}", run.seed);
+                values.iter().try_for_each(|value| writeln!(out, "{head},{value}"))
             };
             let fault = &self.faults[run.fault];
-            run.after(fault).iter().for_each(|it| line(&fault.description, Unit::Nanoseconds, *it));
+            lines(&fault.description, Unit::Nanoseconds, run.after(fault).as_slice())?;
             for (what, unit, of) in REQUESTS.iter().chain(&COSTS) {
-                of(&run.figures).iter().for_each(|value| line(what, *unit, *value));
+                lines(what, *unit, of(&run.figures))?;
             }
         }
-        text
+        Ok(())
     }
 
     /// Recommends a setting and states its cost: the one with the shortest write outage after
@@ -434,7 +436,9 @@ mod tests {
         let page = report.page("detsim size --seeds 1..10");
         assert_eq!(page.matches("<svg").count(), 4, "writes, two faults, messages");
         assert_eq!(page.matches("<polyline").count(), 8);
-        let csv = report.csv();
+        let mut csv = Vec::new();
+        report.write_csv(&mut csv).unwrap();
+        let csv = String::from_utf8(csv).unwrap();
         assert_eq!(csv.lines().count(), 1 + 20 + 18 + 80 + 40);
         assert!(csv.lines().all(|line| line.split(',').count() == 6), "{csv}");
     }

@@ -234,19 +234,31 @@ pub fn write_junit(path: &Path, runs: &[Outline]) -> io::Result<()> {
 
 /// Writes a file atomically, creating its parent folders.
 pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    write_with(path, |out| out.write_all(contents.as_ref()))
+}
+
+/// Like `write`, for contents that are too large to hold in memory.
+pub fn write_with(
+    path: &Path,
+    fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let create = |path: &Path| {
+        let mut out = io::BufWriter::new(File::create(path)?);
+        fill(&mut out).and_then(|()| io::Write::flush(&mut out))
+    };
     // Write through a symlink instead of replacing it.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = fs::metadata(path).ok();
     if before.as_ref().is_some_and(|it| !it.is_file()) {
         // A pipe or a terminal.
-        return fs::write(path, contents);
+        return create(path);
     }
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
     let mut beside = path.as_os_str().to_owned();
     beside.push(format!(".{}.part", std::process::id()));
-    let written = fs::write(&beside, contents)
+    let written = create(beside.as_ref())
         .and_then(|()| match &before {
             Some(before) => fs::set_permissions(&beside, before.permissions()),
             None => Ok(()),

@@ -13,7 +13,7 @@ use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, Report, Run, Setting};
 
 use super::campaign::{Job, Keep, run_one};
-use super::folder::{Folder, write};
+use super::folder::{Folder, write_with};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, read};
 use super::progress::{self, Goal};
@@ -295,7 +295,7 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         eprintln!("{setting}: {many} of the runs measured nothing; first reason: {why}");
     }
     if let Some(file) = &command.csv {
-        write(file, report.csv())
+        write_with(file, |out| report.write_csv(out))
             .map_err(|error| Usage(format!("--csv: {}: {error}", file.display())))?;
     }
     folder.put_page(|command| report.page(command))?;

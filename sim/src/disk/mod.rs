@@ -176,6 +176,12 @@ impl VirtualDisk {
         lock(&self.state).changes()
     }
 
+    /// Whether an injected error awaits the next read, write and sync.
+    pub fn fails_next(&self) -> [bool; 3] {
+        let faults = lock(&self.state).faults;
+        [faults.next_read, faults.next_write, faults.next_sync]
+    }
+
     /// The number of file and directory syncs.
     pub fn syncs(&self) -> u64 {
         lock(&self.state).syncs()

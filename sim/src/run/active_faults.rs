@@ -287,12 +287,14 @@ impl ActiveFaults {
         }
     }
 
-    /// Ends the injected disk errors of a member whose process has failed.
-    pub fn failed(&mut self, place: usize) {
-        // A full or read-only disk refuses a write first: the injected error may still be pending.
-        let is_refusing = self.has_any(place, ActiveFault::refuses_writes);
-        self.end(Subject::Member(place), |it| {
-            matches!(it, ActiveFault::Error(_)) && !(is_refusing && it.fails_next_write())
+    /// Ends the injected disk errors of a member whose process has failed, unless they are still to
+    /// come: a process ends at its first error, and leaves the others to the next.
+    pub fn failed(&mut self, place: usize, pending: &[DiskFault]) {
+        self.end(Subject::Member(place), |it| match it {
+            ActiveFault::Error(ErrorOf::Read) => !pending.contains(&DiskFault::ReadError),
+            ActiveFault::Error(ErrorOf::Write) => !pending.contains(&DiskFault::WriteError),
+            ActiveFault::Error(ErrorOf::Sync) => !pending.contains(&DiskFault::SyncError),
+            _ => false,
         });
     }
 

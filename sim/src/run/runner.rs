@@ -496,7 +496,7 @@ impl<'w> Runner<'w> {
                 || member.role == Role::Removed;
             member.exit = Some(self.history.exits.len());
             member.is_downed |= member.expected_exit == ExpectedExit::DiskFailed;
-            self.active_faults.failed(place);
+            self.active_faults.failed(place, &self.world.pending_disk_errors(place));
             self.history.exits.push(ProcessExit {
                 at,
                 member: place,

@@ -261,6 +261,10 @@ pub trait World {
     fn disk_changes(&self, _member: usize) -> Option<u64> {
         None
     }
+    /// The errors that were injected into a member's disk and have not occurred yet.
+    fn pending_disk_errors(&self, _member: usize) -> Vec<DiskFault> {
+        Vec::new()
+    }
     /// When a member's disk completes all queued operations, if known.
     fn disk_busy_until(&self, _member: usize) -> Option<Time> {
         None

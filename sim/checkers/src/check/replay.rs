@@ -4,11 +4,15 @@
 //! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
 //! of an unacknowledged operation is therefore assumed to have had no effect if the members'
 //! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
+//!
+//! A leader revokes expired leases as root, but as nobody while authentication is off. If it is
+//! switched on before the entry is applied, the entry is refused, and the leader tries again.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
 use detsim_reports::record::{
-    Alarm, AlarmEntry, Call, Command, Committed, History, Internals, Txn, TxnOp,
+    Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Txn, TxnOp,
 };
 
 use super::ascending::Ascending;
@@ -22,12 +26,15 @@ pub(super) struct Replay<'a> {
     /// By cluster and index; computed on first use.
     revisions: OnceCell<Ascending<i64>>,
     alarms: Vec<AlarmEntry>,
+    /// The leases that have expired since authentication was last enabled, if it ever was.
+    expired_since_auth: Option<BTreeSet<i64>>,
 }
 
 impl<'a> Replay<'a> {
     /// Prepares to replay the log of these internals.
     pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
-        Replay { history, internals, revisions: OnceCell::new(), alarms: Vec::new() }
+        let (revisions, alarms) = (OnceCell::new(), Vec::new());
+        Replay { history, internals, revisions, alarms, expired_since_auth: None }
     }
 
     /// Applies an entry. `None` when it concerns neither keys nor leases, or had no effect for a
@@ -41,18 +48,21 @@ impl<'a> Replay<'a> {
         if self.is_forbidden(entry) {
             return None;
         }
+        let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
+        if let Some(Call::Auth(call)) = operation.map(|it| &it.call)
+            && **call == AuthCall::Enable
+        {
+            self.expired_since_auth = Some(BTreeSet::new());
+        }
         let mark = model.mark();
         let result = model.apply_command(&entry.command)?;
-        let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
-        let is_refused = match operation.map(fate) {
-            Some(Fate::Failed | Fate::Unknown) => match self.recorded_revision(entry) {
-                Some(revision) => {
-                    revision == mark.revision() && model.revision() != mark.revision()
-                }
-                None => false,
-            },
-            _ => false,
+        let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
+            (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
+            _ => matches!(operation.map(fate), Some(Fate::Failed | Fate::Unknown)),
         };
+        let is_refused = may_be_refused
+            && model.revision() != mark.revision()
+            && self.recorded_revision(entry) == Some(mark.revision());
         let is_quietly_failed = operation.map(fate) == Some(Fate::Failed)
             && model.revision() == mark.revision()
             && self.recorded_revision(entry) == Some(mark.revision());

@@ -484,6 +484,13 @@ impl Device {
         self.disk.changes()
     }
 
+    /// The injected errors that have not occurred yet.
+    pub fn pending_errors(&self) -> Vec<DiskFault> {
+        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
+        let errors = errors.into_iter().zip(self.disk.fails_next());
+        errors.filter_map(|(error, is_pending)| is_pending.then_some(error)).collect()
+    }
+
     /// When the disk completes all queued operations.
     pub fn busy_until(&self) -> u64 {
         self.disk.busy_until()

@@ -402,6 +402,10 @@ impl World for LoopWorld {
         self.hosts.get(member).map(|host| host.device.changes())
     }
 
+    fn pending_disk_errors(&self, member: usize) -> Vec<DiskFault> {
+        self.hosts[member].device.pending_errors()
+    }
+
     fn disk_busy_until(&self, member: usize) -> Option<Time> {
         self.hosts.get(member).map(|host| Time(host.device.busy_until()))
     }

@@ -97,8 +97,9 @@ fn due(operation: &Operation, period: &Steady, election: Duration) -> Option<(Ti
         return None;
     }
     let settled = period.since.after(election * SETTLED_ELECTIONS);
-    // A proposal made before the leader settled may be lost, and then has to time out.
-    let may_be_lost = operation.invoked < settled && is_write(&operation.call);
+    // An earlier proposal may be lost, and then has to time out.
+    let reliable = settled.max(period.streams_since);
+    let may_be_lost = operation.invoked < reliable && is_write(&operation.call);
     let lost = if may_be_lost { GIVES_UP } else { Duration::ZERO };
     let patience = ANSWERS + election * ANSWER_ELECTIONS + lost;
     let due = operation.invoked.max(settled).after(patience);

@@ -13,6 +13,8 @@ use detsim_reports::record::{
 pub(super) struct Steady {
     /// Requests invoked before this time were lost with the previous process or connection.
     pub serves_since: Time,
+    /// Before this time, the member's messages may go through etcd's pipeline, which overflows.
+    pub streams_since: Time,
     pub since: Time,
     pub until: Time,
     pub leadership: Leadership,
@@ -42,6 +44,10 @@ pub(super) enum Change<'a> {
 const ARRIVES: Duration = Duration::from_secs(10);
 /// TCP's initial retransmission timeout, plus the same again for transit.
 const RETRANSMISSION: Duration = Duration::from_millis(400);
+
+/// How long peers take to replace the streams of a host that lost power: etcd's read timeout, and a
+/// second to dial.
+const REDIALED: Duration = Duration::from_secs(6);
 
 /// All events that may change which members have a working leader, in time order.
 pub(super) fn changes<'a>(
@@ -78,6 +84,7 @@ pub(super) fn steady(history: &History, internals: &Internals) -> Vec<Vec<Steady
             let serves_since = now.serves[member].unwrap_or(at);
             let begun = leadership.map(|leadership| Steady {
                 serves_since,
+                streams_since: now.streams_since[member],
                 since: at,
                 until: history.ended,
                 leadership,
@@ -142,6 +149,8 @@ pub(super) struct Now<'a> {
     runs: Vec<bool>,
     /// Since when each member has been serving clients.
     serves: Vec<Option<Time>>,
+    /// When each member's peers have noticed its last power loss.
+    streams_since: Vec<Time>,
     faults: BTreeMap<u32, &'a Fault>,
     raft: Vec<Option<&'a RaftState>>,
     voters: Vec<&'a [u64]>,
@@ -152,6 +161,7 @@ impl<'a> Now<'a> {
         Now {
             runs: vec![false; members],
             serves: vec![None; members],
+            streams_since: vec![Time::ZERO; members],
             faults: BTreeMap::new(),
             raft: vec![None; members],
             voters: vec![&[]; members],
@@ -188,6 +198,7 @@ impl<'a> Now<'a> {
                 (self.runs[*place], self.serves[*place]) = (false, None);
                 self.raft[*place] = None;
             }
+            Mark::PowerLost(place) => self.streams_since[*place] = at.after(REDIALED),
             Mark::Begins(fault) if fault.kind != FaultKind::KillToCome => {
                 self.faults.insert(fault.id, fault);
             }
@@ -203,7 +214,6 @@ impl<'a> Now<'a> {
             | Mark::ToolKilled(_)
             | Mark::Restored(_)
             | Mark::Elsewhere(_)
-            | Mark::PowerLost(_)
             | Mark::Copied { .. } => {}
         }
         false

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# etcd 3.6.17: a lease that expires while `auth enable` is being committed keeps its keys for a whole
-# request timeout more.
+# etcd 3.6.17: a lease that expires while `auth enable` is being committed keeps its keys for a
+# whole request timeout more.
 #
 # Expected: the leader revokes an expired lease within its scan period of half a second.
 # Instead: it proposes the revocation without a user, because authentication is still off. By the
-# time the entry is applied it is on, and the members refuse their own leader. The leader tries again
-# after its request timeout, 11 s here.
+# time the entry is applied it is on, and the members refuse their own leader. The leader tries
+# again after its request timeout, 11 s here.
 # Why it matters: a lock whose holder is gone stays taken that long. A checker that replays the log
 # finds a revocation that had no effect.
 # shellcheck source=findings/lib.sh

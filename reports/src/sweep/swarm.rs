@@ -35,7 +35,7 @@ pub struct SeedResult {
     pub requests: Vec<Label>,
     /// It ran twice, and the traces were compared.
     pub repeated: bool,
-    /// The scenario that was drawn; empty after `forget_script`.
+    /// The scenario that was drawn; empty after `forget_details`.
     pub script: String,
 }
 
@@ -45,10 +45,15 @@ impl SeedResult {
         (self.outline.seed, self.outline.branch)
     }
 
-    /// Frees the scenario of a run that passed, which is most of its memory.
-    pub fn forget_script(&mut self) {
-        if !self.outline.has_failed() {
-            self.script = String::new();
+    /// Frees what no report shows of a run that passed, which is most of its memory: the scenario,
+    /// and of a branch also what it has from its seed.
+    pub fn forget_details(&mut self) {
+        if self.outline.has_failed() {
+            return;
+        }
+        self.script = String::new();
+        if self.outline.branch > 0 {
+            (self.features, self.outline.remarks) = Default::default();
         }
     }
 }

@@ -1,5 +1,5 @@
 //! The archive of nightly runs, in an embedded database: each night's statistics, each run's
-//! features and outcome, each seed's scenario, and a plan for each failure signature.
+//! features and outcome, and a plan for each failure signature.
 
 use std::path::Path;
 
@@ -54,7 +54,17 @@ impl Archive {
     /// Stores the result of a seed, or of a branch, whose key follows its seed's.
     pub fn keep_seed(&self, swept: &SeedResult) -> Result<(), Usage> {
         let (seed, branch) = swept.key();
-        self.put(&self.seeds, &[seed.to_be_bytes(), branch.to_be_bytes()].concat(), swept)
+        // Request outcomes would be half of the archive, and only the night's report needs them.
+        let kept = SeedResult { requests: Vec::new(), ..swept.clone() };
+        self.put(&self.seeds, &[seed.to_be_bytes(), branch.to_be_bytes()].concat(), &kept)
+    }
+
+    /// Removes the results of earlier seeds and their branches, so that later ones reuse the space.
+    pub fn forget_seeds_before(&self, first: u64) -> Result<(), Usage> {
+        // The last one stays, or a night without a finished seed would reset `next_seed`.
+        let end = first.min(self.next_seed()? - 1).to_be_bytes();
+        let remove = |key: sled::Result<_>| self.seeds.remove::<sled::IVec>(key?).map(drop);
+        self.seeds.range(..end).keys().try_for_each(remove).map_err(|error| self.fail(&error))
     }
 
     /// Stores a night, and flushes it and its seeds to disk.
@@ -100,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_is_stored_beside_its_seed_and_takes_no_seed_of_its_own() {
+    fn a_branch_is_stored_and_forgotten_with_its_seed_and_takes_no_seed_of_its_own() {
         let place = std::env::temp_dir().join(format!("detsim-archive-{}", std::process::id()));
         let archive = Archive::open(&place).unwrap();
         for (seed, branch) in [(6, 0), (7, 0), (7, 300), (6, 301)] {
@@ -110,6 +120,10 @@ mod tests {
             archive.keep_seed(&run).unwrap();
         }
         assert_eq!((archive.seeds.len(), archive.next_seed().unwrap()), (4, 8));
+        for first in [7, 8] {
+            archive.forget_seeds_before(first).unwrap();
+            assert_eq!((archive.seeds.len(), archive.next_seed().unwrap()), (2, 8));
+        }
         drop(archive);
         std::fs::remove_dir_all(place).unwrap();
     }

@@ -1,5 +1,6 @@
 //! `detsim nightly`: sweeps fresh seeds and compares the results with all earlier nights.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,7 +17,6 @@ use super::library::{Library, Loaded, read, shown};
 use super::sweep::{self, Sweep};
 use super::{HARNESS, Usage, binary, output, planted, time};
 use detsim::run::{HAS_PLANTED_DEFECTS, planned_seed};
-use detsim::swarm;
 
 /// A planted defect that a working harness finds at once.
 const DEFECT: &str = "planted/read-local";
@@ -30,6 +30,10 @@ pub struct Nightly {
     /// The archive folder, created if missing. Keep it between nightly runs.
     #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
     archive: PathBuf,
+    /// Keep the single runs of only this many nights; a core-hour adds some 50 MB to the archive.
+    /// Each night's figures and failures always stay. Default: all.
+    #[arg(long, value_name = "NIGHTS")]
+    keep_runs: Option<NonZeroUsize>,
     /// The share of the CPU time for branches, as in `detsim sweep`.
     #[arg(long, value_name = "SHARE", value_parser = sweep::branch_share, default_value = "0%")]
     branches: u32,
@@ -61,12 +65,7 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let (mut recorder, interrupt) = sweep::execute(&sweep)?;
     known(&archive, &nights, &mut recorder.folder, &mut night)?;
     for swept in &recorder.runs {
-        let mut kept = swept.clone();
-        if kept.outline.branch == 0 {
-            // The sweep has freed it, and a later build may draw another from the same seed.
-            kept.script = swarm::draw(kept.outline.seed, swarm::FAULTS).script.to_string();
-        }
-        archive.keep_seed(&kept)?;
+        archive.keep_seed(swept)?;
         night.cpu_ns += swept.outline.cpu_ns;
         night.seeds += u64::from(swept.outline.branch == 0);
     }
@@ -76,6 +75,9 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     add_failures(&archive, &recorder, &mut night)?;
     archive.keep_night(&night)?;
     nights.push(night);
+    if let Some(oldest) = command.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1)) {
+        archive.forget_seeds_before(oldest.first_seed)?;
+    }
 
     let printed = nights::markdown(&nights);
     let kept = recorder

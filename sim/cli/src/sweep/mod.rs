@@ -179,7 +179,7 @@ pub fn execute(command: &Sweep) -> Result<(SweepRecorder, Interrupt), Usage> {
         true => {
             let folder = Folder::resume(command.report.out.as_deref(), "sweep")?;
             let (state, mut runs) = State::resume(folder.path(), &head)?;
-            runs.iter_mut().for_each(SeedResult::forget_script);
+            runs.iter_mut().for_each(SeedResult::forget_details);
             (folder, (state, runs))
         }
         false => {
@@ -374,7 +374,7 @@ impl SweepRecorder {
         if let (true, Some(record)) = (command.report.json, record) {
             println!("{}", json_line(record, &swept.outline.command));
         }
-        swept.forget_script();
+        swept.forget_details();
         self.runs.push(swept);
     }
 

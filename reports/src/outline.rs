@@ -7,9 +7,6 @@ use crate::command;
 use crate::names::Names;
 use crate::record::{ProcessExit, RunRecord, Verdict};
 
-/// How many words of an exit message a signature has.
-const WORDS_MAX: usize = 16;
-
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outline {
@@ -126,7 +123,7 @@ fn shape(message: &str) -> String {
         true => word.rsplit('/').next(),
         false => (!word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word),
     });
-    plain.take(WORDS_MAX).collect::<Vec<_>>().join(" ")
+    plain.collect::<Vec<_>>().join(" ")
 }
 
 /// A run as one line of JSON.
@@ -227,5 +224,7 @@ mod tests {
         );
         assert_eq!(crash("at src/raft_log.rs:292:13: 7 > 5"), "process/panic (at raft_log.rs)");
         assert_eq!(crash("101"), "process/panic");
+        let ending = |end: &str| crash(&format!("member 1 {}{end}", "has been ".repeat(20)));
+        assert_ne!(ending("bootstrapped"), ending("removed"));
     }
 }

@@ -63,6 +63,11 @@ fn seeds(runs: &[SeedResult]) -> impl Iterator<Item = &SeedResult> {
     runs.iter().filter(|run| run.outline.branch == 0)
 }
 
+/// How many runs are branches.
+fn branches(runs: &[SeedResult]) -> u64 {
+    (runs.len() - seeds(runs).count()) as u64
+}
+
 /// A condition that a sweep should reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CoverageGoal<'a> {
@@ -128,7 +133,7 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     if let Some(rate) = per_core_hour(runs) {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
-    if let many @ 1.. = runs.len() - seeds(runs).count() {
+    if let many @ 1.. = branches(runs) {
         let _ = writeln!(text, "{many} of {} runs were branches", runs.len());
     }
     let repeated = runs.iter().filter(|run| run.repeated).count();
@@ -164,7 +169,7 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let never = reached.iter().filter(|(_, many)| *many == 0).map(|(aim, _)| aim.name);
     let line = serde_json::json!({
         "seeds": seeds(runs).count(),
-        "branches": runs.len() - seeds(runs).count(),
+        "branches": branches(runs),
         "seeds_per_core_hour": per_core_hour(runs),
         "learned_until_seed_number": last_new_coverage(runs),
         "repeated": runs.iter().filter(|run| run.repeated).count(),
@@ -181,9 +186,9 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
 pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last: &str) -> String {
     let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
     let mut more = Vec::new();
-    if let branches @ 1.. = (runs.len() - seeds(runs).count()) as u64 {
-        let seeds = runs.len() as u64 - branches;
-        more.extend([("seeds", grouped(seeds)), ("branches", grouped(branches))]);
+    if let many @ 1.. = branches(runs) {
+        more.push(("seeds", grouped(seeds(runs).count() as u64)));
+        more.push(("branches", grouped(many)));
     }
     more.extend(per_core_hour(runs).map(|rate| ("seeds per core-hour", grouped(rate))));
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;

@@ -12,8 +12,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 name=$1
 module=$2
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-peers/3.6
-# The name includes the source's checksum, so that a stale binary is never used.
-binary=$cache/$name-$(cksum <"$here/$name/main.go" | cut -d' ' -f1)
+# The name includes a checksum of module and source, so that a stale binary is never used.
+binary=$cache/$name-$(cat - "$here/$name/main.go" <<<"$module" | cksum | cut -d' ' -f1)
 
 if [ -x "$binary" ]; then
     echo "$binary"

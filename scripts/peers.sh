@@ -9,9 +9,10 @@
 # missing binaries are not built.
 #
 # Searches $DETCD_PEERS_DIR, then the cache ($XDG_CACHE_HOME/detcd-peers), both laid out as
-# MINOR/etcd. Missing binaries are built from etcd's published Go modules at a pinned patch version,
-# in a temporary module, with the local Go configuration. 3.4 was not published as a usable module,
-# so it is unpacked from Debian's package, if Debian ships that version.
+# MINOR/etcd. A minor version stands for its pinned patch, and a binary of another patch counts as
+# missing. Missing binaries are built from etcd's published Go modules, in a temporary module, with
+# the local Go configuration. 3.4 was not published as a usable module, so it is unpacked from
+# Debian's package, if Debian ships that version.
 #
 # Exit codes: 0 all requested binaries were printed; 2 usage; 3 a binary is unavailable, with the
 # reason on standard error. The binaries that were found are still printed.
@@ -39,18 +40,19 @@ module() {
 }
 
 # patch_of MINOR: the patch version to build. It is pinned because a new etcd release would change
-# what an old commit is compared with, and a release's modules are not all published at once.
+# what an old commit is compared with, and a release's modules are not all published at once. detcd
+# reports these versions as its own (server/src/version.rs).
 patch_of() {
     case $1 in
-        3.5) echo 3.5.36 ;;
-        3.6) echo 3.6.17 ;;
-        3.7) echo 3.7.4 ;;
+        3.5) echo 3.5.37 ;;
+        3.6) echo 3.6.18 ;;
+        3.7) echo 3.7.5 ;;
         *) echo "$1" ;;
     esac
 }
 
-# is_minor BINARY_PATH MINOR: whether the binary runs and reports that minor or patch version.
-is_minor() {
+# is_version BINARY_PATH VERSION: whether the binary runs and reports that minor or patch version.
+is_version() {
     local said
     case $1 in
         */etcd) said=$("$1" --version 2>/dev/null) ;;
@@ -66,11 +68,11 @@ found() {
         [ -n "$dir" ] || continue
         path=$dir/$2/$1
         [ -x "$path" ] || continue
-        if is_minor "$path" "$2"; then
+        if is_version "$path" "$(patch_of "$2")"; then
             echo "$path"
             return 0
         fi
-        say "$path is not $1 $2, passing it over"
+        say "$path is not $1 $(patch_of "$2"), passing it over"
     done
     return 1
 }

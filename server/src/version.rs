@@ -130,12 +130,12 @@ impl CompatVersion {
     /// The version that a process uses without `--compat-version`.
     pub const NEWEST: CompatVersion = CompatVersion::V3_7;
 
-    /// The reported server version, `X.Y.Z`.
+    /// The reported server version, `X.Y.Z`: the release that `scripts/peers.sh` compares with.
     pub const fn server_version(self) -> &'static str {
         match self {
-            CompatVersion::V3_5 => "3.5.30",
-            CompatVersion::V3_6 => "3.6.14",
-            CompatVersion::V3_7 => "3.7.1",
+            CompatVersion::V3_5 => "3.5.37",
+            CompatVersion::V3_6 => "3.6.18",
+            CompatVersion::V3_7 => "3.7.5",
         }
     }
 

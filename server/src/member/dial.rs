@@ -243,7 +243,7 @@ mod tests {
         let line = refusal_line(local(), &header, DialRefusal::IncompatibleVersion).unwrap();
         assert_eq!(
             line.fields.last().unwrap().1,
-            "remote version is too low: remote[b]=2.3.0, local=3.6.14"
+            "remote version is too low: remote[b]=2.3.0, local=3.6.18"
         );
     }
 }

@@ -10,6 +10,7 @@ mod html;
 pub mod junit;
 pub mod names;
 pub mod nights;
+pub mod obligations;
 pub mod outline;
 pub mod page;
 mod plot;

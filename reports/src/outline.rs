@@ -1,11 +1,13 @@
 //! The digest kept for each of many runs: verdict and statistics, without the history. Also renders
 //! a run as one line of JSON.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::command;
 use crate::names::Names;
-use crate::record::{ProcessExit, RunRecord, Verdict};
+use crate::record::{Obligations, ProcessExit, RunRecord, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,6 +141,8 @@ struct Line<'a> {
     cpu_s: f64,
     operations: u64,
     checked: &'a [String],
+    /// By `checker/rule`.
+    obligations: BTreeMap<String, &'a Obligations>,
     not_checked: &'a [String],
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
@@ -162,6 +166,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         cpu_s: run.cpu_ns as f64 / 1e9,
         operations: run.operations,
         checked: &run.checked,
+        obligations: run.obligations(),
         not_checked: &run.not_checked,
         remarks: &run.remarks,
         command: (run.verdict > Verdict::Passed).then_some(command),
@@ -215,6 +220,7 @@ mod tests {
                 reason,
                 panicked: true,
                 expected: false,
+                causes: Vec::new(),
             });
             Outline::of(&run).signature
         };

@@ -93,10 +93,10 @@ pub fn witness(seed: u64, operations: u64) -> Figure {
         operation.outcome = Some(Outcome::Unknown("nobody knows".to_owned()));
         operation.completed = Time::NEVER;
     }
-    let Recorded { mut history, internals, mut figure } = measured.stop();
+    let Recorded { history, internals, mut figure } = measured.stop();
     figure.cpu = Duration::ZERO;
     let selection = Selection::of(&[Checker::Linearizability, Checker::Log]);
-    figure.checked(&mut history, &internals, &selection);
+    figure.checked(&history, &internals, &selection);
     figure
 }
 
@@ -225,8 +225,8 @@ impl Measured {
 
     /// Ends the run and checks it in full.
     fn finish(mut self) -> Figure {
-        let Recorded { mut history, internals, mut figure } = self.stop();
-        figure.checked(&mut history, &internals, &Selection::all());
+        let Recorded { history, internals, mut figure } = self.stop();
+        figure.checked(&history, &internals, &Selection::all());
         figure
     }
 
@@ -260,7 +260,7 @@ struct Recorded {
 
 impl Figure {
     /// Times the checkers and asserts that they find nothing.
-    fn checked(&mut self, history: &mut History, internals: &Internals, selection: &Selection) {
+    fn checked(&mut self, history: &History, internals: &Internals, selection: &Selection) {
         let before = thread_cpu_time();
         let reports = check::all(history, Some(internals), selection);
         self.checking = thread_cpu_time().saturating_sub(before);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use crate::html::{escape, grouped, seconds, unescape};
+use crate::obligations;
 use crate::record::{Call, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
 use crate::story::{Band, Event, State, Story, rules};
 use crate::words;
@@ -311,7 +312,8 @@ pub fn checks(run: &RunRecord) -> String {
         text.push_str("</div>\n");
     }
     text.push_str("</section>\n");
-    text
+    let rules = run.obligations();
+    text + &obligations::section(rules.iter().map(|(rule, it)| (rule.as_str(), *it)))
 }
 
 /// The markup around the plan, which `plan_of` searches for.

@@ -22,6 +22,12 @@ impl Time {
         Time(self.0.saturating_add(by.as_nanos() as u64))
     }
 
+    /// The time `by` earlier, or the beginning of the run.
+    #[must_use]
+    pub const fn before(self, by: std::time::Duration) -> Time {
+        Time(self.0.saturating_sub(by.as_nanos() as u64))
+    }
+
     /// How long ago `earlier` was; zero if it is not in the past.
     pub const fn since(self, earlier: Time) -> std::time::Duration {
         std::time::Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -89,8 +95,29 @@ pub struct ProcessExit {
     pub reason: String,
     /// The process panicked, which is a bug whatever the scenario expects.
     pub panicked: bool,
-    /// The scenario expects it, or a disk fault that a member must not survive was injected.
+    /// The scenario expects it, or it is a known bug of the server.
     pub expected: bool,
+    /// What had happened to the member that may make a correct process exit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub causes: Vec<ExitCause>,
+}
+
+/// Something that makes a correct process exit. It excuses only an exit that matches it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ExitCause {
+    /// An injected `EIO` has occurred in this process.
+    IoError,
+    /// The disk was full while this process ran.
+    NoSpace,
+    /// The disk was read-only while this process ran.
+    ReadOnly,
+    /// The process started from damaged files, and has not served.
+    Damage,
+    /// The member's removal was requested, and it has logged that it learned of it.
+    Removal,
+    /// The member joins a cluster during faults, or after its removal.
+    Joining,
 }
 
 /// The cluster configuration that replies and time bounds depend on. The defaults are etcd's flag
@@ -111,6 +138,12 @@ pub struct Settings {
     pub recovery_within_ms: u64,
     /// `--quota-backend-bytes`: a database of this size takes no writes.
     pub quota_bytes: u64,
+    /// The smallest `--max-request-bytes` of any member.
+    pub max_request_bytes: u64,
+    /// The smallest `--compaction-batch-limit` of any member.
+    pub compaction_batch_limit: u64,
+    /// The longest `--compaction-sleep-interval` of any member.
+    pub compaction_sleep_ms: u64,
 }
 
 impl Default for Settings {
@@ -122,6 +155,9 @@ impl Default for Settings {
             lease_ttl_min_s: 2,
             recovery_within_ms: 10_000,
             quota_bytes: 2 << 30,
+            max_request_bytes: 1536 << 10,
+            compaction_batch_limit: 1_000,
+            compaction_sleep_ms: 10,
         }
     }
 }

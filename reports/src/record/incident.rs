@@ -194,10 +194,14 @@ pub enum FaultKind {
     Stop,
     /// A disk hangs.
     Hang,
-    /// A disk is slow, fails, lies, or has no space.
+    /// A disk is slow, full or read-only.
     Disk,
-    /// Data on a disk is corrupted.
+    /// A disk's next operation fails, or it loses writes at the next power loss.
+    DiskError,
+    /// Data on a disk is lost, or corrupted where a checksum or its structure shows it.
     Damage,
+    /// A value in a database is corrupted, which nothing in the file shows.
+    BitRot,
     /// Clocks are wrong.
     Clock,
     /// Not a fault: an operation was requested.

@@ -1,8 +1,10 @@
 //! One run: its scenario, world, seed and results.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Certainty, CheckReport, Finding, History, Internals, Severity};
+use super::{Certainty, CheckReport, Finding, History, Internals, Obligations, Severity};
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
 /// Member failures outrank harness failures, and safety violations outrank everything.
@@ -128,6 +130,14 @@ impl RunRecord {
     /// Reads what `to_json` wrote. The error names line and column.
     pub fn from_json(text: &str) -> serde_json::Result<RunRecord> {
         serde_json::from_str(text)
+    }
+
+    /// The obligations of all checkers, by `checker/rule`.
+    pub fn obligations(&self) -> BTreeMap<String, &Obligations> {
+        let rules = self.checks.iter().flat_map(|check| {
+            check.obligations.iter().map(|(rule, it)| (format!("{}/{rule}", check.checker), it))
+        });
+        rules.collect()
     }
 
     /// An empty record with a passing verdict.

@@ -102,7 +102,11 @@ const fn name(kind: FaultKind) -> &'static str {
         FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => "network",
         FaultKind::Pause => "pause",
         FaultKind::Processor | FaultKind::KillToCome => "process",
-        FaultKind::Hang | FaultKind::Disk | FaultKind::Damage => "disk",
+        FaultKind::Hang
+        | FaultKind::Disk
+        | FaultKind::DiskError
+        | FaultKind::Damage
+        | FaultKind::BitRot => "disk",
         FaultKind::Clock => "clock",
         FaultKind::Stop | FaultKind::Operation => "moment",
     }

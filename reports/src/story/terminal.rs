@@ -45,8 +45,11 @@ pub fn render(run: &RunRecord) -> String {
     let _ = write!(text, "\nwhat happened\n{}", story.text());
     let _ = writeln!(text, " {:>9} s  the end", seconds(run.history.ended.0, 3));
     text.push('\n');
+    let exempted = run.obligations().into_iter().filter(|(_, it)| !it.exempted.is_empty());
+    let exempted: Vec<String> = exempted.map(|(rule, it)| format!("{rule}: {it}")).collect();
     for (word, lines) in [
         ("checked", &run.checked),
+        ("obligations", &exempted),
         ("not checked", &run.not_checked),
         ("passed, but", &run.remarks),
     ] {

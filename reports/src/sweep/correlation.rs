@@ -156,6 +156,7 @@ mod tests {
             features: super::super::swarm::labels(&features(seed)),
             goals: Vec::new(),
             requests: Vec::new(),
+            obligations: Default::default(),
             repeated: false,
             script: String::new(),
         };

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::requests::{RequestCoverage, Table};
 use super::{body, correlation, counts};
 use crate::html::{document, escape, grouped};
+use crate::obligations::{Counts, Totals};
 use crate::outline::Outline;
 use crate::record::Verdict;
 
@@ -33,6 +34,9 @@ pub struct SeedResult {
     /// How its requests ended, `put lease: is refused`.
     #[serde(default)]
     pub requests: Vec<Label>,
+    /// How many obligations each rule checked and exempted.
+    #[serde(default)]
+    pub obligations: Counts,
     /// It ran twice, and the traces were compared.
     pub repeated: bool,
     /// The scenario that was drawn; empty after `forget_details`.
@@ -84,6 +88,13 @@ pub struct CoverageGoals<'a> {
     pub goals: Vec<CoverageGoal<'a>>,
     /// Requests, and how each can end.
     pub asked: Table<'a>,
+    /// All rules, as `checker/rule`.
+    pub rules: Vec<String>,
+}
+
+/// The obligations of all seeds.
+fn obligations(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> Totals {
+    Totals::of(&coverage.rules, seeds(runs).map(|run| &run.obligations))
 }
 
 /// The runs' request coverage.
@@ -147,6 +158,7 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         let _ = writeln!(text, "  never: {} ({})", aim.name, aim.meaning);
     }
     text.push_str(&asked(runs).summary(&coverage.asked));
+    text.push_str(&obligations(runs, coverage).summary());
     let (learned, seeds) = (last_new_coverage(runs), seeds(runs).count());
     if learned < seeds {
         let _ = writeln!(text, "nothing new in the last {} of {seeds} seeds", seeds - learned);
@@ -167,6 +179,7 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let asked = asked(runs);
     let goals: BTreeMap<&str, u64> = reached.iter().map(|(aim, many)| (aim.name, *many)).collect();
     let never = reached.iter().filter(|(_, many)| *many == 0).map(|(aim, _)| aim.name);
+    let obligations = obligations(runs, coverage);
     let line = serde_json::json!({
         "seeds": seeds(runs).count(),
         "branches": branches(runs),
@@ -178,6 +191,8 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),
         "requests": asked.counts(),
+        "obligations": obligations.by_rule(),
+        "rules_that_checked_nothing": obligations.idle(),
     });
     line.to_string()
 }
@@ -200,6 +215,7 @@ pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last
     features(&mut own, runs);
     own.push_str("</div>\n");
     own.push_str(&asked(runs).section(&coverage.asked));
+    own.push_str(&obligations(runs, coverage).section());
     document(title, super::STYLE, &body(title, &outlines, &more, (&own, last)))
 }
 
@@ -288,6 +304,7 @@ mod tests {
                 CoverageGoal { name: "torn-tail", meaning: "a tail was torn <off>" },
             ],
             asked: Table { requests: vec!["get", "put"], endings: vec!["succeeds", "is lost"] },
+            rules: Vec::new(),
         }
     }
 
@@ -297,6 +314,7 @@ mod tests {
             features: labels(&["nemesis kill"]),
             goals: labels(goals),
             requests: if seed < 3 { labels(&["put: is lost"]) } else { Vec::new() },
+            obligations: Counts::default(),
             repeated: seed == 1,
             script: String::new(),
         };

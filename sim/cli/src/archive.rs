@@ -54,8 +54,9 @@ impl Archive {
     /// Stores the result of a seed, or of a branch, whose key follows its seed's.
     pub fn keep_seed(&self, swept: &SeedResult) -> Result<(), Usage> {
         let (seed, branch) = swept.key();
-        // Request outcomes would be half of the archive, and only the night's report needs them.
-        let kept = SeedResult { requests: Vec::new(), ..swept.clone() };
+        // These would be most of the archive, and only the night's report needs them.
+        let (requests, obligations) = Default::default();
+        let kept = SeedResult { requests, obligations, ..swept.clone() };
         self.put(&self.seeds, &[seed.to_be_bytes(), branch.to_be_bytes()].concat(), &kept)
     }
 
@@ -115,8 +116,9 @@ mod tests {
         let archive = Archive::open(&place).unwrap();
         for (seed, branch) in [(6, 0), (7, 0), (7, 300), (6, 301)] {
             let outline = Outline { branch, ..Outline::of(&RunRecord::of("swarm", seed)) };
-            let (features, goals, requests, repeated, script) = Default::default();
-            let run = SeedResult { outline, features, goals, requests, repeated, script };
+            let (features, goals, requests, obligations, repeated, script) = Default::default();
+            let run =
+                SeedResult { outline, features, goals, requests, obligations, repeated, script };
             archive.keep_seed(&run).unwrap();
         }
         assert_eq!((archive.seeds.len(), archive.next_seed().unwrap()), (4, 8));

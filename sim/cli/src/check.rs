@@ -121,8 +121,8 @@ fn print_checks(record: &RunRecord) {
 fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
     let Part { of, evidence } = part;
     let (history, internals, checks) = match evidence {
-        Evidence::Recorded { mut history, internals, checkers } => {
-            let checks = check::all(&mut history, internals.as_deref(), &Selection::of(checkers));
+        Evidence::Recorded { history, internals, checkers } => {
+            let checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
             (*history, internals, checks)
         }
         Evidence::Values(history) => {

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::folder::write;
 use super::library::{Library, read, shown};
 use super::{USAGE, Usage};
+use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::statements::STATEMENTS;
 use detsim::language::value::{Entry, Kind, Parameter};
@@ -30,8 +31,10 @@ pub enum ListTopic {
     Options,
     /// Member flags, with examples.
     Flags,
-    /// The available checkers.
+    /// The available checkers, with their rules.
     Checkers,
+    /// The reasons for which checkers waive an obligation.
+    Exemptions,
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
@@ -51,10 +54,26 @@ pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
             list_examples(rows, is_json);
         }
         ListTopic::Checkers => {
-            for name in VOCABULARY.checkers {
+            for checker in Checker::ALL {
+                let (name, rules) = (checker.name(), checker.rules().collect::<Vec<_>>());
                 match is_json {
-                    true => println!("{}", json!({"name": name})),
-                    false => println!("{name}"),
+                    true => println!("{}", json!({"name": name, "rules": rules})),
+                    false => println!("{name:16} {}", rules.join(", ")),
+                }
+            }
+        }
+        ListTopic::Exemptions => {
+            for exemption in Exemption::ALL {
+                let Definition { name, rules, cause, scope, end } = exemption.definition();
+                let line = json!({
+                    "name": name, "rules": rules, "cause": cause, "scope": scope, "end": end,
+                });
+                let rules = rules.join(", ");
+                match is_json {
+                    true => println!("{line}"),
+                    false => println!(
+                        "{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {rules}"
+                    ),
                 }
             }
         }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use detsim_reports::record::Incident;
 
 use super::active_faults::ActiveFault;
-use super::member::{ExpectedExit, expand, launch};
+use super::member::{Role, expand, launch};
 use super::runner::{Runner, Stop};
-use crate::fault::{End, LinkQuality, NetworkFault};
+use crate::fault::{DiskFault, End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Direction, Sides, StartAction, Target, Targets};
-use crate::language::value::Settings;
+use crate::language::value::{Settings, duration};
 use crate::world::effect_counts::Subject;
 use crate::world::{Launch, WorldError};
 
@@ -342,7 +342,16 @@ impl Runner<'_> {
         if launch.wipe || self.members[place].is_blank {
             self.begin_in_era(place, &launch);
         }
+        // A process that has failed leaves the errors that are still to come to the next one.
+        let mut disk_errors = self.world.pending_disk_errors(place);
+        let lasting =
+            [(ActiveFault::Full, DiskFault::Full), (ActiveFault::ReadOnly, DiskFault::ReadOnly)];
+        let lasting =
+            lasting.into_iter().filter(|(fault, _)| self.active_faults.has(place, *fault));
+        disk_errors.extend(lasting.map(|(_, error)| error));
+        self.members[place].disk_errors = disk_errors;
         self.world.start(place, &launch)?;
+        self.note_flags(place, &launch);
         let was_started = self.was_started(place);
         let before = self.members[place].launch.as_ref();
         if before.is_some_and(|before| before.flag("data-dir") != launch.flag("data-dir")) {
@@ -354,25 +363,18 @@ impl Runner<'_> {
         self.active_faults.started(place);
         let now = self.world.now();
         if launch.wipe {
-            self.end_member_fault(ActiveFault::Damage, place);
+            self.active_faults.end(Subject::Member(place), ActiveFault::is_damage);
         }
         let member = &mut self.members[place];
         if launch.wipe {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
             member.is_intact = member.has_new_identity || !was_started;
             member.loses_synced_on_power_loss = false;
-            member.expected_exit = ExpectedExit::None;
+            member.damage = None;
         }
         member.is_leaving &= !member.has_new_identity;
         member.is_joining |= member.has_new_identity;
         member.has_new_identity = false;
-        if matches!(member.expected_exit, ExpectedExit::DiskFailed | ExpectedExit::DiskWasFull) {
-            member.expected_exit = ExpectedExit::None;
-        }
-        // An error that fired stopped the old process; one still pending will stop the new one.
-        if self.active_faults.has_any(place, ActiveFault::fails_process) {
-            member.expected_exit = ExpectedExit::DiskFailed;
-        }
         member.is_up = true;
         member.is_blank = false;
         member.started = now;
@@ -382,6 +384,28 @@ impl Runner<'_> {
         member.exit = None;
         member.launch = Some(launch);
         Ok(())
+    }
+
+    /// Records what a starting member's flags mean for the checkers' bounds and for other members.
+    fn note_flags(&mut self, place: usize, launch: &Launch) {
+        let number = |flag: &str| launch.flag(flag)?.parse().ok().filter(|number| *number > 0);
+        let settings = &mut self.history.settings;
+        for (flag, least) in [
+            ("max-request-bytes", &mut settings.max_request_bytes),
+            ("compaction-batch-limit", &mut settings.compaction_batch_limit),
+        ] {
+            *least = number(flag).map_or(*least, |number: u64| number.min(*least));
+        }
+        let sleep = launch.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
+        settings.compaction_sleep_ms = settings.compaction_sleep_ms.max(sleep.as_millis() as u64);
+        if launch.flag("force-new-cluster") == Some("true") {
+            let era = self.members[place].era;
+            for (other, member) in self.members.iter_mut().enumerate() {
+                if other != place && member.era == era && member.is_in_configuration() {
+                    (member.role, member.is_leaving) = (Role::Removed, true);
+                }
+            }
+        }
     }
 
     /// Records a start that is not an action of its own.

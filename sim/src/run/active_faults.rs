@@ -48,6 +48,8 @@ pub enum ActiveFault {
     NamesLie,
     /// Data is lost or corrupted.
     Damage,
+    /// A value is corrupted, which no checksum shows.
+    BitRot,
     /// A wall clock is off by this many milliseconds.
     Jump(i64),
     /// Both clocks drift by this many parts per million; -1,000,000 freezes them.
@@ -79,13 +81,14 @@ impl ActiveFault {
             ActiveFault::Trap => FaultKind::KillToCome,
             ActiveFault::Stop => FaultKind::Stop,
             ActiveFault::Hang => FaultKind::Hang,
-            ActiveFault::OperationTime
-            | ActiveFault::Full
-            | ActiveFault::ReadOnly
-            | ActiveFault::Error(_)
+            ActiveFault::OperationTime | ActiveFault::Full | ActiveFault::ReadOnly => {
+                FaultKind::Disk
+            }
+            ActiveFault::Error(_)
             | ActiveFault::Unsafe
             | ActiveFault::SyncsLie
-            | ActiveFault::NamesLie => FaultKind::Disk,
+            | ActiveFault::NamesLie => FaultKind::DiskError,
+            ActiveFault::BitRot => FaultKind::BitRot,
             ActiveFault::Damage => FaultKind::Damage,
             ActiveFault::Jump(_) | ActiveFault::Rate(_) | ActiveFault::WallRate => FaultKind::Clock,
             ActiveFault::Operation => FaultKind::Operation,
@@ -115,7 +118,7 @@ impl ActiveFault {
             ActiveFault::Error(_) => &[FaultEffect::OperationFailed],
             ActiveFault::Unsafe => &[FaultEffect::WriteLost],
             ActiveFault::SyncsLie | ActiveFault::NamesLie => &[FaultEffect::SyncFaked],
-            ActiveFault::Damage => &[FaultEffect::Damage],
+            ActiveFault::Damage | ActiveFault::BitRot => &[FaultEffect::Damage],
             ActiveFault::Rate(_) | ActiveFault::WallRate => &[FaultEffect::WallClockError],
             ActiveFault::Jump(_)
             | ActiveFault::Trap
@@ -146,19 +149,14 @@ impl ActiveFault {
         matches!(self, ActiveFault::SyncsLie | ActiveFault::NamesLie)
     }
 
-    /// A disk takes no writes.
-    pub const fn refuses_writes(self) -> bool {
-        matches!(self, ActiveFault::Full | ActiveFault::ReadOnly)
-    }
-
     /// A disk's next write or sync fails.
     pub const fn fails_next_write(self) -> bool {
         matches!(self, ActiveFault::Error(ErrorOf::Write | ErrorOf::Sync))
     }
 
-    /// A process that starts on the disk may exit with an I/O error.
-    pub const fn fails_process(self) -> bool {
-        self.refuses_writes() || matches!(self, ActiveFault::Error(_))
+    /// Data is lost or corrupted until the disk is wiped or restored.
+    pub const fn is_damage(self) -> bool {
+        matches!(self, ActiveFault::Damage | ActiveFault::BitRot)
     }
 
     /// Clocks drift or stand still.
@@ -228,12 +226,7 @@ impl ActiveFaults {
 
     /// The directed links that are cut or degraded.
     pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
-        self.links(ActiveFault::impairs_link)
-    }
-
-    /// The directed links that have a matching fault.
-    pub fn links(&self, is_it: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
-        self.subjects(is_it).filter_map(|subject| match subject {
+        self.subjects(ActiveFault::impairs_link).filter_map(|subject| match subject {
             Subject::Link(from, to) => Some((from, to)),
             Subject::Member(_) => None,
         })
@@ -249,7 +242,10 @@ impl ActiveFaults {
     pub fn begin(&mut self, what: ActiveFault, subject: Subject, before: EffectCounts) {
         self.end(subject, |other| match other {
             // These accumulate instead of replacing each other.
-            ActiveFault::Cut(_) | ActiveFault::Jump(_) | ActiveFault::Damage => false,
+            ActiveFault::Cut(_)
+            | ActiveFault::Jump(_)
+            | ActiveFault::Damage
+            | ActiveFault::BitRot => false,
             other => other == what,
         });
         let is_it = |it: &&mut Lasting| it.is_new && it.what == what;
@@ -353,6 +349,7 @@ impl ActiveFaults {
             DiskFault::LostWrite | DiskFault::MisdirectedWrite => ActiveFault::Unsafe,
             DiskFault::SyncsLie => ActiveFault::SyncsLie,
             DiskFault::NamesLie => ActiveFault::NamesLie,
+            DiskFault::FileDamage(harm) if harm.is_silent() => ActiveFault::BitRot,
             DiskFault::Lose(_)
             | DiskFault::FileDamage(_)
             | DiskFault::TearLogTail

@@ -2,18 +2,15 @@
 //! if recovery was provably possible: a quorum of the configured voters is running, connected, and
 //! has intact disks.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_reports::record::{
     Blob, Body, Call, Outcome, Put, QuietPeriod, Range, Reply, Severity, Time,
 };
 
-use super::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
-use crate::check::is_no_space_error;
-use crate::fault::{End, MessageClass};
+use crate::check::{Health, is_no_space_error};
 use crate::language::value::show_duration;
 
 /// How long workloads continue past the recovery deadline.
@@ -161,13 +158,11 @@ impl Runner<'_> {
         }
         let is_voter = |place: &usize| self.members[*place].role == Role::Voter;
         let voters: Vec<usize> = cluster.iter().copied().filter(is_voter).collect();
-        let fine = |place: &usize| {
-            let member = &self.members[*place];
-            let drifts = self.active_faults.has_any(*place, ActiveFault::is_drift);
-            self.is_healthy(*place) && !drifts && member.is_intact
-        };
+        let (health, now) = (Health::of(&self.history, None, &[]), self.world.now());
+        let fine =
+            |place: &usize| health.is_unimpaired(*place, now) && self.members[*place].is_intact;
         let fine: Vec<usize> = voters.iter().copied().filter(fine).collect();
-        let talking = self.largest_talking(&fine);
+        let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
         if talking.len() > voters.len() / 2 {
             return Ok(talking);
         }
@@ -177,31 +172,6 @@ impl Runner<'_> {
             fine.len(),
             talking.len()
         ))
-    }
-
-    /// The largest fully connected subset, built greedily from each member.
-    fn largest_talking(&self, among: &[usize]) -> Vec<usize> {
-        let silences =
-            |it| matches!(it, ActiveFault::Cut(class) if class != MessageClass::Snapshots);
-        let silent: BTreeSet<(End, End)> = self.active_faults.links(silences).collect();
-        let hear = |one: usize, other: usize| {
-            !silent.contains(&(End::Member(one), End::Member(other)))
-                && !silent.contains(&(End::Member(other), End::Member(one)))
-        };
-        let mut largest = Vec::new();
-        for &first in among {
-            let mut set = vec![first];
-            for &next in among {
-                if next != first && set.iter().all(|member| hear(*member, next)) {
-                    set.push(next);
-                }
-            }
-            if set.len() > largest.len() {
-                largest = set;
-            }
-        }
-        largest.sort_unstable();
-        largest
     }
 
     /// Does one write, then a linearizable read through every healthy voter. Returns what failed,
@@ -285,4 +255,22 @@ impl Runner<'_> {
         }
         true
     }
+}
+
+/// The largest fully connected subset, built greedily from each member.
+fn largest_connected(among: &[usize], are_connected: impl Fn(usize, usize) -> bool) -> Vec<usize> {
+    let mut largest = Vec::new();
+    for &first in among {
+        let mut set = vec![first];
+        for &next in among {
+            if next != first && set.iter().all(|member| are_connected(*member, next)) {
+                set.push(next);
+            }
+        }
+        if set.len() > largest.len() {
+            largest = set;
+        }
+    }
+    largest.sort_unstable();
+    largest
 }

@@ -10,16 +10,13 @@ use std::time::Duration;
 use detsim_reports::record::{Severity, Time};
 
 use super::active_faults::ActiveFault;
-use super::member::{ExpectedExit, Role, launch};
+use super::member::{Damage, Role, launch};
 use super::runner::{Runner, Stop};
+use crate::check::bounds::JOIN_PER_PEER;
 use crate::fault::{ClockFault, CrashTrigger, DiskFault, NetworkFault, Trap};
 use crate::language::ast::Flag;
 use crate::world::WorldError;
 use crate::world::effect_counts::Subject;
-
-/// How long a joining member may wait for each unreachable peer: two seconds for the member list,
-/// seven for its version, and seven for the downgrade status.
-const JOINING: Duration = Duration::from_secs(16);
 
 impl Runner<'_> {
     /// Arms a trap, or disarms it with `None`.
@@ -106,13 +103,11 @@ impl Runner<'_> {
 
     pub(super) fn act_disk(&mut self, place: usize, fault: &DiskFault) -> Result<(), WorldError> {
         let before = self.world.effect_counts(Subject::Member(place));
+        let pending = self.world.pending_disk_errors(place);
         self.world.disk(place, fault)?;
         let member = &mut self.members[place];
         match fault {
-            DiskFault::SyncLatency(_)
-            | DiskFault::Bandwidth(_)
-            | DiskFault::Hang
-            | DiskFault::ReadError => {}
+            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
             DiskFault::SyncsLie
             | DiskFault::NamesLie
             | DiskFault::LostWrite
@@ -121,27 +116,31 @@ impl Runner<'_> {
             DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::TearLogTail => {
                 member.is_intact = false;
             }
-            DiskFault::Full | DiskFault::ReadOnly | DiskFault::WriteError => {
-                member.expected_exit = ExpectedExit::DiskFailed;
-            }
-            // Data whose sync failed may stay readable until a power loss discards it.
-            DiskFault::SyncError => {
-                member.expected_exit = ExpectedExit::DiskFailed;
-                member.loses_synced_on_power_loss = true;
+            DiskFault::Full
+            | DiskFault::ReadOnly
+            | DiskFault::ReadError
+            | DiskFault::WriteError
+            | DiskFault::SyncError => {
+                member.disk_errors.extend((!pending.contains(fault)).then(|| fault.clone()));
+                // Data whose sync failed may stay readable until a power loss discards it.
+                member.loses_synced_on_power_loss |= *fault == DiskFault::SyncError;
             }
             DiskFault::CorruptLogMiddle | DiskFault::Rot => {
                 member.is_intact = false;
-                member.expected_exit = ExpectedExit::LogDamaged;
+                member.damage = Some(Damage::Log);
                 member.damaged = self.world.now();
             }
             DiskFault::FileDamage(harm) => {
                 member.is_intact = false;
                 if !harm.is_silent() {
-                    member.expected_exit = ExpectedExit::FilesDamaged;
+                    member.damage = Some(Damage::Files);
                     member.damaged = self.world.now();
                 }
             }
-            DiskFault::Recover => member.disk_recovers(&self.active_faults, place),
+            DiskFault::Recover => {
+                member.forget_errors(&pending);
+                member.disk_recovers(&self.active_faults, place);
+            }
         }
         self.active_faults.disk(place, fault, before);
         Ok(())
@@ -164,7 +163,7 @@ impl Runner<'_> {
         moved.is_joining = was.is_joining;
         moved.is_leaving = was.is_leaving;
         moved.has_new_identity = was.has_new_identity;
-        moved.expected_exit = was.expected_exit;
+        moved.damage = was.damage;
         moved.damaged = was.damaged;
         moved.role = was.role;
         moved.identity = identity;
@@ -218,7 +217,7 @@ impl Runner<'_> {
         self.note_joined();
         let is_joining = self.members.iter().any(|member| member.is_up && member.is_joining);
         let gone = self.members.iter().filter(|it| it.role == Role::Voter && !it.is_up).count();
-        self.joining_takes = if is_joining { JOINING * gone as u32 } else { Duration::ZERO };
+        self.joining_takes = if is_joining { JOIN_PER_PEER * gone as u32 } else { Duration::ZERO };
         let within = self.options.recovery() + self.joining_takes;
         self.history.settings.recovery_within_ms = within.as_millis() as u64;
     }
@@ -230,9 +229,7 @@ impl Runner<'_> {
             return Ok(());
         }
         let is_new = member.has_new_identity;
-        let is_damaged =
-            matches!(member.expected_exit, ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged);
-        if !member.may_start(is_new) || is_damaged && !is_new {
+        if !member.may_start(is_new) || member.damage.is_some() && !is_new {
             self.members[place].is_downed = false;
             return Ok(());
         }
@@ -250,17 +247,13 @@ impl Runner<'_> {
     pub(super) fn find_accepted_damage(&mut self) {
         for place in 0..self.members.len() {
             let member = &self.members[place];
-            let is_damaged = matches!(
-                member.expected_exit,
-                ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged
-            );
-            if !self.is_awake(place) || !is_damaged {
+            if !self.is_awake(place) || member.damage.is_none() {
                 continue;
             }
             if member.started > member.damaged && self.world.status(place).ready {
-                if member.expected_exit == ExpectedExit::FilesDamaged {
+                if member.damage == Some(Damage::Files) {
                     let member = &mut self.members[place];
-                    (member.is_intact, member.expected_exit) = (true, ExpectedExit::None);
+                    (member.is_intact, member.damage) = (true, None);
                     let what = format!("{} serves after damage to its files", member.name);
                     self.end_member_fault(ActiveFault::Damage, place);
                     self.incident(vec![place], what);

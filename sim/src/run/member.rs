@@ -1,7 +1,7 @@
 //! The runner's state for a member: how it was started, which faults it suffered, and whether its
 //! disk still holds all synced data.
 
-use detsim_reports::record::Time;
+use detsim_reports::record::{ExitCause, Time};
 
 use super::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{DiskFault, Trap};
@@ -21,19 +21,13 @@ pub enum Role {
     Removed,
 }
 
-/// Why the member's next exit would not be a bug.
+/// Damage that a starting member can detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExpectedExit {
-    /// No exit is expected.
-    None,
-    /// Its disk failed: it must stop, and may be started again.
-    DiskFailed,
-    /// Its disk was full while this process ran, which may still make it exit.
-    DiskWasFull,
-    /// Its log was damaged: it must not start.
-    LogDamaged,
-    /// Its database or a snapshot was damaged: it must refuse to start or recover all its data.
-    FilesDamaged,
+pub enum Damage {
+    /// To its log: it must not start.
+    Log,
+    /// To its database or a snapshot: it must refuse to start or recover all its data.
+    Files,
 }
 
 /// A member.
@@ -74,8 +68,10 @@ pub struct Member {
     pub is_joining: bool,
     /// Its removal was requested.
     pub is_leaving: bool,
-    /// Why the member's next exit would not be a bug.
-    pub expected_exit: ExpectedExit,
+    /// The damage to its files, if any.
+    pub damage: Option<Damage>,
+    /// The errors that its disk has for its current process, including those still to come.
+    pub disk_errors: Vec<DiskFault>,
     /// The index in `History::exits` of its exit, if it exited on its own since its last start.
     pub exit: Option<usize>,
     /// Its role in the configuration.
@@ -109,7 +105,8 @@ impl Member {
             has_new_identity: false,
             is_joining: false,
             is_leaving: false,
-            expected_exit: ExpectedExit::None,
+            damage: None,
+            disk_errors: Vec::new(),
             exit: None,
             role,
             identity: None,
@@ -146,27 +143,39 @@ impl Member {
     /// Whether a scheduled fault may start the member: it is new, intact, or detectably damaged.
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity;
-        let keeps = self.is_intact
-            || matches!(self.expected_exit, ExpectedExit::LogDamaged | ExpectedExit::FilesDamaged);
+        let keeps = self.is_intact || self.damage.is_some();
         self.is_in_configuration() && (if wipe { is_new } else { !is_new && keeps })
     }
 
     /// Updates the member for a disk recovery, which cancels injected errors that have not fired.
     pub fn disk_recovers(&mut self, faults: &ActiveFaults, place: usize) {
-        let was_impaired = faults.has_any(place, ActiveFault::impairs_disk);
-        if was_impaired && self.is_up && self.expected_exit == ExpectedExit::DiskFailed {
-            let was_full = faults.has(place, ActiveFault::Full);
-            self.expected_exit =
-                if was_full { ExpectedExit::DiskWasFull } else { ExpectedExit::None };
-        }
         if faults.has_any(place, ActiveFault::fails_next_write) && self.is_up {
-            self.expected_exit = ExpectedExit::None;
             self.loses_synced_on_power_loss = false;
         }
         // Recovery makes the data of faked syncs durable.
         if faults.has_any(place, ActiveFault::is_lie) {
             self.loses_synced_on_power_loss = false;
         }
+    }
+
+    /// Forgets the disk errors that are still `pending`: they have not occurred.
+    pub fn forget_errors(&mut self, pending: &[DiskFault]) {
+        for error in pending {
+            if let Some(last) = self.disk_errors.iter().rposition(|it| it == error) {
+                self.disk_errors.remove(last);
+            }
+        }
+    }
+
+    /// What its disk has done that may make its current process exit.
+    pub fn disk_causes(&self) -> Vec<ExitCause> {
+        let errors = self.disk_errors.iter().map(|error| match error {
+            DiskFault::Full => ExitCause::NoSpace,
+            DiskFault::ReadOnly => ExitCause::ReadOnly,
+            _ => ExitCause::IoError,
+        });
+        let has_started_damaged = self.damage.is_some() && self.started >= self.damaged;
+        errors.chain(has_started_damaged.then_some(ExitCause::Damage)).collect()
     }
 
     /// The cluster to which it will belong when it starts now.

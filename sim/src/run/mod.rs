@@ -28,7 +28,7 @@ mod traffic;
 
 use detcd::planted::Planted;
 use detsim_reports::record::{
-    CheckReport, Finding, History, Internals, Mark, RunRecord, Severity, Time, Verdict,
+    CheckReport, Finding, Internals, RunRecord, Severity, Time, Verdict, lasting_faults,
 };
 
 use crate::check::{self, Checker, Selection};
@@ -37,7 +37,7 @@ use crate::language::value::show_duration;
 use crate::language::{Script, Vocabulary};
 use crate::workload;
 use crate::world::loop_world::{self, DatabaseKind, LoopWorld};
-use crate::world::{Bypass, KnownDefect, World};
+use crate::world::{Bypass, World};
 
 pub use options::{OPTIONS, Options};
 use plan::Head;
@@ -234,19 +234,10 @@ fn conclude(
         runner.not_checked.push(what.to_owned());
     }
     let (simulated, internals) = end_history(&mut runner);
-    let reports = match (&runner.checkers, least) {
-        (Some(names), Verdict::Passed | Verdict::Undecided) => {
-            check(&mut runner.history, &internals, names)
-        }
-        (Some(_), _) => Vec::new(),
-        (None, _) => {
-            runner.not_checked.push("the history: the scenario does not say `check`".to_owned());
-            Vec::new()
-        }
-    };
-    if least != Verdict::Skipped && !reports.iter().any(|report| report.checker == "crash") {
-        exit_findings(&mut runner);
+    if runner.checkers.is_none() {
+        runner.not_checked.push("the history: the scenario does not say `check`".to_owned());
     }
+    let reports = if least == Verdict::Skipped { Vec::new() } else { check(&runner, &internals) };
     let mut findings = std::mem::take(&mut runner.findings);
     findings.extend(reports.iter().flat_map(|report| report.findings.iter().cloned()));
     allow_known(&mut runner, &findings);
@@ -291,11 +282,14 @@ fn conclude(
     }
 }
 
-fn check(history: &mut History, internals: &Internals, names: &[String]) -> Vec<CheckReport> {
-    let selection = Selection::named(names.iter().map(String::as_str))
-        .expect("the parser knows the checkers' names");
+/// Runs the script's checkers. Exits are checked in every run.
+fn check(runner: &Runner<'_>, internals: &Internals) -> Vec<CheckReport> {
+    let names = runner.checkers.iter().flatten().map(String::as_str);
+    let selection = Selection::named(names.chain([Checker::Process.name()]))
+        .expect("the parser knows the checkers' names")
+        .without(runner.options.withheld());
     let seen = (*internals != Internals::default()).then_some(internals);
-    check::all(history, seen, &selection)
+    check::all(&runner.history, seen, &selection)
 }
 
 /// Remarks on the parts of its script that a passing run did not test.
@@ -324,50 +318,19 @@ fn harness_finding(findings: &mut Vec<Finding>, at: Time, what: &str) {
     });
 }
 
-/// Reports panics and unexpected process exits.
-fn exit_findings(runner: &mut Runner<'_>) {
-    let known = runner.world.known_defects();
-    for exit in runner.history.exits.clone() {
-        if exit.expected && !exit.panicked {
-            continue;
-        }
-        let is_known = |defect: &&KnownDefect| match defect.bypass {
-            Bypass::Exit(reason) => exit.reason.contains(reason),
-            Bypass::Avoid(_) | Bypass::Allow { .. } => false,
-        };
-        if let Some(defect) = known.iter().find(is_known) {
-            runner.not_checked.push(format!("known and found: {}", defect.what));
-            continue;
-        }
-        let name = &runner.members[exit.member].name;
-        let (rule, how) = match exit.panicked {
-            true => ("panic", "panics"),
-            false => ("unexpected-exit", "exits by itself"),
-        };
-        runner.findings.push(Finding {
-            checker: "process".to_owned(),
-            rule: rule.to_owned(),
-            severity: Severity::Crash,
-            explanation: format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason),
-            operations: Vec::new(),
-            members: vec![exit.member],
-            at: exit.at,
-        });
-    }
-}
-
 /// Whether a finding is what a scenario expects: by its checker, its rule, or both.
 fn matches(finding: &Finding, wanted: &str) -> bool {
     finding.checker == wanted || finding.rule == wanted || finding.signature() == wanted
 }
 
-/// Allows findings of known server defects, if the fault that triggers them occurred.
+/// Allows findings of known server defects, if the fault that triggers them preceded all of them.
 fn allow_known(runner: &mut Runner<'_>, findings: &[Finding]) {
     for defect in runner.world.known_defects() {
         let Bypass::Allow { finding: known, after } = defect.bypass else { continue };
-        let mut marks = runner.history.incidents.iter().flat_map(|incident| &incident.marks);
-        let has_cause = marks.any(|mark| matches!(mark, Mark::Begins(it) if it.kind == after));
-        if has_cause && findings.iter().any(|finding| matches(finding, known)) {
+        let faults = lasting_faults(&runner.history.incidents);
+        let cause = faults.iter().find(|it| it.fault.kind == after);
+        let first = findings.iter().filter(|it| matches(it, known)).map(|it| it.at).min();
+        if cause.zip(first).is_some_and(|(cause, first)| cause.from <= first) {
             runner.allowed.push(known.to_owned());
             runner.not_checked.push(format!("known and found: {}", defect.what));
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detcd::planted::Planted;
 
+use crate::check::Exemption;
 use crate::language::Script;
 use crate::language::ast::Statement;
 use crate::language::value::{Kind, Parameter, Settings, Value};
@@ -79,6 +80,12 @@ pub const OPTIONS: &[Parameter] = &[
         kind: Kind::Duration,
         default: "10s",
         meaning: "how long recovery may take once the last fault has ended",
+    },
+    Parameter {
+        name: "without-exemption",
+        kind: Kind::Words(Exemption::NAMES),
+        default: "",
+        meaning: "check what these exemptions would waive; `detsim list exemptions` describes them",
     },
     Parameter {
         name: "until",
@@ -196,6 +203,12 @@ impl Options {
             Some((_, Value::Text(names))) if names != "none" => names.parse(),
             _ => Ok(Planted::NONE),
         }
+    }
+
+    /// The exemptions that checkers do not grant.
+    pub fn withheld(&self) -> Vec<Exemption> {
+        let names = self.settings.words("without-exemption").iter();
+        names.map(|name| Exemption::named(name).expect("the parser knows the names")).collect()
     }
 
     /// When the run ends at the latest.

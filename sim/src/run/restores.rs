@@ -9,11 +9,12 @@ use std::time::Duration;
 use detsim_reports::record::{Call, OpId, Outcome, Restored, Severity};
 
 use super::active_faults::ActiveFault;
-use super::member::{ExpectedExit, Role, expand, launch};
+use super::member::{Role, expand, launch};
 use super::offline::unmet;
 use super::runner::{Runner, Stop};
 use crate::language::ast;
 use crate::language::value::Value;
+use crate::world::effect_counts::Subject;
 use crate::world::{Exit, Launch, Restore};
 
 /// The time limit for an offline tool.
@@ -221,13 +222,12 @@ impl Runner<'_> {
             self.taken.push(self.members[place].era);
         }
         self.enter(place, at + 1);
-        self.end_member_fault(ActiveFault::Damage, place);
+        self.active_faults.end(Subject::Member(place), ActiveFault::is_damage);
         let member = &mut self.members[place];
         (member.is_intact, member.loses_synced_on_power_loss, member.is_blank) =
             (true, false, false);
         (member.has_new_identity, member.is_joining, member.is_leaving) = (false, false, false);
-        (member.is_downed, member.expected_exit, member.role) =
-            (false, ExpectedExit::None, Role::Voter);
+        (member.is_downed, member.damage, member.role) = (false, None, Role::Voter);
         // Its next start uses the flags of a first start.
         member.launch = None;
         self.mark_outside(&initial_cluster, at + 1);

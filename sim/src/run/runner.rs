@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_reports::record::{
-    Call, Finding, History, MemberName, OpId, ProcessExit, Severity, Time,
+    Call, ExitCause, Finding, History, MemberName, OpId, ProcessExit, Severity, Time,
 };
 
 use super::actions::{Faults, Source};
 use super::active_faults::ActiveFaults;
 use super::detached::PendingRequest;
-use super::member::{ExpectedExit, Member, Role};
+use super::member::{Member, Role};
 use super::memory::{KEPT_MAX_GB, MemoryUsage};
 use super::nemesis::Schedule;
 use super::omissions::Omissions;
@@ -19,31 +19,21 @@ use super::options::Options;
 use super::plan::Plan;
 use super::restores::{Origin, ToolExit};
 use super::traffic::{ClientContext, Traffic};
+use crate::check::{Exemption, bounds, exits};
 use crate::language::ast::{Branch, Flag, Named, Statement, Target};
 use crate::language::value::{Entry, Kind, Settings, Value};
 use crate::seed::{Draw, Stream, Streams};
 use crate::workload;
 use crate::world::loop_world::DatabaseKind;
-use crate::world::{Bypass, Exit, World, WorldError, WorldEvent};
+use crate::world::{Bypass, Exit, KnownDefect, World, WorldError, WorldEvent};
 
 /// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(20);
-/// The time limit for a graceful stop.
-const STOP_WITHIN: Duration = Duration::from_secs(30);
 /// How long watches may take to deliver after the last operation.
 const DELIVERY: Duration = Duration::from_secs(2);
 
 /// Logged by a member that exits because it was removed.
 const REMOVED: &str = "permanently removed";
-/// Part of the exit reason of a process whose disk was full.
-const NO_SPACE: &str = "no space left on device";
-/// Exit reasons of a joining member if no peer responds, or if the one that does has not applied
-/// the latest membership changes.
-const CANNOT_JOIN: [&str; 3] = [
-    "cannot fetch cluster info from peer urls",
-    "member count is unequal",
-    "no match found for existing member",
-];
 
 /// Why a script is not executed any further.
 #[derive(Debug)]
@@ -457,54 +447,15 @@ impl<'w> Runner<'w> {
 
     /// Handles the exit of a member's process, other than by a kill.
     fn exited(&mut self, place: usize, exit: &Exit) -> Result<(), Stop> {
-        let at = self.world.now();
-        // Use the log: a removed member that was not ready yet exits with another reason.
-        let is_removed = self.world.log_contains(place, REMOVED);
-        let has_faults = self.faults.any;
-        // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
-        let is_mistaken = is_removed && !self.members[place].is_leaving && self.was_removed(place);
-        let found_nobody = CANNOT_JOIN.iter().any(|why| exit.reason.contains(why));
-        let cannot_join = is_mistaken || found_nobody;
         self.active_faults.ended(place);
         let member = &mut self.members[place];
         // A member that failed to join has written nothing yet.
-        member.is_blank |= found_nobody;
+        member.is_blank |= exits::is_join_error(&exit.reason);
         let was_asked = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
         if !was_asked {
-            if member.expected_exit == ExpectedExit::DiskWasFull {
-                member.expected_exit = match exit.reason.contains(NO_SPACE) {
-                    true => ExpectedExit::DiskFailed,
-                    false => ExpectedExit::None,
-                };
-            }
-            let has_left = is_removed && member.is_leaving;
-            if has_left {
-                // A removal with an unknown outcome may take effect after the member list was read.
-                member.role = Role::Removed;
-            }
-            let is_early = member.is_joining && has_faults && cannot_join;
-            if is_early {
-                // Healing starts it again, when its peers are reachable.
-                (member.is_joining, member.has_new_identity) = (false, true);
-                member.is_downed = true;
-            }
-            let expected = has_left
-                || is_early
-                || member.expected_exit != ExpectedExit::None
-                || member.role == Role::Removed;
-            member.exit = Some(self.history.exits.len());
-            member.is_downed |= member.expected_exit == ExpectedExit::DiskFailed;
-            self.active_faults.failed(place, &self.world.pending_disk_errors(place));
-            self.history.exits.push(ProcessExit {
-                at,
-                member: place,
-                code: exit.code,
-                reason: exit.reason.clone(),
-                panicked: exit.code == RUST_PANIC,
-                expected,
-            });
+            self.record_exit(place, exit);
         }
         self.incident(vec![place], what.trim_end().to_owned());
         if let (true, Some(launch)) = (was_asked, self.members[place].restart.take()) {
@@ -513,6 +464,53 @@ impl<'w> Runner<'w> {
             self.note_start(place, wipe);
         }
         Ok(())
+    }
+
+    /// Records an exit that nobody asked for, with the causes that `check::exits` judges.
+    fn record_exit(&mut self, place: usize, exit: &Exit) {
+        let pending = self.world.pending_disk_errors(place);
+        self.active_faults.failed(place, &pending);
+        // Use the log: a removed member that was not ready yet exits with another reason.
+        let is_removed = self.world.log_contains(place, REMOVED);
+        // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
+        let is_mistaken = is_removed && !self.members[place].is_leaving && self.was_removed(place);
+        let member = &mut self.members[place];
+        if is_removed && member.is_leaving {
+            // A removal with an unknown outcome may take effect after the member list was read.
+            member.role = Role::Removed;
+        }
+        let is_early = member.is_joining && self.faults.any;
+        if is_early && (is_mistaken || exits::is_join_error(&exit.reason)) {
+            // Healing starts it again, when its peers are reachable.
+            (member.is_joining, member.has_new_identity) = (false, true);
+            member.is_downed = true;
+        }
+        member.forget_errors(&pending);
+        let mut causes = member.disk_causes();
+        let has_left = member.role == Role::Removed;
+        causes.extend(
+            (is_removed && has_left || is_mistaken && is_early).then_some(ExitCause::Removal),
+        );
+        causes.extend((is_early || has_left).then_some(ExitCause::Joining));
+        causes.dedup();
+        let is_known = |defect: &KnownDefect| match defect.bypass {
+            Bypass::Exit(reason) => exit.reason.contains(reason),
+            Bypass::Avoid(_) | Bypass::Allow { .. } => false,
+        };
+        let known = self.world.known_defects().into_iter().find(is_known);
+        self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));
+        let exit = ProcessExit {
+            at: self.world.now(),
+            member: place,
+            code: exit.code,
+            reason: exit.reason.clone(),
+            panicked: exit.code == RUST_PANIC,
+            expected: known.is_some(),
+            causes,
+        };
+        member.is_downed |= exits::exemption(&exit) == Some(Exemption::DiskError);
+        member.exit = Some(self.history.exits.len());
+        self.history.exits.push(exit);
     }
 
     /// Whether the removal of this host's last member id was requested; true if the id is unknown.
@@ -524,7 +522,7 @@ impl<'w> Runner<'w> {
 
     /// Waits until every member that was asked to stop has stopped.
     pub(super) fn await_stopped(&mut self) -> Result<(), Stop> {
-        let until = self.world.now().after(STOP_WITHIN);
+        let until = self.world.now().after(bounds::STOP);
         let stopped = self.pass_until(until, &mut |runner| {
             runner.members.iter().all(|member| !member.is_stopping)
         })?;
@@ -533,7 +531,7 @@ impl<'w> Runner<'w> {
         }
         let stuck = self.members.iter().find(|member| member.is_stopping);
         let name = stuck.map_or_else(String::new, |member| member.name.clone());
-        let within = STOP_WITHIN.as_secs();
+        let within = bounds::STOP.as_secs();
         let what = format!("{name} did not stop within {within}s of being asked");
         Err(self.report_finding(Severity::Liveness, ("process", "does-not-stop"), what))
     }

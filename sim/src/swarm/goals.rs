@@ -17,6 +17,7 @@ use detsim_reports::record::{
 };
 
 use self::evidence::Evidence;
+use crate::check::exits;
 
 /// A condition that a sweep should reach.
 #[derive(Clone, Copy, Debug)]
@@ -188,7 +189,7 @@ fn installed(it: &Evidence<'_>) -> Option<Time> {
 }
 
 fn disk_ended(it: &Evidence<'_>) -> Option<Time> {
-    Some(it.run.history.exits.iter().find(|exit| exit.expected && !exit.panicked)?.at)
+    Some(it.run.history.exits.iter().find(|exit| exits::exemption(exit).is_some())?.at)
 }
 
 fn conf_change(it: &Evidence<'_>) -> Option<Time> {

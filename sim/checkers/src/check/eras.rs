@@ -263,25 +263,15 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
 /// Merges the per-cluster reports, labelling the lines that concern a restored cluster.
 pub(super) fn merge(reports: Vec<CheckReport>) -> CheckReport {
     let mut merged = CheckReport::default();
-    for (number, report) in reports.into_iter().enumerate() {
+    for (number, mut report) in reports.into_iter().enumerate() {
         let note = |line: String| match number {
             0 => line,
             number => format!("{line}, of restored cluster {number}"),
         };
-        merged.checker = report.checker;
-        merged.findings.extend(report.findings);
-        merged.checked.extend(report.checked.into_iter().map(note));
-        merged.not_checked.extend(report.not_checked.into_iter().map(note));
-        merged.undecided |= report.undecided;
+        report.checked = report.checked.into_iter().map(note).collect();
+        report.not_checked = report.not_checked.into_iter().map(note).collect();
+        merged.checker.clone_from(&report.checker);
+        merged.append(report);
     }
     merged
-}
-
-/// Appends a checker's cross-cluster report to its main report.
-pub(super) fn joined(mut report: CheckReport, across: CheckReport) -> CheckReport {
-    report.findings.extend(across.findings);
-    report.checked.extend(across.checked);
-    report.not_checked.extend(across.not_checked);
-    report.undecided |= across.undecided;
-    report
 }

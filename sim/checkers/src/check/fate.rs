@@ -7,6 +7,31 @@ use crate::model::{Refusal, is_read_only, is_serializable};
 /// A write at the limit of its quota is applied and then refused with this text.
 pub(super) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
+/// The refusal of a request above `--max-request-bytes`.
+pub(super) const TOO_LARGE: &str = "etcdserver: request is too large";
+
+/// Whether the client gave up before any response.
+pub(super) fn is_client_timeout(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
+        if text.starts_with("context deadline exceeded"))
+}
+
+/// Whether the client or the member gave up.
+pub(super) fn is_timeout(outcome: &Outcome) -> bool {
+    is_client_timeout(outcome)
+        || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
+            if text.starts_with("etcdserver: request timed out"))
+}
+
+/// Whether the request goes through the raft log.
+pub(super) fn is_proposal(call: &Call) -> bool {
+    match call {
+        Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
+        Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
+        call => !call.is_read(),
+    }
+}
+
 /// Whether the operation failed with the quota error.
 pub fn is_no_space_error(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text) if text == NO_SPACE)

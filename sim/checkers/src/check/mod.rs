@@ -5,25 +5,31 @@
 //! but only after verifying it in full. White-box checkers say so in their reports. No checker
 //! depends on the server's code or the workload's intent: they import the record types and the
 //! model.
+//!
+//! A checker states obligations. It takes deadlines from `bounds`, asks `health` whether an
+//! exemption is in force, and counts both the checked and the exempted in its report.
 
 mod agreement;
 mod anomalies;
 mod answers;
 mod ascending;
 pub mod availability;
+pub mod bounds;
 mod contests;
 mod contrast;
 mod describe;
 mod eras;
+mod exemptions;
+pub mod exits;
 mod fate;
 mod headers;
+mod health;
 mod informers;
 mod leases;
 mod linearizability;
 mod membership;
 #[cfg(test)]
 mod mutants;
-mod quiet_periods;
 mod raft;
 mod reads;
 mod recovery;
@@ -33,6 +39,7 @@ mod report;
 mod resources;
 mod restores;
 mod rights;
+mod rules;
 #[cfg(test)]
 mod script;
 mod selection;
@@ -47,54 +54,49 @@ use std::collections::BTreeMap;
 use detsim_reports::record::{CheckReport, History, Internals};
 
 use self::eras::Era;
-use self::linearizability::Timeline;
 use self::report::Report;
 
+pub use exemptions::{Definition, Exemption};
 pub use fate::is_no_space_error;
+pub use health::Health;
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 
-/// Runs the selected checkers, each once, in the order of `Checker::ALL`. The history is cut and
-/// put together again meanwhile; it is unchanged afterwards.
+/// Runs the selected checkers, each once, in the order of `Checker::ALL`.
 pub fn all(
-    history: &mut History,
+    history: &History,
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
-    let selected = || Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
-    if history.restored.is_empty() {
-        let mut cluster = Cluster::check((history, internals), None, selection, None);
-        let report = |checker| match checker {
-            Checker::Restores => restores::check(history, internals, &[]),
-            checker => cluster.take(checker),
-        };
-        return selected().map(report).collect();
-    }
-    let mut eras = eras::eras(history, internals);
-    let check = |era: &mut Era| {
-        let own = (&mut era.own, era.own_internals.as_ref());
-        let whole = era.inherited.as_mut().map(|(history, internals)| (history, Some(&*internals)));
+    let eras =
+        if history.restored.is_empty() { Vec::new() } else { eras::eras(history, internals) };
+    let check = |era: &Era| {
+        let (own, whole) =
+            ((&era.own, era.own_internals.as_ref()), (era.whole(), era.whole_internals()));
         Cluster::check(own, whole, selection, era.unknown.as_deref())
     };
-    let mut clusters: Vec<Cluster> = eras.iter_mut().map(check).collect();
+    let mut clusters: Vec<Cluster> = eras.iter().map(check).collect();
+    if clusters.is_empty() {
+        clusters.push(Cluster::check((history, internals), (history, internals), selection, None));
+    }
     let of_all = |checker: Checker| {
-        if checker == Checker::Restores {
-            return restores::check(history, internals, &eras);
+        let mut report = match checker {
+            Checker::Restores => restores::check(history, internals, &eras),
+            Checker::Process => exits::check(history, selection.withheld()),
+            _ => eras::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
+        };
+        if checker == Checker::Informers && !eras.is_empty() {
+            let timelines: Vec<_> = clusters.iter().map(|it| it.linear.timeline.as_ref()).collect();
+            let owners = eras::Owners::of(history, internals);
+            report.append(informers::carried(history, &owners, &timelines));
         }
-        let merged = eras::merge(clusters.iter_mut().map(|it| it.take(checker)).collect());
-        if checker != Checker::Informers {
-            return merged;
-        }
-        let timelines: Vec<_> = clusters.iter().map(|it| it.linear.timeline.as_ref()).collect();
-        let owners = eras::Owners::of(history, internals);
-        eras::joined(merged, informers::carried(history, &owners, &timelines))
+        report
     };
-    selected().map(of_all).collect()
+    Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)).map(of_all).collect()
 }
 
 /// A history with its internals, if recorded.
 type Seen<'a> = (&'a History, Option<&'a Internals>);
-type SeenMut<'a> = (&'a mut History, Option<&'a Internals>);
 
 /// The results for one of a run's clusters.
 struct Cluster {
@@ -104,46 +106,26 @@ struct Cluster {
 
 impl Cluster {
     /// Checks a cluster's own history. `whole` is the same, preceded by the writes that it
-    /// inherited, if there are any; `unknown` says why its initial state is not known.
+    /// inherited; `unknown` says why its initial state is not known.
     fn check(
-        (own, own_internals): SeenMut<'_>,
-        mut whole: Option<SeenMut<'_>>,
+        own: Seen<'_>,
+        whole: Seen<'_>,
         selection: &Selection,
         unknown: Option<&str>,
     ) -> Cluster {
-        let of_own = (&*own, own_internals);
-        let of_whole = whole.as_ref().map_or(of_own, |(whole, internals)| (&**whole, *internals));
-        let linear = linearizability::check(of_whole.0, of_whole.1, selection.steps());
+        let linear = linearizability::check(whole.0, whole.1, selection.steps());
+        let health = Health::of(own.0, own.1, selection.withheld());
         let mut cluster = Cluster { linear, reports: BTreeMap::new() };
-        let lacks_state = |checker: Checker| unknown.filter(|_| checker.needs_initial_state());
-        let is_wanted =
-            |checker: &Checker| selection.holds(*checker) && *checker != Checker::Restores;
-        for checker in Checker::ALL.iter().copied().filter(is_wanted) {
-            let report = match lacks_state(checker) {
-                None => cluster.judge(checker, of_own, of_whole),
+        for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
+            let report = match unknown.filter(|_| checker.needs_initial_state()) {
+                None => cluster.judge(checker, (own, whole), &health),
                 Some(why) => {
                     let mut report = Report::new(checker);
                     report.not_checked(format!("its initial state: {why}"));
-                    report.finish()
+                    Some(report.finish())
                 }
             };
-            cluster.reports.insert(checker, report);
-        }
-        let timeline = cluster.linear.timeline.as_ref();
-        for nth in 0..own.quiet_periods.len() {
-            let mut judge = |own: &History, whole: &History| {
-                for (checker, report) in &mut cluster.reports {
-                    if lacks_state(*checker).is_none()
-                        && let Some(period) = owed(*checker, (own, own_internals), whole, timeline)
-                    {
-                        quiet_periods::join(report, period);
-                    }
-                }
-            };
-            quiet_periods::until_end(own, nth, |own| match &mut whole {
-                None => judge(own, own),
-                Some((whole, _)) => quiet_periods::until_end(whole, nth, |whole| judge(own, whole)),
-            });
+            cluster.reports.extend(report.map(|report| (checker, report)));
         }
         cluster
     }
@@ -153,46 +135,34 @@ impl Cluster {
         self.reports.remove(&checker).expect("it was selected")
     }
 
-    fn judge(&self, checker: Checker, own: Seen<'_>, whole: Seen<'_>) -> CheckReport {
-        let (own, own_internals) = own;
-        let (history, internals) = whole;
+    /// A checker's report; `None` if it is about all clusters of a run.
+    fn judge(
+        &self,
+        checker: Checker,
+        ((own, own_internals), (history, internals)): (Seen<'_>, Seen<'_>),
+        health: &Health<'_>,
+    ) -> Option<CheckReport> {
         let timeline = self.linear.timeline.as_ref();
-        match checker {
+        Some(match checker {
             Checker::Linearizability => self.linear.linearizability.clone(),
             Checker::Log => self.linear.log.clone(),
-            Checker::Watch => watch::check(history, internals, timeline),
+            Checker::Watch => watch::check(history, internals, timeline, health),
             Checker::Reads => reads::check(history, timeline),
-            Checker::Leases => leases::check(history),
+            Checker::Leases => leases::check(history, health),
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
-            Checker::Rights => rights::check(history),
+            Checker::Rights => rights::check(history, health),
             Checker::Locks => contests::check(history, contests::Kind::Lock),
             Checker::Elections => contests::check(history, contests::Kind::Election),
-            Checker::Informers => informers::check(history, timeline),
-            Checker::Replicas => replicas::check(history, internals),
-            Checker::Recovery => recovery::check(own, own_internals),
-            Checker::Answers => answers::check(own, own_internals),
+            Checker::Informers => informers::check(history, timeline, health),
+            Checker::Replicas => replicas::check(history, internals, health),
+            Checker::Recovery => recovery::check(own, own_internals, health),
+            Checker::Answers => answers::check(own, own_internals, health),
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
             Checker::Resources => resources::check(own, own_internals),
-            Checker::Restores => unreachable!("it is about all clusters of a run"),
-        }
-    }
-}
-
-/// Checks what is owed once faults are healed; `None` if the checker knows nothing of that kind.
-fn owed(
-    checker: Checker,
-    (own, own_internals): Seen<'_>,
-    whole: &History,
-    timeline: Option<&Timeline>,
-) -> Option<CheckReport> {
-    match checker {
-        Checker::Recovery => Some(recovery::check(own, own_internals)),
-        Checker::Watch => Some(watch::check_delivery(whole, timeline)),
-        Checker::Leases => Some(leases::check(whole)),
-        Checker::Informers => Some(informers::check(whole, timeline)),
-        _ => None,
+            Checker::Restores | Checker::Process => return None,
+        })
     }
 }

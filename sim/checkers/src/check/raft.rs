@@ -24,6 +24,7 @@ use super::Checker;
 use super::ascending::Ascending;
 use super::describe;
 use super::report::{Evidence, Report};
+use super::rules;
 
 /// Checks the internals.
 pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
@@ -51,12 +52,10 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
     raft.leaders_complete(&internals.facts);
     raft.quorums(internals);
     let mut report = raft.report;
-    report.checked(internals.raft.len(), "raft states");
-    report.checked(internals.votes.len(), "votes that were sent");
-    report.checked(internals.applied.len(), "applications of entries");
-    for (events, what) in counted(&internals.facts) {
-        report.checked(events, what);
-    }
+    report.checked(rules::RAFT_STATES, internals.raft.len(), "raft states");
+    report.checked(rules::VOTES, internals.votes.len(), "votes that were sent");
+    report.checked(&["applied-order"], internals.applied.len(), "applications of entries");
+    count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
         report.not_checked(
             "whether votes and entries are durable before they are promised, quorums, \
@@ -70,19 +69,22 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
 }
 
 /// Counts the facts of each kind that the rules check.
-fn counted(facts: &[RaftFact]) -> Vec<(usize, &'static str)> {
-    let mut counts = [
-        (0, "acknowledgements against disks"),
-        (0, "commits of leaders against quorums and disks"),
-        (0, "elections against quorums and logs"),
-        (0, "configurations"),
-        (0, "read indices"),
-        (0, "beginnings of terms in logs"),
-        (0, "logs that members started from against receipts"),
-        (0, "databases that members started from against logs and receipts"),
+fn count_facts(facts: &[RaftFact], report: &mut Report) {
+    const KINDS: [(rules::Rules, &str); 10] = [
+        (&["ack-durable"], "acknowledgements against disks"),
+        (rules::COMMITS, "commits of leaders against quorums and disks"),
+        (rules::ELECTED, "elections against quorums and logs"),
+        (rules::CONFIGURATIONS, "configurations"),
+        (&["read-index"], "read indices"),
+        (&["log-matching"], "beginnings of terms in logs"),
+        (rules::RESUMED_LOGS, "logs that members started from against receipts"),
+        (rules::DATABASES, "databases that members started from against logs and receipts"),
+        (rules::REPLACEMENTS, "replacements of log entries"),
+        (rules::APPENDED_CHANGES, "configuration changes that leaders appended"),
     ];
+    let mut counts = [0; KINDS.len()];
     for fact in facts {
-        let at = match fact.event {
+        counts[match fact.event {
             RaftEvent::Acknowledged { .. } => 0,
             RaftEvent::Committed { .. } => 1,
             RaftEvent::Elected { .. } => 2,
@@ -91,11 +93,13 @@ fn counted(facts: &[RaftFact]) -> Vec<(usize, &'static str)> {
             RaftEvent::Run { .. } => 5,
             RaftEvent::Resumed { .. } => 6,
             RaftEvent::Found { .. } => 7,
-            RaftEvent::Replaced { .. } | RaftEvent::ChangeAppended { .. } => continue,
-        };
-        counts[at].0 += 1;
+            RaftEvent::Replaced { .. } => 8,
+            RaftEvent::ChangeAppended { .. } => 9,
+        }] += 1;
     }
-    counts.into_iter().filter(|count| count.0 > 0).collect()
+    for ((rules, what), count) in KINDS.into_iter().zip(counts) {
+        report.checked(rules, count, what);
+    }
 }
 
 struct Raft<'a> {
@@ -300,6 +304,7 @@ impl Raft<'_> {
                 MembershipChange::Promote(id) if learners.remove(&(entry.cluster, *id)) => *id,
                 _ => continue,
             };
+            self.report.count(&["promoted-unready"], 1);
             let held = internals.raft.iter().filter(|state| {
                 state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter
             });

@@ -16,6 +16,7 @@ use super::describe;
 use super::fate::is_serializable_read;
 use super::linearizability::Timeline;
 use super::report::{Evidence, Report};
+use super::rules;
 use crate::model::Refusal;
 
 /// Checks local reads against the timeline.
@@ -32,7 +33,7 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
                 local_read(operation, timeline, &mut report);
             }
             let what = format!("local reads checked against {}", timeline.basis.name());
-            report.checked(reads.len(), &what);
+            report.checked(rules::LOCAL_READS, reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
             "what {} local reads say: no order of effects is known",

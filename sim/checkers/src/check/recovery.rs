@@ -1,9 +1,8 @@
 //! Once faults are healed, the cluster must recover within a bound: operations on every surviving
 //! member succeed, none stays unanswered, there is a leader, the term is stable, and every survivor
-//! applies the committed entries.
+//! applies the committed entries. This holds in each quiet period of a run.
 //!
 //! Nothing is required if the survivors are not a connected quorum; the history then lists none.
-//! Quota errors are excused if the data written and not reclaimed may have filled the database.
 
 mod space;
 #[cfg(test)]
@@ -11,154 +10,189 @@ mod tests;
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use detsim_reports::record::{
-    Call, CheckReport, History, Internals, Operation, Outcome, RaftRole, RaftState, Severity, Time,
+    Call, CheckReport, History, Internals, Operation, Outcome, QuietPeriod, RaftRole, RaftState,
+    Severity, Time,
 };
 
 use self::space::SpaceEstimate;
-use super::Checker;
-use super::describe;
-use super::fate::{Fate, fate, is_no_space_error};
+use super::bounds::TERMS_MAX;
+use super::exemptions::Exemption;
+use super::fate::{Fate, TOO_LARGE, fate, is_client_timeout, is_no_space_error, is_timeout};
+use super::health::{Health, is_membership_change};
 use super::report::{Evidence, Report};
+use super::{Checker, describe};
 use crate::model::Model;
 
-/// This refusal depends on the request, not on the cluster's health. Histories do not record the
-/// size limit.
-const TOO_LARGE: &str = "etcdserver: request is too large";
+/// The rules about a quiet period as a whole.
+const OF_PERIODS: [&str; 3] = ["no-leader", "election-storm", "lagging"];
 
-/// More terms than this after the recovery deadline count as an election storm.
-const TERMS_MAX: usize = 3;
-
-/// Checks what happens after healing. Internals from after the history's end are ignored.
-pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+/// Checks what happens after healing.
+pub(super) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
-    let within = Duration::from_millis(history.settings.recovery_within_ms);
-    let Some(healed) = history.healed.filter(|_| !history.survivors.is_empty()) else {
+    operations(history, internals, health, &mut report);
+    if health.quiet_periods().is_empty() {
         report
             .not_checked("recovery: the run did not end healed, with members that must provide it");
-        return report.finish();
-    };
-    let due = healed.after(within);
-    if due > history.ended {
-        report.not_checked(format!(
-            "recovery: the run ended {} ms after healing, before the bound of {} ms",
-            history.ended.since(healed).as_millis(),
-            within.as_millis()
-        ));
-        return report.finish();
     }
-    let recovery = Recovery { history, due, within };
-    recovery.operations(internals, &mut report);
-    match internals {
-        Some(internals) => {
-            recovery.leadership(&internals.raft, &mut report);
-            recovery.lag(internals, &mut report);
+    let within = health.bounds.recovery();
+    for period in health.quiet_periods() {
+        let recovery = Recovery { history, health, period, due: period.healed.after(within) };
+        if recovery.due > period.until {
+            OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+            report.not_checked(format!(
+                "recovery: the run ended {} ms after healing, before the bound of {} ms",
+                period.until.since(period.healed).as_millis(),
+                within.as_millis()
+            ));
+            continue;
         }
-        None => report.not_checked(
-            "recovery: who leads and how far members have applied, because the world shows no \
-             internals",
-        ),
+        recovery.unanswered(&mut report);
+        recovery.unasked(&mut report);
+        match internals {
+            Some(internals) => {
+                recovery.leadership(&internals.raft, &mut report);
+                recovery.lag(internals, &mut report);
+            }
+            None => report.not_checked(
+                "recovery: who leads and how far members have applied, because the world shows no \
+                 internals",
+            ),
+        }
     }
+    report.summarize("not-serving", "operations required to succeed after recovery was due");
+    report.summarize("no-leader", "quiet periods required to have a leader");
+    report.summarize("lagging", "survivors required to reach the committed index");
     report.finish()
 }
 
-fn is_physical(call: &Call) -> bool {
-    matches!(call, Call::Compact { physical: true, .. })
+/// Operations through survivors succeed once recovery is due.
+fn operations(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    // Computed only after a quota error, because it scans the whole history.
+    let space = LazyCell::new(|| SpaceEstimate::of(history, internals));
+    let may_be_full = |at: Time| space.bytes_at(at) >= history.settings.quota_bytes;
+    for operation in &history.operations {
+        let Operation { call, invoked, completed, .. } = operation;
+        let (Some(outcome), Some(_)) = (&operation.outcome, health.bounds.response(call)) else {
+            continue;
+        };
+        let period = health.quiet_period(operation.member, *invoked).filter(|period| {
+            period.healed.after(health.bounds.recovery()) <= *invoked && *completed <= period.until
+        });
+        let Some(period) = period else {
+            report.exempt("not-serving", Exemption::Unhealed);
+            continue;
+        };
+        let failure = failure(operation, health);
+        let cause = match failure {
+            None => None,
+            Some(_) if is_no_space_error(outcome) => {
+                may_be_full(*invoked).then_some(Exemption::Quota)
+            }
+            Some(_) if matches!(call, Call::MoveLeader { .. }) => Some(Exemption::LeaderTransfer),
+            Some(_) => health.competing_change(operation).or_else(|| {
+                let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
+                (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
+            }),
+        };
+        if report.is_owed("not-serving", cause.and_then(|cause| health.grant(cause)))
+            && let Some(reason) = failure
+        {
+            let text = format!(
+                "{} through {}, {} ms after healing, ends with {reason:?}",
+                describe::operation(operation),
+                describe::member(history, operation.member),
+                invoked.since(period.healed).as_millis()
+            );
+            report.find(Severity::Liveness, "not-serving", Evidence::of(&[operation]), text);
+        }
+    }
 }
 
+/// The error of an operation that the cluster failed to serve. The model knows which refusals of
+/// keys and leases are answers; of other calls, only a timeout is certainly none.
+fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str> {
+    let outcome @ (Outcome::Fail(text) | Outcome::Unknown(text)) = operation.outcome.as_ref()?
+    else {
+        return None;
+    };
+    let is_answer = match fate(operation) {
+        Fate::Refused(_) => true,
+        _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
+        _ => !Model::covers(&operation.call) && !is_timeout(outcome),
+    };
+    (!is_answer).then_some(text)
+}
+
+/// One quiet period that outlasts the recovery bound.
 struct Recovery<'a> {
     history: &'a History,
+    health: &'a Health<'a>,
+    period: &'a QuietPeriod,
     /// The recovery deadline.
     due: Time,
-    within: Duration,
 }
 
 impl Recovery<'_> {
     fn is_survivor(&self, member: usize) -> bool {
-        self.history.survivors.contains(&member)
+        self.period.survivors.contains(&member)
     }
 
     fn has_happened(&self, at: Time) -> bool {
-        at <= self.history.ended
+        at <= self.period.until
     }
 
-    /// Operations invoked once recovery is due succeed; earlier ones have ended.
-    fn operations(&self, internals: Option<&Internals>, report: &mut Report) {
-        let mut asked = BTreeSet::new();
-        let mut count = 0;
-        let mut full = 0;
-        // Computed only after a quota error, because it scans the whole history.
-        let room = LazyCell::new(|| SpaceEstimate::of(self.history, internals));
-        let may_be_full = |at: Time| room.bytes_at(at) >= self.history.settings.quota_bytes;
+    /// No operation waits for longer than the recovery bound once recovery is due, and earlier ones
+    /// end within the period.
+    fn unanswered(&self, report: &mut Report) {
+        let (QuietPeriod { healed, until, .. }, bounds) = (self.period, &self.health.bounds);
         for operation in &self.history.operations {
-            if !self.is_survivor(operation.member) || !Model::covers(&operation.call) {
-                continue;
-            }
-            self.unanswered(operation, report);
-            if operation.invoked < self.due {
-                continue;
-            }
-            let reason = match (&operation.outcome, fate(operation)) {
-                (None, _) | (_, Fate::Answered(_) | Fate::Refused(_)) => None,
-                (Some(Outcome::Fail(text)), _) if text == TOO_LARGE => None,
-                (Some(outcome), _)
-                    if is_no_space_error(outcome) && may_be_full(operation.invoked) =>
-                {
-                    full += 1;
-                    None
-                }
-                // A physical compaction replies after its last batch, so it has no deadline.
-                (Some(Outcome::Unknown(_)), _) if is_physical(&operation.call) => None,
-                (Some(Outcome::Fail(text) | Outcome::Unknown(text)), _) => Some(text),
-                (Some(Outcome::Ok(_)), _) => None,
-            };
-            count += 1;
-            asked.insert(operation.member);
-            if let Some(reason) = reason {
+            let Operation { call, invoked, completed, member, .. } = operation;
+            let is_early = *invoked < self.due;
+            let is_open = if is_early { completed > until } else { invoked <= until };
+            let bound = bounds.response(call).filter(|_| is_open && self.is_survivor(*member));
+            let Some(bound) = bound else { continue };
+            let may_be_lost = is_early && is_membership_change(call);
+            let exemption = (self.health.dead_connection(operation, *until))
+                .or_else(|| self.health.competing_change(operation))
+                .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));
+            let waited = (*completed).min(*until).since(*invoked.max(healed));
+            let allowed = bounds.recovery() + bound - bounds.round();
+            if report.is_owed("unanswered", exemption) && waited > allowed {
                 let text = format!(
-                    "{} through {}, {} ms after healing, ends with {reason:?}",
+                    "{} through {} has no answer after {} ms without a fault",
                     describe::operation(operation),
-                    describe::member(self.history, operation.member),
-                    operation.invoked.since(self.healed()).as_millis()
+                    describe::member(self.history, *member),
+                    waited.as_millis()
                 );
-                let evidence = Evidence::of(&[operation]);
-                report.find(Severity::Liveness, "not-serving", evidence, text);
+                let at = (*completed).min(*until);
+                let evidence = Evidence { at, ..Evidence::of(&[operation]) };
+                report.find(Severity::Liveness, "unanswered", evidence, text);
             }
         }
-        report.checked(count, "operations required to succeed after recovery was due");
-        if full > 0 {
-            report.not_checked(format!(
-                "recovery: {full} refusals of a full database, because enough was put to fill {} \
-                 bytes",
-                self.history.settings.quota_bytes
-            ));
-        }
-        for &member in self.history.survivors.iter().filter(|member| !asked.contains(member)) {
+    }
+
+    /// Notes the survivors that nobody asked anything.
+    fn unasked(&self, report: &mut Report) {
+        let operations = self.history.operations.iter();
+        let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
+        let asked: BTreeSet<usize> = due.map(|operation| operation.member).collect();
+        for &member in self.period.survivors.iter().filter(|member| !asked.contains(member)) {
             report.not_checked(format!(
                 "recovery: whether {} serves, because it got no request after recovery was due",
                 describe::member(self.history, member)
             ));
         }
-    }
-
-    fn unanswered(&self, operation: &Operation, report: &mut Report) {
-        let waited = self.history.ended.since(operation.invoked.max(self.healed()));
-        if operation.outcome.is_none() && waited > self.within {
-            let text = format!(
-                "{} through {} has no answer {} ms after it was due",
-                describe::operation(operation),
-                describe::member(self.history, operation.member),
-                waited.as_millis()
-            );
-            let evidence = Evidence { at: self.history.ended, ..Evidence::of(&[operation]) };
-            report.find(Severity::Liveness, "unanswered", evidence, text);
-        }
-    }
-
-    fn healed(&self) -> Time {
-        self.history.healed.unwrap_or_default()
     }
 
     /// There is a leader, and the term is stable. The leader need not be a survivor: a member with
@@ -185,13 +219,13 @@ impl Recovery<'_> {
             }
         }
         has_led |= !led.is_empty();
-        report.checked(1, "leadership after recovery was due");
-        let evidence = || Evidence::internal(self.history.survivors.clone(), self.history.ended);
+        report.count(&["no-leader", "election-storm"], 1);
+        let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
         if !has_led {
             let text = format!(
                 "none of the survivors leads or has a leader at any time from {} ms after healing \
                  to the end",
-                self.within.as_millis()
+                self.health.bounds.recovery().as_millis()
             );
             report.find(Severity::Liveness, "no-leader", evidence(), text);
         }
@@ -205,9 +239,10 @@ impl Recovery<'_> {
         }
     }
 
-    /// Every survivor has applied all entries committed at least `within` before the end.
+    /// Every survivor has applied all entries committed at least one recovery bound before the end.
     fn lag(&self, internals: &Internals, report: &mut Report) {
-        let before = Time(self.history.ended.0.saturating_sub(self.within.as_nanos() as u64));
+        let until = self.period.until;
+        let before = until.before(self.health.bounds.recovery());
         let committed = internals.committed.iter().filter(|entry| entry.at <= before);
         let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
         let mut logged = internals.committed.iter().filter(|entry| self.has_happened(entry.at));
@@ -217,7 +252,7 @@ impl Recovery<'_> {
             );
             return;
         }
-        for &member in &self.history.survivors {
+        for &member in &self.period.survivors {
             let applied = internals.applied.iter().filter(|applied| applied.member == member);
             let applied = applied.filter(|applied| self.has_happened(applied.at));
             let reached = applied.map(|applied| applied.index).max().unwrap_or(0);
@@ -227,15 +262,16 @@ impl Recovery<'_> {
                      end of the healed run",
                     describe::member(self.history, member),
                     last.index,
-                    self.history.ended.since(last.at).as_millis()
+                    until.since(last.at).as_millis()
                 );
-                let evidence = Evidence::internal(vec![member], self.history.ended);
-                report.find(Severity::Liveness, "lagging", evidence, text);
+                report.find(
+                    Severity::Liveness,
+                    "lagging",
+                    Evidence::internal(vec![member], until),
+                    text,
+                );
             }
         }
-        report.checked(
-            self.history.survivors.len(),
-            "survivors required to reach the committed index",
-        );
+        report.count(&["lagging"], self.period.survivors.len());
     }
 }

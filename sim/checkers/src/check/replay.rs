@@ -6,7 +6,8 @@
 //! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
 //!
 //! A leader revokes expired leases as root, but as nobody while authentication is off. If it is
-//! switched on before the entry is applied, the entry is refused, and the leader tries again.
+//! switched on before the entry is applied, the entry is refused, and the leader tries again. The
+//! replay follows the members in this, and `replicas` checks that the entry was in flight.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -28,13 +29,15 @@ pub(super) struct Replay<'a> {
     alarms: Vec<AlarmEntry>,
     /// The leases that have expired since authentication was last enabled, if it ever was.
     expired_since_auth: Option<BTreeSet<i64>>,
+    /// The indexes of the expiries that were refused.
+    pub refused_expiries: Vec<u64>,
 }
 
 impl<'a> Replay<'a> {
     /// Prepares to replay the log of these internals.
     pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
-        let (revisions, alarms) = (OnceCell::new(), Vec::new());
-        Replay { history, internals, revisions, alarms, expired_since_auth: None }
+        let (revisions, alarms, refused_expiries) = Default::default();
+        Replay { history, internals, revisions, alarms, expired_since_auth: None, refused_expiries }
     }
 
     /// Applies an entry. `None` when it concerns neither keys nor leases, or had no effect for a
@@ -49,9 +52,7 @@ impl<'a> Replay<'a> {
             return None;
         }
         let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
-        if let Some(Call::Auth(call)) = operation.map(|it| &it.call)
-            && **call == AuthCall::Enable
-        {
+        if enables_auth(self.history, entry) {
             self.expired_since_auth = Some(BTreeSet::new());
         }
         let mark = model.mark();
@@ -68,6 +69,7 @@ impl<'a> Replay<'a> {
             && self.recorded_revision(entry) == Some(mark.revision());
         if is_refused || is_quietly_failed {
             model.undo(mark);
+            self.refused_expiries.extend(operation.is_none().then_some(entry.index));
             return None;
         }
         Some(result)
@@ -101,6 +103,12 @@ impl<'a> Replay<'a> {
         let revisions = self.revisions.get_or_init(|| revisions(self.internals));
         revisions.get(entry.cluster, entry.index).copied()
     }
+}
+
+/// Whether the entry is a request to enable authentication.
+pub(super) fn enables_auth(history: &History, entry: &Committed) -> bool {
+    let operation = entry.op.and_then(|op| history.operations.get(op.0 as usize));
+    matches!(operation.map(|it| &it.call), Some(Call::Auth(call)) if **call == AuthCall::Enable)
 }
 
 /// The revision after each entry, as reported by the first member to apply it.

@@ -1,8 +1,11 @@
 //! Builds a checker's report.
 
-use detsim_reports::record::{CheckReport, Finding, OpId, Operation, Severity, Time};
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{CheckReport, Finding, Obligations, OpId, Operation, Severity, Time};
 
 use super::Checker;
+use super::exemptions::Exemption;
 
 /// Further findings of the same rule are only counted.
 const FINDINGS_PER_RULE_MAX: usize = 5;
@@ -12,6 +15,8 @@ pub(super) struct Report {
     checker: Checker,
     report: CheckReport,
     withheld: usize,
+    /// By rule, the obligations that were checked (`None`) and exempted.
+    obligations: BTreeMap<(&'static str, Option<Exemption>), u64>,
 }
 
 /// The operations, members and time of a finding.
@@ -62,7 +67,7 @@ pub(super) struct Violation {
 impl Report {
     pub fn new(checker: Checker) -> Report {
         let report = CheckReport { checker: checker.name().to_owned(), ..CheckReport::default() };
-        Report { checker, report, withheld: 0 }
+        Report { checker, report, withheld: 0, obligations: BTreeMap::new() }
     }
 
     /// Records a safety finding.
@@ -89,6 +94,7 @@ impl Report {
         evidence: Evidence,
         explanation: String,
     ) {
+        debug_assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
         let alike = self.report.findings.iter().filter(|finding| finding.rule == rule).count();
         if alike >= FINDINGS_PER_RULE_MAX {
             self.withheld += 1;
@@ -105,11 +111,44 @@ impl Report {
         });
     }
 
-    /// Records what was checked, such as `12 leases`. A count of zero is omitted.
-    pub fn checked(&mut self, count: usize, what: &str) {
+    /// Counts obligations that each of the rules checked.
+    pub fn count(&mut self, rules: &[&'static str], count: usize) {
+        for rule in rules.iter().filter(|_| count > 0) {
+            *self.obligations.entry((rule, None)).or_default() += count as u64;
+        }
+    }
+
+    /// Counts an obligation that is waived.
+    pub fn exempt(&mut self, rule: &'static str, exemption: Exemption) {
+        *self.obligations.entry((rule, Some(exemption))).or_default() += 1;
+    }
+
+    /// Counts one obligation. Returns true if it has no exemption, so the caller must check it.
+    pub fn is_owed(&mut self, rule: &'static str, exemption: Option<Exemption>) -> bool {
+        *self.obligations.entry((rule, exemption)).or_default() += 1;
+        exemption.is_none()
+    }
+
+    /// Counts obligations that each of the rules checked, and says what they are: `12 leases`.
+    pub fn checked(&mut self, rules: &[&'static str], count: usize, what: &str) {
+        self.count(rules, count);
+        self.note(count, what);
+    }
+
+    /// Says what the obligations are that a rule has checked so far.
+    pub fn summarize(&mut self, rule: &'static str, what: &str) {
+        self.note(self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize), what);
+    }
+
+    /// Records a figure of what was checked. A count of zero is omitted.
+    pub fn note(&mut self, count: usize, what: &str) {
         if count > 0 {
             self.report.checked.push(format!("{count} {what}"));
         }
+    }
+
+    fn has_rule(&self, rule: &str) -> bool {
+        self.checker.rules().any(|known| known == rule)
     }
 
     /// Records what was not checked, and why.
@@ -121,6 +160,25 @@ impl Report {
     pub fn finish(mut self) -> CheckReport {
         if self.withheld > 0 {
             self.report.checked.push(format!("{} more findings of the same rules", self.withheld));
+        }
+        for (&(rule, exemption), &count) in &self.obligations {
+            debug_assert!(
+                self.has_rule(rule),
+                "{rule} is not among the rules of {:?}",
+                self.checker
+            );
+            let counts: &mut Obligations =
+                self.report.obligations.entry(rule.to_owned()).or_default();
+            match exemption.map(Exemption::definition) {
+                None => counts.checked = count,
+                Some(exemption) => {
+                    debug_assert!(
+                        exemption.rules.contains(&rule),
+                        "{exemption:?} is not for {rule}"
+                    );
+                    counts.exempted.insert(exemption.name.to_owned(), count);
+                }
+            }
         }
         self.report
     }

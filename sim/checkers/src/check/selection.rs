@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+use super::exemptions::Exemption;
+
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.
 const SEARCH_STEPS: u64 = 20_000_000;
 
@@ -64,6 +66,8 @@ checkers! {
     Resources "resources";
     /// Snapshots are complete, and revisions do not decrease across a restore.
     Restores "restores";
+    /// No process panics, or exits without a cause.
+    Process "process";
 }
 
 impl Checker {
@@ -102,22 +106,23 @@ impl FromStr for Checker {
     }
 }
 
-/// The checkers to run and how long they may search.
+/// The checkers to run, how long they may search, and the exemptions that they do not grant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Selection {
     checkers: Vec<Checker>,
     search_steps: u64,
+    withheld: Vec<Exemption>,
 }
 
 impl Selection {
     /// Every checker.
     pub fn all() -> Selection {
-        Selection { checkers: Checker::ALL.to_vec(), search_steps: SEARCH_STEPS }
+        Selection::of(Checker::ALL)
     }
 
     /// The given checkers.
     pub fn of(checkers: &[Checker]) -> Selection {
-        Selection { checkers: checkers.to_vec(), search_steps: SEARCH_STEPS }
+        Selection { checkers: checkers.to_vec(), search_steps: SEARCH_STEPS, withheld: Vec::new() }
     }
 
     /// The checkers with these names; `all` selects every one.
@@ -138,6 +143,17 @@ impl Selection {
     #[must_use]
     pub fn search_steps(self, search_steps: u64) -> Selection {
         Selection { search_steps, ..self }
+    }
+
+    /// Checks what these exemptions would waive, which shows whether a run needs them.
+    #[must_use]
+    pub fn without(self, withheld: Vec<Exemption>) -> Selection {
+        Selection { withheld, ..self }
+    }
+
+    /// The exemptions that are not granted.
+    pub(super) fn withheld(&self) -> &[Exemption] {
+        &self.withheld
     }
 
     /// The step budget of the linearizability search.

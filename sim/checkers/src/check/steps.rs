@@ -222,6 +222,37 @@ pub(super) fn each_attempt<'a>(call: &'a Call, visit: &mut impl FnMut(Attempt<'a
     }
 }
 
+/// The bytes of keys and values in each part of a request, in all branches.
+pub(super) fn payloads(call: &Call) -> Vec<usize> {
+    fn walk(txn: &Txn, parts: &mut Vec<usize>) {
+        for compare in &txn.compare {
+            let value = if let Target::Value(value) = &compare.target { value.0.len() } else { 0 };
+            parts.push(compare.key.0.len() + compare.range_end.0.len() + value);
+        }
+        for op in txn.success.iter().chain(&txn.failure) {
+            parts.push(match op {
+                TxnOp::Put(put) => put.key.0.len() + put.value.0.len(),
+                TxnOp::Range(range) => range.key.0.len() + range.range_end.0.len(),
+                TxnOp::DeleteRange(delete) => delete.key.0.len() + delete.range_end.0.len(),
+                TxnOp::Txn(_) => 0,
+            });
+            if let TxnOp::Txn(nested) = op {
+                walk(nested, parts);
+            }
+        }
+    }
+    let mut parts = Vec::new();
+    match call {
+        Call::Put(put) => parts.push(put.key.0.len() + put.value.0.len()),
+        Call::DeleteRange(delete) => parts.push(delete.key.0.len() + delete.range_end.0.len()),
+        Call::Txn(txn) => walk(txn, &mut parts),
+        // Names and passwords, with room for their spelling.
+        Call::Auth(_) | Call::Authenticate { .. } => parts.push(format!("{call:?}").len()),
+        _ => {}
+    }
+    parts
+}
+
 /// The spans of keys that a request may delete, in all branches.
 pub(super) fn deletions(call: &Call) -> Vec<&DeleteRange> {
     fn walk<'a>(ops: &'a [TxnOp], found: &mut Vec<&'a DeleteRange>) {

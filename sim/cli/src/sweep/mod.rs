@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_reports::obligations::Counts;
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::summary;
@@ -31,6 +32,7 @@ use super::seeds::Seeds;
 use super::shard::Shard;
 use super::shrink::AutoShrinkArgs;
 use super::{Usage, pool, time};
+use detsim::check::Checker;
 use detsim::language::Script;
 use detsim::language::value::{Kind, Value, show_duration, show_percent};
 use detsim::seed::{Draw, Streams};
@@ -227,15 +229,16 @@ fn sweep_one(
         _ => String::new(),
     };
     pool::lock(explorer).observe(&trial, &record);
-    let (mut goals, mut requests) = (Vec::new(), Vec::new());
+    let (mut goals, mut requests, mut obligations) = (Vec::new(), Vec::new(), Counts::default());
     // Branches are many, and only those that fail count in any statistic.
     if branch == 0 || outline.has_failed() {
         goals = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
         requests = requests::reached(&record);
+        obligations = Counts::of(&record);
     }
     let (features, goals, requests) =
         (labels(&trial.drawn.features), labels(&goals), labels(&requests));
-    (SeedResult { outline, features, goals, requests, repeated, script }, record)
+    (SeedResult { outline, features, goals, requests, obligations, repeated, script }, record)
 }
 
 /// A drawn scenario.
@@ -400,7 +403,11 @@ impl SweepRecorder {
     pub fn conclude(mut self, command: &Report, (title, last): (&str, &str), code: u8) -> u8 {
         let goals =
             goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
-        let coverage = CoverageGoals { goals: goals.collect(), asked: requests::table() };
+        let rules = Checker::ALL.iter().flat_map(|checker| {
+            checker.rules().map(move |rule| format!("{}/{rule}", checker.name()))
+        });
+        let (goals, rules) = (goals.collect(), rules.collect());
+        let coverage = CoverageGoals { goals, asked: requests::table(), rules };
         let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
         let page = self.folder.path().join("index.html");
         let json = report::json(&self.runs, &coverage);

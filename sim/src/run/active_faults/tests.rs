@@ -90,7 +90,11 @@ fn clock_faults_last_until_reverted() {
 #[test]
 fn disk_faults_slow_processors_and_traps_last_until_cleared() {
     for fault in ["hang", "sync-latency=20ms", "bandwidth=1MB", "syncs-lie", "names-lie"] {
-        let kind = if fault == "hang" { FaultKind::Hang } else { FaultKind::Disk };
+        let kind = match fault {
+            "hang" => FaultKind::Hang,
+            "syncs-lie" | "names-lie" => FaultKind::DiskError,
+            _ => FaultKind::Disk,
+        };
         let begins = format!("disk n1 {fault}");
         let ends = "disk n1 recover";
         check(&format!("{begins}\n{ends}"), &[(kind, &begins, ends)]);
@@ -118,12 +122,12 @@ fn disk_damage_outlasts_restarts_and_an_io_error_ends_at_exit() {
         "disk n1 remember\nkill n1\ndisk n1 rot-value\nstart n1\nkill n1",
         &[
             (FaultKind::Operation, "disk n1 remember", "at once"),
-            (FaultKind::Damage, "disk n1 rot-value", "lasts"),
+            (FaultKind::BitRot, "disk n1 rot-value", "lasts"),
         ],
     );
     check(
         "disk n1 write-error\nput k v via=n2; expect any\nexpect n1 exits code=1\nstart n1",
-        &[(FaultKind::Disk, "disk n1 write-error", "n1 exits")],
+        &[(FaultKind::DiskError, "disk n1 write-error", "n1 exits")],
     );
 }
 

@@ -140,7 +140,8 @@ fn disk_errors_stop_members_and_all_restart() {
     for fault in ["full", "sync-error", "write-error", "read-error"] {
         let record = under(&format!("{fault} every=1s for=1s"), 2);
         assert!(!record.history.exits.is_empty(), "{fault} ended nobody");
-        assert!(record.history.exits.iter().all(|exit| exit.expected), "{fault}");
+        let exemptions = record.history.exits.iter().map(crate::check::exits::exemption);
+        assert!(exemptions.flatten().count() == record.history.exits.len(), "{fault}");
         assert_eq!(record.history.survivors.len(), 3, "{fault}");
     }
 }

@@ -240,7 +240,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
                 check headers\n";
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Undecided);
-    assert_eq!(record.checks.len(), 1, "what was seen is judged all the same");
+    assert_eq!(record.checks.len(), 2, "what was seen is judged all the same");
     assert!(
         record.reason.ends_with(
             "it need not recover: of 3 voters, 2 run with intact disks, and 1 of them can talk"

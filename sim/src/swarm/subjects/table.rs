@@ -574,11 +574,6 @@ pub const SUBJECTS: &[Subject] = &[
             "start rotten wipe state=existing",
             "expect all ready within=60s",
             "alarm-disarm",
-            "allow finding replicas",
-            "allow finding reads",
-            "allow finding log",
-            "allow finding linearizability",
-            "allow finding anomalies",
         ],
         ..PLAIN
     },

@@ -28,6 +28,7 @@ use super::Checker;
 use super::describe;
 use super::fate::is_one_cluster;
 use super::report::{Evidence, Report};
+use super::rules;
 use super::steps::{DeletableKeys, is_recorded};
 use crate::model::Span;
 
@@ -92,7 +93,11 @@ pub(super) fn check(history: &History) -> CheckReport {
         )),
     }
     let known = nodes.iter().filter(|node| node.is_known()).count();
-    report.checked(known, &format!("operations with {} dependencies", order.dependencies()));
+    report.checked(
+        rules::DEPENDENCIES,
+        known,
+        &format!("operations with {} dependencies", order.dependencies()),
+    );
     let orphans = versions.values().flatten().filter(|(_, version)| version.writer.is_none());
     match orphans.count() {
         0 => {}

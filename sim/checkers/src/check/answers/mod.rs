@@ -1,123 +1,138 @@
-//! Detects hanging requests, even while unrelated faults are active. A member must answer once it
-//! has had a working leader for some election timeouts, and no link between client, member and
-//! leader is cut or slow.
+//! Detects hanging requests of every kind, even while unrelated faults are active: a member must
+//! answer within its bound once it has a working leader, and has had the time to catch up.
 //!
-//! This is a white-box check, since only internals show the leader. A leader is working while a
-//! majority of its voters are running, follow it, can reach it, and have no active fault. An
-//! instantaneous fault, such as a connection reset, may lose messages in flight, so it restarts the
-//! waiting period of every member.
-//!
-//! Also checked: a leader that is stopped gracefully transfers leadership before it exits, and a
-//! request that needs no space is not refused for lack of it. The latter needs no internals.
+//! This is a white-box check, since only internals show the leader. Also checked: a leader adds
+//! members when it may, and transfers leadership before a graceful stop; and a request is refused
+//! for its size, or for lack of space, only if that can be true. The latter needs no internals.
 
 mod growth;
-mod steady;
 #[cfg(test)]
 mod tests;
 mod transfers;
 
 use std::time::Duration;
 
-use detsim_reports::record::{Call, CheckReport, History, Internals, Operation, Severity, Time};
+use detsim_reports::record::{CheckReport, History, Internals, Operation, Outcome, Severity, Time};
 
-use self::growth::additions;
-use self::steady::{Steady, steady};
-use self::transfers::successions;
-use super::Checker;
-use super::describe;
-use super::fate::{is_no_space_error, is_write};
+use super::exemptions::Exemption;
+use super::fate::{TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal};
+use super::health::{Health, is_membership_change};
 use super::replay::takes_space;
 use super::report::{Evidence, Report};
+use super::{Checker, describe};
 use crate::model::Model;
 
-/// A leader counts as working after this many election timeouts.
-const SETTLED_ELECTIONS: u32 = 10;
-/// A member must answer within this time plus `ANSWER_ELECTIONS` election timeouts. It covers the
-/// renewal of an expired lease, which blocks until the leader's expiry scan has revoked the lease.
-const ANSWERS: Duration = Duration::from_secs(2);
-const ANSWER_ELECTIONS: u32 = 3;
-/// etcd times out a proposal after this time plus two election timeouts.
-const GIVES_UP: Duration = Duration::from_secs(5);
-
 /// Checks that requests are answered in time.
-pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+pub(super) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Answers);
-    refused_for_space(history, &mut report);
+    refusals(history, health, &mut report);
     let Some(internals) = internals else {
         report.not_checked("answers: who leads, because the world shows no internals");
         return report.finish();
     };
-    let election = Duration::from_millis(history.settings.election_timeout_ms);
-    let steady = steady(history, internals);
-    let mut count = 0;
-    for operation in history.operations.iter().filter(|it| is_owed(&it.call)) {
-        let spells = &steady[operation.member];
-        // The periods are sorted and disjoint.
-        let first = spells.partition_point(|period| period.until <= operation.invoked);
-        for period in spells[first..].iter().take_while(|it| it.since < operation.completed) {
-            let Some((due, patience)) = due(operation, period, election) else { continue };
-            count += 1;
-            if operation.completed > due {
-                hangs(history, operation, (due, patience), &mut report);
-                break;
-            }
+    for operation in &history.operations {
+        let Some(usual) = health.bounds.response(&operation.call) else { continue };
+        let (due, cause) = deadline(operation, usual, health);
+        let ended = operation.completed.min(history.ended);
+        let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
+        let exemption = match due {
+            Some(due) if ended > due => None,
+            Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout)),
+            // A response that came in the usual time has needed no exemption.
+            Some(_) => cause.filter(|_| ended > operation.invoked.after(usual)),
+            None => cause,
+        };
+        if report.is_owed("hangs", exemption)
+            && let Some(due) = due.filter(|due| ended > *due || has_given_up)
+        {
+            hangs(history, operation, due, &mut report);
         }
     }
-    report.checked(count, "requests that a member with a working leader had to answer");
-    additions(history, internals, election * ANSWER_ELECTIONS, &mut report);
-    successions(history, internals, &steady, &mut report);
+    report.summarize("hangs", "requests that a member with a working leader had to answer");
+    growth::check(history, health, &mut report);
+    transfers::check(history, internals, health, &mut report);
     report.finish()
 }
 
-/// Checks that a cluster over its quota still serves reads and requests that free space.
-fn refused_for_space(history: &History, report: &mut Report) {
-    let is_refused = |it: &&Operation| it.outcome.as_ref().is_some_and(is_no_space_error);
-    for operation in history.operations.iter().filter(is_refused) {
-        if Model::covers(&operation.call) && !takes_space(&operation.call) {
-            let text = format!(
-                "{} through {} is refused for lack of space, and needs none",
-                describe::operation(operation),
-                describe::member(history, operation.member),
-            );
-            report.find(Severity::Liveness, "needs-no-space", Evidence::of(&[operation]), text);
+/// Checks that a cluster over its quota still serves reads and requests that free space, and that
+/// only large requests are too large.
+fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
+    for operation in &history.operations {
+        let call = &operation.call;
+        let (rule, is_justified, what) = match &operation.outcome {
+            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
+                ("needs-no-space", takes_space(call), "for lack of space, and needs none")
+            }
+            Some(Outcome::Fail(text)) if text == TOO_LARGE => {
+                let is_large = health.bounds.may_be_too_large(call);
+                ("not-too-large", is_large, "as too large, and is below the limit")
+            }
+            _ => continue,
+        };
+        report.count(&[rule], 1);
+        if !is_justified {
+            let member = describe::member(history, operation.member);
+            let text =
+                format!("{} through {member} is refused {what}", describe::operation(operation));
+            report.find(Severity::Liveness, rule, Evidence::of(&[operation]), text);
         }
     }
 }
 
-/// Whether the request takes at most one raft round. Requests that purge, rewrite or stream the
-/// database have no deadline.
-fn is_owed(call: &Call) -> bool {
-    Model::covers(call) && !matches!(call, Call::Compact { physical: true, .. })
-}
-
-/// The deadline that a steady period imposes on a request, and the wait it allows; `None` if the
-/// period ends before the deadline.
-fn due(operation: &Operation, period: &Steady, election: Duration) -> Option<(Time, Duration)> {
-    if operation.invoked < period.serves_since {
-        return None;
-    }
-    let settled = period.since.after(election * SETTLED_ELECTIONS);
-    // An earlier proposal may be lost, and then has to time out.
-    let reliable = settled.max(period.streams_since);
-    let may_be_lost = operation.invoked < reliable && is_write(&operation.call);
-    let lost = if may_be_lost { GIVES_UP } else { Duration::ZERO };
-    let patience = ANSWERS + election * ANSWER_ELECTIONS + lost;
-    let due = operation.invoked.max(settled).after(patience);
-    (due < period.until).then_some((due, patience))
-}
-
-fn hangs(
-    history: &History,
+/// When a request must have been answered, if ever; and the exemption that has postponed or waived
+/// its deadline, if any. `usual` is its response time.
+fn deadline(
     operation: &Operation,
-    (due, patience): (Time, Duration),
-    report: &mut Report,
-) {
+    usual: Duration,
+    health: &Health<'_>,
+) -> (Option<Time>, Option<Exemption>) {
+    let Operation { call, invoked, completed, .. } = operation;
+    let bounds = &health.bounds;
+    if let Some(exemption) = health.competing_change(operation) {
+        return (None, Some(exemption));
+    }
+    let disconnection = health.disconnection(operation);
+    // The first span without a working leader explains why earlier ones were too short.
+    let mut cause = None;
+    for span in health.spans_from(operation.member, *invoked) {
+        if let Err(exemption) = span.term {
+            cause.get_or_insert(exemption);
+            continue;
+        }
+        if span.since > *completed {
+            break;
+        }
+        let may_be_lost = *invoked < span.reliable_since && is_proposal(call);
+        // Only its client ends a membership change that was lost.
+        let is_endless = may_be_lost && is_membership_change(call);
+        if let Some(exemption) = health.grant(Exemption::MembershipChange).filter(|_| is_endless) {
+            return (None, Some(exemption));
+        }
+        let caught_up = span.since.after(bounds.catch_up());
+        let lost = if may_be_lost { bounds.lost_proposal() } else { Duration::ZERO };
+        let due = caught_up.max(*invoked).after(usual + lost);
+        if let Some(window) = disconnection.filter(|window| window.from <= due) {
+            return (None, cause.or(Some(window.exemption)));
+        }
+        if due < span.until {
+            return (Some(due), cause);
+        }
+    }
+    // Two spans with different leaders may follow each other directly.
+    (None, cause.or(Some(Exemption::NoLeader)))
+}
+
+fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Report) {
     let text = format!(
-        "{} through {} has no answer {} ms after it could have had one: its member has a working \
-         leader, and nothing between them and the client is broken",
+        "{} through {} has no answer {} ms after it was sent: its member has a working leader, and \
+         nothing between them and the client is broken",
         describe::operation(operation),
         describe::member(history, operation.member),
-        patience.as_millis()
+        due.min(operation.completed).since(operation.invoked).as_millis()
     );
     let evidence = Evidence { at: due, ..Evidence::of(&[operation]) };
     report.find(Severity::Liveness, "hangs", evidence, text);

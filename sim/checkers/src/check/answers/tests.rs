@@ -1,12 +1,16 @@
 //! Hanging requests, and the conditions that excuse them.
 
 use detsim_reports::record::{
-    Blob, DeleteRange, Fault, FaultKind, Incident, Mark, OpId, RaftEvent, RaftFact, RaftRole,
+    Blob, Call, DeleteRange, Fault, FaultKind, Incident, Mark, OpId, RaftEvent, RaftFact, RaftRole,
     RaftState, Ready, Txn, TxnOp,
 };
 
 use super::*;
 use crate::check::script::{Script, get, put, us};
+
+fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+    super::check(history, internals, &Health::of(history, internals, &[]))
+}
 
 /// An election timeout is 100 ms here: a leader counts as working a second after its election, and
 /// requests are answered within 2.3 s. All times are in milliseconds.
@@ -39,7 +43,7 @@ fn ms(at: u64) -> Time {
 /// A request to the second member that fails `after` milliseconds later.
 fn fails(script: &mut Script, at: u64, call: Call, after: u64) -> OpId {
     let op = script.invoke_at(1, at * 1_000, call);
-    script.fail(op, (at + after) * 1_000, "etcdserver: request timed out");
+    script.fail(op, (at + after) * 1_000, "context deadline exceeded");
     script.history.ended = ms(60_000);
     op
 }
@@ -206,14 +210,39 @@ fn a_leader_without_a_majority_does_not_work() {
 }
 
 #[test]
-fn an_instantaneous_fault_restarts_every_waiting_period() {
-    let mut script = led();
-    let reset = fault(FaultKind::Connection, &[], &[(Some(2), Some(0))]);
-    for at in (21_000..60_000).step_by(2_000) {
-        let happens = Mark::Happens { fault: reset.clone(), effect: Default::default() };
-        change(&mut script, at, vec![happens]);
+fn a_reset_restarts_the_wait_only_of_members_that_need_the_link() {
+    for (peer, is_found) in [(1, false), (2, true)] {
+        let mut script = led();
+        let reset = fault(FaultKind::Connection, &[], &[(Some(peer), Some(0))]);
+        for at in (21_000..60_000).step_by(2_000) {
+            let happens = Mark::Happens { fault: reset.clone(), effect: Default::default() };
+            change(&mut script, at, vec![happens]);
+        }
+        assert_eq!(hangs(&mut script), is_found, "{peer}");
     }
-    assert!(!hangs(&mut script));
+}
+
+#[test]
+fn maintenance_and_faults_that_delay_nothing_excuse_no_hang() {
+    let mut script = led();
+    for at in (21_000..58_000).step_by(2_000) {
+        fails(&mut script, at, Call::Defragment, 1);
+    }
+    for (id, kind) in (0..).zip([FaultKind::Clock, FaultKind::DiskError, FaultKind::Damage]) {
+        change(&mut script, 15_000, vec![Mark::Begins(Fault { id, ..fault(kind, &[1], &[]) })]);
+    }
+    assert!(hangs(&mut script));
+}
+
+#[test]
+fn only_a_large_request_is_too_large() {
+    for (bytes, expected) in [(2, 1), (1_000, 0)] {
+        let mut script = led();
+        script.history.settings.max_request_bytes = 1_024;
+        let op = script.invoke(20, put("a", &"x".repeat(bytes)));
+        script.fail(op, 21, TOO_LARGE);
+        assert_eq!(rules(&script), vec!["not-too-large"; expected]);
+    }
 }
 
 #[test]
@@ -256,6 +285,7 @@ fn a_recently_restarted_voter_does_not_count_for_member_add() {
         let mut script = led();
         change(&mut script, 100, vec![Mark::Ended(2)]);
         change(&mut script, 17_000, vec![Mark::Started(2)]);
+        script.internals.ready.push(Ready { at: ms(17_100), member: 2 });
         follow(&mut script, 17_100, 2, 1);
         let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
         let op = script.invoke_at(0, at * 1_000, add);

@@ -1,94 +1,79 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use std::time::Duration;
+use detsim_reports::record::{FaultKind, History, Internals, Mark, RaftRole, Severity, Time};
 
-use detsim_reports::record::{
-    FaultKind, History, Internals, Mark, RaftRole, RaftState, Severity, Time,
-};
-
-use super::steady::{Steady, voters_of};
 use crate::check::describe;
+use crate::check::exemptions::Exemption;
+use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
 
-/// Checks each member that was asked to stop while it was leader.
-pub(super) fn successions(
+/// Checks each member that was asked to stop while it led several voters.
+pub(super) fn check(
     history: &History,
     internals: &Internals,
-    steady: &[Vec<Steady>],
+    health: &Health<'_>,
     report: &mut Report,
 ) {
-    let election = Duration::from_millis(history.settings.election_timeout_ms);
-    let mut handed_over = 0;
-    for (place, asked) in stops(history) {
-        let Some(ended) = end_of(history, place, asked) else { continue };
-        let Some(led) = steady[place].iter().find(|period| period.until == asked) else { continue };
-        let is_settled = led.since.after(election * super::SETTLED_ELECTIONS) <= asked;
-        if !is_settled || !has_all_voters(internals, steady, place, (asked, led)) {
+    for (member, asked) in stops(history) {
+        let voters = health.voters(member, asked);
+        let Some(ended) = end_of(history, member, asked).filter(|_| voters.len() > 1) else {
             continue;
-        }
-        let later = |state: &RaftState| {
-            state.role == RaftRole::Leader && state.term > led.leadership.term && state.at <= ended
         };
-        if internals.raft.iter().any(later) {
-            handed_over += 1;
-            continue;
-        }
-        // An intervening event may have aborted the transfer.
-        let lasted = |period: &Steady| period.since == asked && period.until == ended;
-        if steady[place].iter().any(lasted) {
+        let states = || internals.raft.iter().filter(|state| state.at <= ended);
+        let Some(led) = states().rfind(|it| it.member == member && it.at < asked) else { continue };
+        let has_successor = states().any(|it| it.role == RaftRole::Leader && it.term > led.term);
+        let mut own = states().filter(|it| it.member == member && it.at >= asked);
+        let is_deposed = own.any(|state| state.role != RaftRole::Leader);
+        // An event in the meantime may have aborted the transfer.
+        let intervenes = |it: &&Window| {
+            let is_own = it.exemption == Exemption::MemberDown && it.scope == Scope::Member(member);
+            it.from >= asked && it.impairs() && !is_own && !matches!(it.scope, Scope::Link(None, _))
+        };
+        let aborted = health.during(asked, ended).find(intervenes).map(|it| it.exemption);
+        let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader));
+        let exemption = obstacle(voters, asked, health).or(aborted).filter(|_| !has_successor);
+        if report.is_owed("no-successor", exemption) && !has_successor {
             let text = format!(
                 "{} led when it was asked to stop, and ended {} ms later without a successor, \
                  though all voters followed it",
-                describe::member(history, place),
+                describe::member(history, member),
                 ended.since(asked).as_millis()
             );
-            let evidence = Evidence::internal(vec![place], ended);
+            let evidence = Evidence::internal(vec![member], ended);
             report.find(Severity::Liveness, "no-successor", evidence, text);
         }
     }
-    report.checked(handed_over, "leadership transfers before a graceful stop");
+    report.summarize("no-successor", "leadership transfers before a graceful stop");
 }
 
-/// Graceful stops of single members. If several stop at once, the transferee may be among them.
+/// Why the transferee may be unable to take over: the leader picks the voter that has been
+/// connected longest, which may be impaired, or not have caught up.
+fn obstacle(
+    voters: Vec<Result<Time, Exemption>>,
+    asked: Time,
+    health: &Health<'_>,
+) -> Option<Exemption> {
+    let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Exemption>>() {
+        Ok(since) => since,
+        Err(exemption) => return Some(exemption),
+    };
+    let leader = since[0];
+    since.sort_unstable();
+    let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());
+    (caught_up > asked).then_some(Exemption::NoQuorum)
+}
+
+/// Who was asked to stop, and when.
 fn stops(history: &History) -> impl Iterator<Item = (usize, Time)> {
-    let marks = history.incidents.iter().flat_map(|it| it.marks.iter().map(|mark| (it.at, mark)));
-    marks.filter_map(|(at, mark)| match mark {
-        Mark::Happens { fault, .. } if fault.kind == FaultKind::Stop => match fault.members[..] {
-            [place] => Some((place, at)),
-            _ => None,
-        },
-        _ => None,
+    history.incidents.iter().flat_map(|incident| {
+        let stops = incident.faults().filter(|fault| fault.kind == FaultKind::Stop);
+        stops.flat_map(|fault| &fault.members).map(|member| (*member, incident.at))
     })
 }
 
 /// When the member's process first exited at or after `asked`.
-fn end_of(history: &History, place: usize, asked: Time) -> Option<Time> {
+fn end_of(history: &History, member: usize, asked: Time) -> Option<Time> {
     let later = history.incidents.iter().filter(|incident| incident.at >= asked);
-    let ended = later.filter(|incident| incident.marks.contains(&Mark::Ended(place)));
+    let ended = later.filter(|incident| incident.marks.contains(&Mark::Ended(member)));
     ended.map(|incident| incident.at).next()
-}
-
-/// Whether a member leads others, and is followed by every voter when it is asked to stop.
-fn has_all_voters(
-    internals: &Internals,
-    steady: &[Vec<Steady>],
-    place: usize,
-    (asked, led): (Time, &Steady),
-) -> bool {
-    let mut facts = internals.facts.iter().rev();
-    let known = facts.find(|it| it.member == place && it.at <= asked && voters_of(it).is_some());
-    let voters = known.and_then(voters_of).unwrap_or_default();
-    let place_of = |identity: u64| {
-        let mut states = internals.raft.iter().rev();
-        states.find(|it| it.identity == identity && it.at <= asked).map(|it| it.member)
-    };
-    let follows = |voter: &u64| {
-        let mut spells = place_of(*voter).into_iter().flat_map(|place| &steady[place]);
-        spells.any(|period| {
-            period.until == asked && period.leadership.leader == led.leadership.leader
-        })
-    };
-    let leads =
-        place_of(led.leadership.leader) == Some(place) && voters.contains(&led.leadership.leader);
-    leads && voters.len() > 1 && voters.iter().all(follows)
 }

@@ -96,9 +96,17 @@ pub(super) fn check(history: &History, kind: Kind) -> CheckReport {
     shared(&facts, &rules, &mut report);
     grows(&facts, &rules, &mut report);
     let fenced: usize = facts.tenures.iter().map(|tenure| tenure.fenced.len()).sum();
-    report.checked(facts.tenures.len(), &format!("tokens of {}s", rules.contest));
-    report.checked(facts.vacancies.len(), "responses that showed no earlier contender");
-    report.checked(fenced, "writes admitted by a fencing token");
+    report.checked(
+        super::rules::TOKENS,
+        facts.tenures.len(),
+        &format!("tokens of {}s", rules.contest),
+    );
+    report.checked(
+        &[rules.two],
+        facts.vacancies.len(),
+        "responses that showed no earlier contender",
+    );
+    report.checked(&[rules.stale], fenced, "writes admitted by a fencing token");
     let seen = beliefs::count(history, &facts);
     if seen.overlaps + seen.unfenced > 0 {
         report.not_checked(format!(

@@ -21,6 +21,7 @@ use super::ascending::Ascending;
 use super::describe;
 use super::fate::{is_linearizable_read, is_write};
 use super::report::{Evidence, Report};
+use super::rules;
 use super::steps::{Step, is_recorded, taken};
 
 /// An operation that was answered, with the header of its reply.
@@ -41,7 +42,11 @@ pub(super) fn check(history: &History) -> CheckReport {
             never_back(history, life, &mut report);
         }
         let headers = lives.iter().map(Vec::len).sum();
-        report.checked(headers, &format!("headers of {}", describe::member(history, member)));
+        report.checked(
+            rules::HEADERS,
+            headers,
+            &format!("headers of {}", describe::member(history, member)),
+        );
     }
     identities(history, &answered, &mut report);
     never_behind(&answered, &mut report);
@@ -246,8 +251,11 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
             }
         }
     });
-    report
-        .checked(held, "linearizable answers checked against the newest revision returned earlier");
+    report.checked(
+        rules::REVISIONS,
+        held,
+        "linearizable answers checked against the newest revision returned earlier",
+    );
 }
 
 /// Whether an answered operation changed keys.

@@ -64,7 +64,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
     } else {
         report.not_checked("pairs against each other: replies come from several clusters");
     }
-    report.checked(pairs, "pairs with their counters");
+    report.checked(crate::check::rules::KEY_VALUES, pairs, "pairs with their counters");
 }
 
 fn report_violation(rule: &str, operation: &Operation, text: &str, report: &mut Report) {

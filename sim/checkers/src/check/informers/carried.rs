@@ -20,8 +20,10 @@ use super::{begins, difference, due, goes_on, informers, is_certain};
 use crate::check::Checker;
 use crate::check::describe;
 use crate::check::eras::{Owners, begun_at};
+use crate::check::exemptions::Exemption;
 use crate::check::linearizability::Timeline;
 use crate::check::report::{Evidence, Report};
+use crate::check::rules;
 
 /// Follows every informer through all clusters of a run. `timelines` has one entry per cluster.
 pub(in crate::check) fn check(
@@ -257,10 +259,10 @@ impl<'a> Judge<'a> {
         operation: &Operation,
         operations: &[&Operation],
     ) {
-        let Some(healed) = self.history.healed else { return };
         let within = Duration::from_millis(self.history.settings.recovery_within_ms);
-        let until = Time(at.max(healed).0.saturating_add(within.as_nanos() as u64));
-        if self.history.ended < until || !operations.iter().any(|it| it.invoked >= until) {
+        let due = self.history.healed.map(|healed| at.max(healed).after(within));
+        let is_due = due.is_some_and(|due| operations.iter().any(|it| it.invoked >= due));
+        if !self.report.is_owed("not-listed-again", (!is_due).then_some(Exemption::Unhealed)) {
             return;
         }
         let text = format!(
@@ -275,10 +277,18 @@ impl<'a> Judge<'a> {
 
     fn finish(mut self) -> CheckReport {
         let tally = self.tally;
-        self.report.checked(tally.carried, "caches carried to a restored cluster");
-        self.report.checked(tally.refused, "of them refused, because history is gone there");
-        self.report.checked(tally.listed, "lists after a refusal");
-        self.report.checked(tally.compared, "times a carried cache was checked against the state");
+        self.report.checked(
+            rules::CARRIED_CACHES,
+            tally.carried,
+            "caches carried to a restored cluster",
+        );
+        self.report.note(tally.refused, "of them refused, because history is gone there");
+        self.report.checked(&["not-listed-again"], tally.listed, "lists after a refusal");
+        self.report.checked(
+            &["stale-cache"],
+            tally.compared,
+            "times a carried cache was checked against the state",
+        );
         self.report.finish()
     }
 }

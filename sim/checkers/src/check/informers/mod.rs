@@ -15,22 +15,29 @@ use std::collections::BTreeMap;
 
 use detsim_reports::record::{
     Blob, Body, Call, CheckReport, ClientId, History, KeyValue, OpId, Operation, Outcome, Range,
-    Severity, Watch, WatchMessage,
+    Severity, Watch, Watched,
 };
 
 use self::cache::{Cache, CacheViolation, Keys, Listing};
 use super::Checker;
 use super::describe;
+use super::exemptions::Exemption;
 use super::fate::{Fate, fate, is_one_cluster, is_write};
+use super::health::Health;
 use super::linearizability::{Basis, Timeline};
 use super::report::{Evidence, Report};
-use super::watch::{Acknowledged, delivery_due_since};
+use super::rules;
+use super::watch::{Deliveries, Due};
 use crate::model::Span;
 
 pub(super) use carried::check as carried;
 
 /// Checks every informer.
-pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckReport {
+pub(super) fn check(
+    history: &History,
+    timeline: Option<&Timeline>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Informers);
     if !is_one_cluster(history) {
         report.not_checked("informers: several clusters answered, each with keys of its own");
@@ -40,14 +47,13 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
     if informers.is_empty() {
         return report.finish();
     }
-    let mut messages: BTreeMap<OpId, Vec<&WatchMessage>> = BTreeMap::new();
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
     for watched in &history.watched {
-        messages.entry(watched.op).or_default().push(&watched.message);
+        messages.entry(watched.op).or_default().push(watched);
     }
     let mut judge = Judge {
-        history,
         timeline: timeline.filter(|timeline| is_certain(timeline, history)),
-        acknowledged: Acknowledged::of(history),
+        deliveries: Deliveries::of(history, health),
         messages,
         sights: BTreeMap::new(),
         tally: Tally::default(),
@@ -93,17 +99,15 @@ struct Tally {
     watches: usize,
     events: usize,
     compared: usize,
-    owed: usize,
 }
 
 /// The content of a cache or list at one revision, and the operation that produced it.
 type Sight<'a> = (BTreeMap<Blob, KeyValue>, &'a Operation);
 
 struct Judge<'a> {
-    history: &'a History,
     timeline: Option<&'a Timeline>,
-    acknowledged: Acknowledged,
-    messages: BTreeMap<OpId, Vec<&'a WatchMessage>>,
+    deliveries: Deliveries<'a>,
+    messages: BTreeMap<OpId, Vec<&'a Watched>>,
     sights: BTreeMap<(Keys, i64), Sight<'a>>,
     tally: Tally,
     report: Report,
@@ -181,9 +185,18 @@ impl<'a> Judge<'a> {
         cache.operation = operation;
         let events = cache.events;
         let messages = self.messages.remove(&operation.id).unwrap_or_default();
-        let is_cancelled = messages.iter().any(|message| message.canceled);
-        for message in messages {
-            if let Err(mismatch) = cache.receive(message) {
+        let cancelled = messages.iter().find(|it| it.message.canceled).map(|it| it.at);
+        let mut dues = self.deliveries.of_watch(operation, watch).into_iter().peekable();
+        for watched in messages.into_iter().map(Some).chain([None]) {
+            let is_reached = |due: &Result<Due, Exemption>| {
+                !due.is_ok_and(|due| watched.is_some_and(|next| next.at <= due.until))
+            };
+            while let Some(due) = dues.next_if(is_reached) {
+                if !due.is_ok_and(|due| cancelled.is_some_and(|at| at <= due.until)) {
+                    self.converged(operation, &cache, due);
+                }
+            }
+            if let Some(Err(mismatch)) = watched.map(|watched| cache.receive(&watched.message)) {
                 self.report_violation(operation, mismatch);
                 return None;
             }
@@ -191,9 +204,6 @@ impl<'a> Judge<'a> {
         self.tally.events += cache.events - events;
         if !self.compare(&cache) {
             return None;
-        }
-        if !is_cancelled {
-            self.converged(watch, operation, &cache);
         }
         Some(cache)
     }
@@ -223,13 +233,13 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks that, after healing, a cache holds every change acknowledged long enough ago.
-    fn converged(&mut self, watch: &Watch, operation: &Operation, cache: &Cache<'a>) {
-        let Some(since) = delivery_due_since(self.history, operation, watch) else { return };
+    fn converged(&mut self, operation: &Operation, cache: &Cache<'a>, due: Result<Due, Exemption>) {
         let Some(timeline) = self.timeline else { return };
-        self.tally.owed += 1;
-        let newest = self.acknowledged.by(since);
+        let (true, Ok(due)) = (self.report.is_owed("not-converged", due.err()), due) else {
+            return;
+        };
         let span = Span::new(&cache.keys.0, &cache.keys.1);
-        let missing = timeline.model.changes_between(cache.known + 1, newest);
+        let missing = timeline.model.changes_between(cache.known + 1, due.revision);
         if let Some(change) = missing.iter().find(|change| span.holds(&change.kv.key)) {
             let text = format!(
                 "{} is at revision {} at the end of the healed run, and has not seen the change of \
@@ -239,18 +249,22 @@ impl<'a> Judge<'a> {
                 change.kv.key,
                 change.kv.mod_revision
             );
-            let evidence = Evidence { at: self.history.ended, ..Evidence::of(&[operation]) };
+            let evidence = Evidence { at: due.until, ..Evidence::of(&[operation]) };
             self.report.find(Severity::Liveness, "not-converged", evidence, text);
         }
     }
 
     fn finish(mut self) -> CheckReport {
         let tally = self.tally;
-        self.report.checked(tally.caches, "caches of informers, from their lists on");
-        self.report.checked(tally.watches, "watches of informers");
-        self.report.checked(tally.events, "events taken into caches");
-        self.report.checked(tally.compared, "times a cache was checked against the state");
-        self.report.checked(tally.owed, "caches required to have every acknowledged change");
+        self.report.checked(rules::LISTS, tally.caches, "caches of informers, from their lists on");
+        self.report.note(tally.watches, "watches of informers");
+        self.report.checked(rules::CACHE_EVENTS, tally.events, "events taken into caches");
+        self.report.checked(
+            &["diverged"],
+            tally.compared,
+            "times a cache was checked against the state",
+        );
+        self.report.summarize("not-converged", "caches required to have every acknowledged change");
         if self.timeline.is_none() && tally.caches > 0 {
             self.report.not_checked(
                 "caches against the state: no order of effects is certain, so that they are \

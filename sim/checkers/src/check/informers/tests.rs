@@ -1,10 +1,14 @@
 //! Informers: a valid history, a violation of each rule, and mutated workload histories.
 
-use detsim_reports::record::{Event, RangeReply};
+use detsim_reports::record::{Event, RangeReply, WatchMessage};
 
 use super::*;
 use crate::check::linearizability;
 use crate::check::script::{Script, kv, put, us};
+
+fn check(history: &History, timeline: Option<&Timeline>) -> CheckReport {
+    super::check(history, timeline, &Health::of(history, None, &[]))
+}
 
 const NOTHING: [&str; 0] = [];
 

@@ -13,6 +13,7 @@ use super::life::Life;
 use crate::check::describe;
 use crate::check::fate::{Fate, fate};
 use crate::check::report::{Evidence, Report};
+use crate::check::rules;
 use crate::check::steps::{deletions, each_attempt};
 use crate::model::Span;
 
@@ -133,7 +134,11 @@ impl<'a> Keys<'a> {
                 report.safety("keys-outlive-lease", evidence, text);
             }
         }
-        report.checked(ends, "ends of leases whose revision is known, checked against their keys");
+        report.checked(
+            rules::LEASE_KEYS,
+            ends,
+            "ends of leases whose revision is known, checked against their keys",
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use detsim_reports::record::{
     Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply,
 };
 
-use super::{REQUEST_TIMEOUT, Signs, is_refused, leases_of};
+use super::{Signs, is_refused, leases_of};
 use crate::check::fate::{Fate, fate, is_linearizable_read};
 use crate::model::Refusal;
 
@@ -49,15 +49,21 @@ pub(super) struct Life<'a> {
 
 impl Life<'_> {
     /// The latest time at which a request invoked before `sign` can have renewed the lease; `None`
-    /// if there is no bound.
-    pub fn last_renewal_before(&self, sign: &Operation, healed: Option<Time>) -> Option<Time> {
+    /// if there is no bound. A member keeps trying a renewal for `timeout` after `healed`, or after
+    /// its client has given up.
+    pub fn last_renewal_before(
+        &self,
+        sign: &Operation,
+        healed: Time,
+        timeout: Duration,
+    ) -> Option<Time> {
         let asked = sign.invoked;
         let others = self.renewals.iter().filter(|op| op.invoked <= asked && op.id != sign.id);
         let sure = others.map(|op| op.completed);
         let doubtful = self.doubtful.iter().filter(|(invoked, _)| *invoked <= asked);
         let latest = |(_, completed): &(Time, Time)| {
             // A paused or partitioned member resumes the renewal after healing.
-            (*completed).max(healed.unwrap_or(Time::ZERO)).after(REQUEST_TIMEOUT)
+            (*completed).max(healed).after(timeout)
         };
         sure.chain(doubtful.map(latest)).max().filter(|&last| last != Time::NEVER)
     }

@@ -17,7 +17,6 @@ mod terms;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use detsim_reports::record::{
     Blob, Body, Call, CheckReport, History, Operation, Outcome, Severity, Txn, TxnOp,
@@ -28,16 +27,16 @@ use self::keys::Keys;
 use self::life::{End, LeaseObservation, Life};
 use self::terms::Terms;
 use super::Checker;
+use super::bounds::CLOCK_RESOLUTION;
 use super::describe;
 use super::fate::{Fate, fate, is_one_cluster};
+use super::health::Health;
 use super::report::{Evidence, Report};
+use super::rules;
 use crate::model::Refusal;
 
-/// How long a member keeps trying a renewal after its client has given up.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
-
 /// Checks every lease.
-pub(super) fn check(history: &History) -> CheckReport {
+pub(super) fn check(history: &History, health: &Health<'_>) -> CheckReport {
     let mut report = Report::new(Checker::Leases);
     if !is_one_cluster(history) {
         report.not_checked("leases: several clusters answered, each with leases of its own");
@@ -47,22 +46,25 @@ pub(super) fn check(history: &History) -> CheckReport {
     if lives.is_empty() {
         return report.finish();
     }
-    let (clocks, terms) = (Clocks::of(history), Terms::of(history));
+    let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
     let attachments = keys::attachments(history);
-    let (mut renewals, mut ends, mut owed) = (0, 0, 0);
+    let (mut renewals, mut ends) = (0, 0);
     for life in &lives {
         renewals += life.renewals.len();
         ends += life.ends.len();
         early(life, &clocks, &terms, &mut report);
-        owed += late(history, life, &clocks, &mut report);
-        resurrected(life, &terms, &mut report);
-        check_replies(life, (&clocks, &terms), &attachments, &mut report);
+        late(life, health, &mut report);
+        resurrected(life, &terms, health, &mut report);
+        check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
     }
-    report.checked(lives.len(), "leases");
-    report.checked(renewals, "acknowledged grants and renewals that leases must outlast");
-    report.checked(ends, "answers that a lease is gone");
-    report.checked(owed, "answers that a lease exists, checked against its expiry deadline");
-    if clocks.steady.is_none() {
+    report.note(lives.len(), "leases");
+    report.note(renewals, "acknowledged grants and renewals that leases must outlast");
+    report.note(ends, "answers that a lease is gone");
+    report.summarize(
+        "expired-late",
+        "answers that a lease exists, checked against its expiry deadline",
+    );
+    if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
         report.not_checked(
             "whether leases end in time: the run did not end healed, with a quorum that can serve",
         );
@@ -80,8 +82,12 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
             continue;
         }
         let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
-        let known = before.filter(|op| terms.is_known(op, operation));
-        let Some(last) = known.max_by_key(|op| op.invoked) else { continue };
+        let newest = before.clone().max_by_key(|op| op.invoked);
+        let last = before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| op.invoked);
+        // An earlier renewal that the leader must know still holds.
+        let is_stale = last.map(|op| op.id) != newest.map(|op| op.id);
+        report.is_owed("expired-early", terms.stale.filter(|_| is_stale));
+        let Some(last) = last else { continue };
         let ttl = clocks.at_least(life.ttl, last.invoked, operation.completed);
         let lasts_until = last.invoked.after(ttl);
         if operation.completed < lasts_until {
@@ -99,16 +105,20 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
     }
 }
 
-/// Checks that an unrenewed lease expires once a leader serves. Returns the replies checked.
-fn late(history: &History, life: &Life<'_>, clocks: &Clocks, report: &mut Report) -> usize {
-    let mut judged = 0;
+/// Checks that an unrenewed lease expires once a leader serves.
+fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
+    let bounds = &health.bounds;
+    let lasts = life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal();
     for sign in &life.signs {
         let asked = sign.operation.invoked;
-        let Some(renewed) = life.last_renewal_before(sign.operation, history.healed) else {
+        let stable = health.stable_since(sign.operation.completed);
+        let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
+        else {
             continue;
         };
-        let Some(by) = clocks.expiry_deadline(renewed, life.ttl) else { continue };
-        judged += 1;
+        let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
+        let Some(renewed) = renewed else { continue };
+        let by = renewed.max(stable).after(lasts);
         if asked > by {
             let text = format!(
                 "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
@@ -124,25 +134,29 @@ fn late(history: &History, life: &Life<'_>, clocks: &Clocks, report: &mut Report
             report.find(Severity::Liveness, "expired-late", evidence, text);
         }
     }
-    judged
 }
 
 /// Checks that an ended lease does not come back.
-fn resurrected(life: &Life<'_>, terms: &Terms, report: &mut Report) {
+fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
     let knows_all = |end: &&End<'_>| {
         let before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
         before.into_iter().all(|op| terms.is_known(op, end.operation))
     };
     let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
     let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
-    for sign in &life.signs {
-        // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries
-        // (contract-api.md, section 4), so a renewal may succeed after the lease has ended.
+    report.count(&["resurrected"], 1);
+    for sign in life.signs.iter().filter(|it| it.operation.invoked > end.operation.completed) {
+        // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries,
+        // so a renewal may succeed after the lease has ended.
         let is_renewal = matches!(sign.operation.call, Call::LeaseKeepAlive { .. });
-        if is_renewal || sign.operation.invoked <= end.operation.completed {
+        let has_applied = health.stable_since(sign.operation.completed).is_ok_and(|(_, stable)| {
+            stable.max(end.operation.completed).after(health.bounds.round())
+                < sign.operation.invoked
+        });
+        let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
+        if !report.is_owed(rule, terms.stale.filter(|_| is_renewal && !has_applied)) {
             continue;
         }
-        let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
         let text = format!(
             "lease {} was gone: {} {}; later {} {}",
             life.id,
@@ -158,7 +172,7 @@ fn resurrected(life: &Life<'_>, terms: &Terms, report: &mut Report) {
 /// Checks the TTLs and keys that replies report for the lease.
 fn check_replies(
     life: &Life<'_>,
-    known: (&Clocks, &Terms),
+    known: (&Clocks, &Terms, &Health<'_>),
     attachments: &BTreeSet<(i64, &Blob)>,
     report: &mut Report,
 ) {
@@ -166,6 +180,9 @@ fn check_replies(
         let operation = sign.operation;
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let granted = life.ttl.as_secs() as i64;
+        let has_ttl =
+            matches!(reply.body, Body::LeaseKeepAlive { .. } | Body::LeaseTimeToLive { .. });
+        report.count(rules::TTLS, usize::from(has_ttl));
         let wrong = match &reply.body {
             Body::LeaseKeepAlive { ttl_s, .. } if *ttl_s != granted => {
                 Some(("wrong-ttl", format!("{ttl_s} s instead of {granted} s")))
@@ -196,11 +213,11 @@ fn check_replies(
 /// to its full TTL plus an election timeout, so it never shortens the lease.
 fn remaining(
     life: &Life<'_>,
-    (clocks, terms): (&Clocks, &Terms),
+    (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
     operation: &Operation,
     ttl_s: i64,
 ) -> Option<(&'static str, String)> {
-    let most = life.ttl + clocks.extension;
+    let most = life.ttl + health.bounds.lease_extension();
     if ttl_s > most.as_secs() as i64 {
         return Some(("ttl-too-long", format!("{ttl_s} s remain of {} s", life.ttl.as_secs())));
     }

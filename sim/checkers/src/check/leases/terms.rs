@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use detsim_reports::record::{Call, History, Operation, Outcome, Time};
 
+use crate::check::exemptions::Exemption;
 use crate::check::fate::{is_linearizable_read, is_write};
+use crate::check::health::Health;
 
 /// The terms that clients observed.
 pub(super) struct Terms {
@@ -13,6 +15,8 @@ pub(super) struct Terms {
     agreed: BTreeMap<u64, Time>,
     /// The highest term in any reply.
     newest: u64,
+    /// The exemption for what a leader need not know, unless the run does without it.
+    pub stale: Option<Exemption>,
 }
 
 /// The term in the reply's header; 0 if there is no reply.
@@ -24,8 +28,9 @@ fn term(operation: &Operation) -> u64 {
 }
 
 impl Terms {
-    pub fn of(history: &History) -> Terms {
-        let mut terms = Terms { agreed: BTreeMap::new(), newest: 0 };
+    pub fn of(history: &History, health: &Health<'_>) -> Terms {
+        let stale = health.grant(Exemption::StaleLeader);
+        let mut terms = Terms { agreed: BTreeMap::new(), newest: 0, stale };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
@@ -42,7 +47,7 @@ impl Terms {
     pub fn is_known(&self, renewal: &Operation, answer: &Operation) -> bool {
         let is_alone =
             matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
-        !is_alone || self.is_in(renewal, term(answer))
+        !is_alone || self.stale.is_none() || self.is_in(renewal, term(answer))
     }
 
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply

@@ -7,6 +7,10 @@ use detsim_reports::record::{
 use super::*;
 use crate::check::script::{Script, begins, drifts, ends, kv};
 
+fn check(history: &History) -> CheckReport {
+    super::check(history, &Health::of(history, None, &[]))
+}
+
 const MS: u64 = 1_000;
 const S: u64 = 1_000 * MS;
 

@@ -24,6 +24,7 @@ use self::search::{Found, Obstacle, search};
 use super::Checker;
 use super::fate::{is_linearizable_read, is_write};
 use super::report::{Evidence, Report, Violation};
+use super::rules;
 use crate::model::Model;
 
 /// The search budget per operation when the log has already shown wrong replies.
@@ -50,14 +51,27 @@ pub(super) fn check(history: &History, internals: Option<&Internals>, steps: u64
         None => Err("the world shows no internals".to_owned()),
         Some(witness_result) => witness_result,
     };
+    log.count(rules::ORDER, witness_result.as_ref().map_or(0, |result| result.placed));
     let timeline = match witness_result {
         Ok(witness_result) if witness_result.violations.is_empty() => {
-            report.checked(witness_result.placed, "operations linearizable by witness of the log");
-            log.checked(witness_result.entries, "log entries consistent with every reply");
+            report.checked(
+                rules::ORDER,
+                witness_result.placed,
+                "operations linearizable by witness of the log",
+            );
+            log.checked(
+                rules::WITNESS,
+                witness_result.entries,
+                "log entries consistent with every reply",
+            );
             Some(witness_result.timeline)
         }
         Ok(witness_result) => {
-            log.checked(witness_result.entries, "log entries checked against replies");
+            log.checked(
+                rules::WITNESS,
+                witness_result.entries,
+                "log entries checked against replies",
+            );
             for violation in witness_result.violations {
                 log.violation(violation);
             }
@@ -105,7 +119,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
     let count = items.required.len();
     match decide(history, &items, steps) {
         Decision::Linearizable(timeline) => {
-            report.checked(count, "operations linearizable by search");
+            report.checked(rules::ORDER, count, "operations linearizable by search");
             if timeline.is_none() {
                 report.not_checked(format!(
                     "which of several orders watches and local reads saw: {steps} steps of search \
@@ -115,7 +129,7 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
             timeline.map(|timeline| *timeline)
         }
         Decision::Violated(violations) => {
-            report.checked(count, "operations searched for a linear order");
+            report.checked(rules::ORDER, count, "operations searched for a linear order");
             for violation in violations {
                 report.violation(violation);
             }

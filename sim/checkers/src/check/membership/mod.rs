@@ -24,6 +24,7 @@ use self::log::{Change, Log, Rules, State};
 use super::Checker;
 use super::describe::{self, identities};
 use super::report::{Evidence, Report};
+use super::rules;
 
 /// Replayed logs by cluster id.
 type Logs = BTreeMap<u64, Log>;
@@ -46,7 +47,7 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
         judged += 1;
         listed(log, operation, (*added, members), &mut report);
     }
-    report.checked(judged, "member lists checked against the log");
+    report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");
     report.finish()
 }
 
@@ -70,7 +71,11 @@ fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
         let max_learners = history.settings.max_learners;
         match Log::replay(&entries, &Rules { max_learners, configured: &configured }) {
             Ok(log) => {
-                report.checked(log.changes().count(), "configuration changes replayed");
+                report.checked(
+                    &["ignored-change"],
+                    log.changes().count(),
+                    "configuration changes replayed",
+                );
                 logs.insert(cluster, log);
             }
             Err(why) => {
@@ -121,7 +126,11 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
             report.safety("void-change", evidence(), text);
         }
     }
-    report.checked(compared, "configurations of members checked against the log");
+    report.checked(
+        rules::MEMBER_CONFIGURATIONS,
+        compared,
+        "configurations of members checked against the log",
+    );
 }
 
 /// Checks that a member that applies an effective change updates its configuration.

@@ -11,15 +11,10 @@ use detsim_reports::record::{
     Alarm, AlarmEntry, Blob, Body, Call, History, Internals, Operation, Outcome, Time,
 };
 
+use crate::check::bounds::row_bytes;
 use crate::check::fate::{Fate, fate, is_no_space_error};
 use crate::check::steps::{deletions, each_attempt};
 use crate::model::Span;
-
-/// The maximum database overhead of a put, beyond its key and value.
-const ROW_BYTES: u64 = 512;
-
-/// Pages are at least half full, except those of large values.
-const FILL: u64 = 2;
 
 /// The database bytes taken by actual and possible puts.
 pub(super) struct SpaceEstimate {
@@ -58,7 +53,7 @@ fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 
         each_attempt(&operation.call, &mut |attempt| {
             if !is_gone(operation, &attempt.put.key) {
                 let content = attempt.put.key.0.len() + attempt.put.value.0.len();
-                bytes = bytes.saturating_add(FILL * (content as u64 + ROW_BYTES));
+                bytes = bytes.saturating_add(row_bytes(content));
             }
         });
     }

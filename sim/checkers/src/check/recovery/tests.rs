@@ -6,6 +6,10 @@ use super::*;
 use crate::check::fate::NO_SPACE;
 use crate::check::script::{Script, get, put, us};
 
+fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+    super::check(history, internals, &Health::of(history, internals, &[]))
+}
+
 /// Healed at 1 ms, due at 2 ms, over at 4 ms.
 fn healed() -> Script {
     let mut script = Script::new();
@@ -76,13 +80,30 @@ fn operations_through_survivors_succeed_once_recovery_is_due() {
 }
 
 #[test]
-fn an_oversized_request_may_be_refused() {
-    let mut script = led();
-    for (member, reason) in [(0, "etcdserver: request is too large"), (1, TOO_LARGE)] {
-        let op = script.invoke_at(member, 2_500, get("a"));
-        script.fail(op, 2_501, reason);
+fn only_an_oversized_request_may_be_refused_as_such() {
+    for (bytes, expected) in [(2, 1), (1_000, 0)] {
+        let mut script = led();
+        script.history.settings.max_request_bytes = 1_024;
+        let op = script.invoke(2_500, put("a", &"x".repeat(bytes)));
+        script.fail(op, 2_501, TOO_LARGE);
+        assert_eq!(rules(&script), vec!["not-serving"; expected]);
     }
-    assert_eq!(rules(&script), Vec::<String>::new());
+}
+
+#[test]
+fn recovery_is_checked_in_every_quiet_period() {
+    let mut script = led();
+    (script.history.healed, script.history.ended) = (Some(us(6_000)), us(9_000));
+    let op = script.invoke(2_500, get("a"));
+    script.fail(op, 3_000, "etcdserver: request timed out");
+    assert!(rules(&script).is_empty(), "no quiet period was recorded then");
+    let period = QuietPeriod { healed: us(1_000), until: us(4_000), survivors: vec![0] };
+    script.history.quiet_periods = vec![period.clone()];
+    assert_eq!(rules(&script), ["not-serving"]);
+    assert_eq!(report(&script).obligations["no-leader"].checked, 2);
+    script.internals.raft.push(state(11, 1, 2, RaftRole::Leader));
+    script.history.quiet_periods = vec![QuietPeriod { survivors: vec![1], ..period }];
+    assert!(rules(&script).is_empty(), "the member owed nothing then");
 }
 
 #[test]
@@ -95,11 +116,10 @@ fn a_quota_error_is_excused_only_if_puts_may_have_filled_the_database() {
             let op = script.invoke_at(member, 2_500, put("a", &"x".repeat(9_999)));
             script.fail(op, 2_501, NO_SPACE);
         }
-        let not_checked = report(&script).not_checked;
-        let counts = not_checked.iter().filter(|line| line.contains("2 refusals")).count();
-        (rules(&script).len(), counts)
+        let exempted = report(&script).obligations["not-serving"].exempted.get("quota").copied();
+        (rules(&script).len(), exempted.unwrap_or(0))
     };
-    assert_eq!(rules_of(8_000, 10_000), (0, 1));
+    assert_eq!(rules_of(8_000, 10_000), (0, 2));
     assert_eq!(rules_of(3_000, 10_000), (2, 0), "what is refused fills nothing");
     assert_eq!(rules_of(8_000, 2 << 30), (2, 0));
 }
@@ -161,14 +181,21 @@ fn reclaimed_space_does_not_excuse_a_quota_error() {
 }
 
 #[test]
-fn a_physical_compaction_may_time_out() {
-    for (physical, expected) in [(true, 0), (false, 1)] {
+fn a_timeout_is_a_failure_if_the_client_has_waited_as_long_as_the_call_may_take() {
+    let compact = |physical| Call::Compact { revision: 3, physical };
+    for (call, waited_ms, expected) in [
+        (compact(false), 1, 0),
+        (compact(false), 500, 1),
+        (compact(true), 500, 0),
+        (compact(true), 5_000, 1),
+        (Call::Status, 500, 1),
+    ] {
         let mut script = led();
-        for member in [0, 1] {
-            let op = script.invoke_at(member, 2_500, Call::Compact { revision: 3, physical });
-            script.unknown(op, 2_501);
-            assert_eq!(rules(&script).len(), expected * (member + 1));
-        }
+        (script.history.settings.recovery_within_ms, script.history.ended) =
+            (10_000, us(20_000_000));
+        let op = script.invoke(11_000_000, call.clone());
+        script.unknown(op, 11_000_000 + waited_ms * 1_000);
+        assert_eq!(rules(&script), vec!["not-serving"; expected], "{call:?} for {waited_ms} ms");
     }
 }
 

@@ -5,8 +5,8 @@
 use std::cmp::Ordering;
 
 use detsim_reports::record::{
-    Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, MemberEntry,
-    RaftEvent, Sample, Time,
+    Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
+    MemberEntry, RaftEvent, Sample, Time,
 };
 
 use crate::check::describe;
@@ -25,6 +25,8 @@ pub(super) struct Difference {
     pub at: Time,
     /// The part of the state, and its first row that differs.
     pub what: String,
+    /// Nothing differs but one bit of one value.
+    pub is_one_bit: bool,
 }
 
 /// The first difference between a sample and the model at the same index.
@@ -34,16 +36,28 @@ pub(super) fn from_model(sample: &Sample, model: &Model) -> Option<Difference> {
         (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
     };
     let keys = || row(sample.keys.iter(), model.live(), |kv| &kv.key);
-    let what = keys()
-        .map(|row| describe_part("keys", row, describe::key_value))
-        .or_else(|| number("revision", sample.revision, model.revision()))
+    let rest = number("revision", sample.revision, model.revision())
         .or_else(|| number("compact revision", sample.compact_revision, model.compact_revision()))
         .or_else(|| {
             let row = row(sample.leases.iter(), leases.iter(), |(id, _)| id)?;
             Some(describe_part("leases", row, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
-        })?;
+        });
+    let is_one_bit = rest.is_none() && flipped_bits(sample, model) == Some(1);
+    let what = keys().map(|row| describe_part("keys", row, describe::key_value)).or(rest)?;
     let Sample { at, cluster, member, index, .. } = *sample;
-    Some(Difference { cluster, member, index, at, what })
+    Some(Difference { cluster, member, index, at, what, is_one_bit })
+}
+
+/// In how many bits the sample's values differ from the model's, if nothing else of keys does.
+fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
+    let bits = |(found, expected): (&KeyValue, &KeyValue)| {
+        let is_alike = found.value.0.len() == expected.value.0.len()
+            && *found == KeyValue { value: found.value.clone(), ..expected.clone() };
+        let bytes = found.value.0.iter().zip(expected.value.0.iter());
+        is_alike.then(|| bytes.map(|(one, other)| (one ^ other).count_ones()).sum::<u32>())
+    };
+    let bits: Option<u32> = sample.keys.iter().zip(model.live()).map(bits).sum();
+    bits.filter(|_| sample.keys.len() == model.live().count())
 }
 
 /// A differing row, as found and as expected; `None` where a list lacks it.

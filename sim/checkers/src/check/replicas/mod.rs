@@ -6,6 +6,7 @@
 //! same hash. A leader may raise a CORRUPT alarm only if some members did diverge.
 
 mod differences;
+mod expiries;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use detsim_reports::record::{
 use super::Checker;
 use super::ascending::Ascending;
 use super::describe;
+use super::health::Health;
 use super::replay::Replay;
 use super::report::{Evidence, Report, Violation};
 use crate::model::Model;
@@ -26,15 +28,20 @@ use crate::model::Model;
 use differences::Difference;
 
 /// Compares members with each other.
-pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+pub(super) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Replicas);
-    hashes(history, &mut report);
+    hashes(history, health, &mut report);
     match internals {
         Some(internals) => {
-            let from_model = against_model(history, internals, &mut report);
-            let have_differed = digests(history, internals, &from_model.differences, &mut report);
+            let from_model = against_model(history, internals, health, &mut report);
+            let have_differed =
+                digests(history, internals, &from_model.differences, health, &mut report);
             corrupt_alarms(internals, have_differed, &mut report);
-            from_model.report(history, &mut report);
+            from_model.report(history, health, &mut report);
         }
         None => report.not_checked("state at every applied index: the world shows no internals"),
     }
@@ -47,7 +54,8 @@ pub(super) fn difference(
     internals: &Internals,
     pair: (&Applied, &Applied),
 ) -> String {
-    let found = against_model(history, internals, &mut Report::new(Checker::Replicas));
+    let health = Health::of(history, None, &[]);
+    let found = against_model(history, internals, &health, &mut Report::new(Checker::Replicas));
     differences::explain(history, internals, &found.differences, pair)
 }
 
@@ -58,7 +66,7 @@ pub(super) fn hashed_at(asked: i64, answer: &Body) -> Option<i64> {
 }
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
-fn hashes(history: &History, report: &mut Report) {
+fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
     let mut first: BTreeMap<(u64, i64, i64), (u32, OpId, usize)> = BTreeMap::new();
     let mut compared = 0;
     for operation in &history.operations {
@@ -70,6 +78,12 @@ fn hashes(history: &History, report: &mut Report) {
         };
         let (hash, compact_revision) = (*hash, *compact_revision);
         let Some(hash_revision) = hashed_at(*asked, &reply.body) else { continue };
+        if let Some(exemption) =
+            health.bit_rot(operation.member, operation.invoked, operation.completed)
+        {
+            report.exempt("hash-mismatch", exemption);
+            continue;
+        }
         let key = (reply.header.cluster_id, hash_revision, compact_revision);
         let (expected, by, member) =
             *first.entry(key).or_insert((hash, operation.id, operation.member));
@@ -92,7 +106,7 @@ fn hashes(history: &History, report: &mut Report) {
             );
         }
     }
-    report.checked(compared, "HashKV answers compared with an earlier one");
+    report.checked(&["hash-mismatch"], compared, "HashKV answers compared with an earlier one");
 }
 
 /// Checks that only an operator raises a CORRUPT alarm if no members diverged.
@@ -101,7 +115,11 @@ fn corrupt_alarms(internals: &Internals, have_differed: bool, report: &mut Repor
         Command::Client(Call::AlarmRaise(it)) if it.alarm == Alarm::Corrupt => Some((entry, it)),
         _ => None,
     });
-    for (entry, alarm) in raised.filter(|(entry, _)| entry.op.is_none() && !have_differed) {
+    for (entry, alarm) in raised.filter(|(entry, _)| entry.op.is_none()) {
+        report.count(&["false-alarm"], 1);
+        if have_differed {
+            continue;
+        }
         let evidence = Evidence { at: entry.at, ..Evidence::default() };
         let text = format!(
             "entry {} says that member {:x} is corrupt, and no two members ever differed",
@@ -117,11 +135,19 @@ fn digests(
     history: &History,
     internals: &Internals,
     differences: &[Difference],
+    health: &Health<'_>,
     report: &mut Report,
 ) -> bool {
     let mut first: Ascending<&Applied> = Ascending::default();
     let mut diverged: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+    let (mut rotten, mut compared) = (false, 0);
     for applied in &internals.applied {
+        if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
+            report.exempt("replica-divergence", exemption);
+            rotten = true;
+            continue;
+        }
+        compared += 1;
         let known = *first.first(applied.cluster, applied.index, applied);
         let same = (known.term, known.revision, known.digest)
             == (applied.term, applied.revision, applied.digest);
@@ -139,9 +165,13 @@ fn digests(
         let text = differences::explain(history, internals, differences, (known, applied));
         report.safety("replica-divergence", evidence, text);
     }
-    report.checked(internals.applied.len() - first.len(), "applications compared by digest");
-    report.checked(first.len(), "distinct log indices applied");
-    !diverged.is_empty()
+    report.checked(
+        &["replica-divergence"],
+        compared - first.len(),
+        "applications compared by digest",
+    );
+    report.note(first.len(), "distinct log indices applied");
+    rotten || !diverged.is_empty()
 }
 
 /// Differences between members and a model that applies the log independently.
@@ -152,9 +182,13 @@ struct FromModel {
 }
 
 impl FromModel {
-    fn report(self, history: &History, report: &mut Report) {
+    fn report(self, history: &History, health: &Health<'_>, report: &mut Report) {
         self.revisions.into_iter().for_each(|violation| report.violation(violation));
-        for Difference { member, index, at, what, .. } in self.differences {
+        for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
+            let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
+            if !report.is_owed("model-divergence", exemption) {
+                continue;
+            }
             let who = describe::member(history, member);
             let text =
                 format!("after entry {index} {who} differs from what the log implies in {what}");
@@ -165,7 +199,12 @@ impl FromModel {
 }
 
 /// Compares members' revisions and sampled states with a model that applies the log independently.
-fn against_model(history: &History, internals: &Internals, report: &mut Report) -> FromModel {
+fn against_model(
+    history: &History,
+    internals: &Internals,
+    health: &Health<'_>,
+    report: &mut Report,
+) -> FromModel {
     let mut found = FromModel::default();
     let mut logs: BTreeMap<u64, Vec<&Committed>> = BTreeMap::new();
     for entry in &internals.committed {
@@ -195,10 +234,17 @@ fn against_model(history: &History, internals: &Internals, report: &mut Report) 
                 }
             }
         }
+        expiries::check((history, internals), (log, &replay.refused_expiries), health, report);
         revisions += compare_revisions(history, internals, cluster, &after, &mut found.revisions);
     }
-    report.checked(revisions, "revisions after an entry compared with the model's");
-    report.checked(samples, "full states compared with the model's");
+    report.checked(
+        &["model-divergence"],
+        revisions,
+        "revisions after an entry compared with the model's",
+    );
+    // Those that differ are counted when they are reported.
+    report.count(&["model-divergence"], samples - found.differences.len());
+    report.note(samples, "full states compared with the model's");
     found
 }
 

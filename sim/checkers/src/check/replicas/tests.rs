@@ -5,6 +5,10 @@ use detsim_reports::record::{AlarmEntry, Call, Command, MemberEntry, MemberName,
 use super::*;
 use crate::check::script::{Script, kv, put};
 
+fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+    super::check(history, internals, &Health::of(history, internals, &[]))
+}
+
 fn members() -> History {
     let members = ["n1", "n2"].map(|name| MemberName(name.to_owned())).to_vec();
     History { members, ..History::default() }

@@ -4,11 +4,9 @@
 use detsim_reports::record::{FileStats, ResourceSample};
 
 use super::Process;
+use crate::check::bounds::{PURGE_INTERVAL, TIMER_DELAY};
 use crate::check::report::Report;
-
-/// How often a member purges its files, and how late it may be.
-const PURGE_EVERY_MS: u64 = 30_000;
-const LATE_MS: u64 = 1_000;
+use crate::check::rules;
 
 impl Process<'_> {
     /// Checks that purges are requested on time and leave no excess files.
@@ -21,13 +19,14 @@ impl Process<'_> {
             let Some(files) = figures.files.filter(|_| figures.files_max != (0, 0)) else {
                 return;
             };
+            report.count(rules::FILES, 1);
             match asked {
                 Some((since, before)) if files.asked == before.asked => {
                     let waited = figures.clock_ms.saturating_sub(since.clock_ms);
-                    if waited > PURGE_EVERY_MS + LATE_MS {
+                    if u128::from(waited) > (PURGE_INTERVAL + TIMER_DELAY).as_millis() {
                         let text = format!(
-                            "has not purged its files for {waited} ms; it does every \
-                             {PURGE_EVERY_MS} ms"
+                            "has not purged its files for {waited} ms; it does every {} ms",
+                            PURGE_INTERVAL.as_millis()
                         );
                         return self.find("purge-missed", figures, &text, report);
                     }

@@ -19,8 +19,10 @@ use detsim_reports::record::{
 };
 
 use super::Checker;
+use super::bounds::TIMER_DELAY;
 use super::describe;
 use super::report::{Evidence, Report};
+use super::rules;
 use super::steps::{Step, taken};
 
 /// A member refuses writes when it has more committed entries than this left to apply.
@@ -31,9 +33,6 @@ const CUT_EVERY: u64 = 100;
 
 /// etcd's limit on in-flight appends to one peer.
 const INFLIGHT_MAX: u64 = 512;
-
-/// A proposal times out at the first step after its deadline, which may be a second later.
-const LATE_MS: u64 = 1_000;
 
 /// Checks the resource samples of all members.
 pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
@@ -55,7 +54,11 @@ pub(super) fn check(history: &History, internals: Option<&Internals>) -> CheckRe
         process.files(&mut report);
         process.quota(&mut report);
     }
-    report.checked(internals.measured.len(), "states of members checked against their bounds");
+    report.checked(
+        rules::RESOURCES,
+        internals.measured.len(),
+        "states of members checked against their bounds",
+    );
     report.finish()
 }
 
@@ -90,6 +93,7 @@ impl Process<'_> {
             };
             let Some(covered) = cut_behind(before, log) else { continue };
             since = Some(log);
+            report.count(&["log-kept"], 1);
             let due = covered.saturating_sub(log.catchup_entries);
             if log.base < due {
                 let text = format!(
@@ -141,7 +145,7 @@ impl Process<'_> {
                 );
                 return self.find("backlog-exceeded", figures, &text, report);
             }
-            if figures.longest_wait_ms > figures.wait_limit_ms + LATE_MS {
+            if figures.longest_wait_ms > figures.wait_limit_ms + TIMER_DELAY.as_millis() as u64 {
                 let text = format!(
                     "has a proposal that has waited {} ms; {} ms is the limit",
                     figures.longest_wait_ms, figures.wait_limit_ms
@@ -193,6 +197,7 @@ impl Process<'_> {
         }
         let until = smaller.map_or(last.at, |at| at.min(last.at));
         for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {
+            report.count(&["quota-exceeded"], 1);
             if has_put(operation) {
                 let text = format!(
                     "has a database of {} bytes, above its quota of {}, and acknowledges {}",

@@ -89,7 +89,11 @@ fn stale(
         );
         report.safety("stale-snapshot", Evidence::of(&[earlier, save]), text);
     }
-    report.checked(1, "snapshots checked against what their members had reported");
+    report.checked(
+        &["stale-snapshot"],
+        1,
+        "snapshots checked against what their members had reported",
+    );
 }
 
 fn reported_revision(operation: &Operation) -> Option<i64> {
@@ -126,7 +130,11 @@ fn held(
     for entry in entries {
         let _ = replay.apply(&mut model, entry);
     }
-    report.checked(1, "restored snapshots checked against the model at their index");
+    report.checked(
+        &["wrong-snapshot"],
+        1,
+        "restored snapshots checked against the model at their index",
+    );
     if model.revision() != revision {
         let text = format!(
             "{} claims index {} and holds revision {revision}; the model is at revision {} there",
@@ -163,7 +171,11 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
             );
             report.safety("shared-cluster", Evidence::of(&[by, old]), text);
         }
-        report.checked(1, "restored clusters checked against members that were left out");
+        report.checked(
+            &["shared-cluster"],
+            1,
+            "restored clusters checked against members that were left out",
+        );
     }
 }
 
@@ -209,7 +221,11 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
             }
         }
     }
-    report.checked(compared, "hashes of restored clusters compared with those before");
+    report.checked(
+        &["hash-changed"],
+        compared,
+        "hashes of restored clusters compared with those before",
+    );
 }
 
 /// A revision returned to a client, and the cluster that returned it.
@@ -264,7 +280,11 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
             *before = reported;
         }
     }
-    report.checked(carrying.len(), "clients that continued with a restored cluster");
+    report.checked(
+        &["revision-decreased"],
+        carrying.len(),
+        "clients that continued with a restored cluster",
+    );
 }
 
 /// A restored cluster must not reissue a fencing token to another contender, since tokens guard
@@ -288,5 +308,9 @@ fn given_again(eras: &[Era], report: &mut Report) {
             }
         }
     }
-    report.checked(tokens, "tokens of locks and elections, over all clusters");
+    report.checked(
+        &["token-given-again"],
+        tokens,
+        "tokens of locks and elections, over all clusters",
+    );
 }

@@ -28,7 +28,7 @@ fn restored(script: &mut Script, save: OpId, bumped: i64) {
 
 fn rules(script: &Script) -> Vec<String> {
     let reports: Vec<CheckReport> =
-        all(&mut script.history.clone(), Some(&script.internals), &Selection::all());
+        all(&script.history, Some(&script.internals), &Selection::all());
     let findings = reports.iter().flat_map(|report| &report.findings);
     let mut rules: Vec<String> = findings.map(detsim_reports::record::Finding::signature).collect();
     rules.dedup();

@@ -54,8 +54,12 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
         }
         places.insert(who, Place { known: reached(watch, messages), era, operation });
     }
-    report.checked(carried, "watches that resumed in a restored cluster");
-    report.checked(refused, "of them refused there");
+    report.checked(
+        &["watch-ahead-of-cluster"],
+        carried,
+        "watches that resumed in a restored cluster",
+    );
+    report.note(refused, "of them refused there");
 }
 
 /// The revision up to which a watch has delivered all events.

@@ -1,14 +1,13 @@
 //! Checks authorization: every served request was permitted, and no permitted request is denied.
 //!
-//! All clients share one login, and change users and roles sequentially. Each operation is checked
-//! against every auth state in which it may have been authorized. For a request that goes through
-//! the log or waits for it, these are the states between its invocation and completion. A member
-//! authorizes other requests from its local state, which may be stale, but is no older than at its
-//! last reply to a request of the first kind.
+//! All clients share one login. Each operation is checked against every auth state in which it may
+//! have been authorized. For a request that goes through the log or waits for it, these are the
+//! states between its invocation and completion. A member authorizes other requests from its local
+//! state, which may be stale, but is no older than at its last reply to one of the first kind.
 //!
-//! Not checked: permissions on leases, which depend on their keys, and anything after an auth
-//! change of unknown outcome.
+//! Not checked: permissions on leases, which depend on their keys.
 
+mod phases;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -20,10 +19,13 @@ use detsim_reports::record::{
     Time, Txn, TxnOp,
 };
 
-use self::users::{Need, Users};
+use self::phases::{Phase, State};
+use self::users::Need;
 use super::Checker;
 use super::describe;
+use super::exemptions::Exemption;
 use super::fate::{is_linearizable_read, is_serializable_read, is_write};
+use super::health::Health;
 use super::report::{Evidence, Report};
 
 /// The error for a request without permission.
@@ -38,7 +40,7 @@ static NO_END: Blob = Blob::short(b"");
 static FIRST: Blob = Blob::short(b"\0");
 
 /// Checks every operation of a run that enables authentication.
-pub(super) fn check(history: &History) -> CheckReport {
+pub(super) fn check(history: &History, health: &Health<'_>) -> CheckReport {
     let mut report = Report::new(Checker::Rights);
     let asks = |call: &Call| matches!(call, Call::Auth(asked) if **asked == AuthCall::Enable);
     if !history.operations.iter().any(|operation| asks(&operation.call)) {
@@ -48,24 +50,16 @@ pub(super) fn check(history: &History) -> CheckReport {
         report.not_checked("permissions: some users predate the recorded history");
         return report.finish();
     }
-    let rights = Rights::of(history);
-    let judged = history.operations.iter().filter(|operation| rights.judge(operation, &mut report));
-    let judged = judged.count();
-    report.checked(judged, "operations checked against their users' permissions");
-    if rights.until != Time::NEVER {
-        let at = rights.until.0 / 1_000_000;
-        report.not_checked(format!("permissions from {at} ms on: a change may have failed"));
+    let rights = Rights::of(history, health);
+    history.operations.iter().for_each(|operation| rights.judge(operation, &mut report));
+    report.summarize("not-allowed", "served operations checked against their users' permissions");
+    report.summarize("denied", "denials checked against their users' permissions");
+    if rights.until() != Time::NEVER {
+        let at = rights.until().0 / 1_000_000;
+        report
+            .undecided(format!("permissions from {at} ms on: too many changes may have happened"));
     }
     report.finish()
-}
-
-/// Users and roles between two changes.
-struct Phase {
-    /// The earliest time at which the phase can have begun.
-    from: Time,
-    /// The latest time at which the phase can have ended.
-    to: Time,
-    users: Users,
 }
 
 /// A password change or user deletion, which invalidates the user's earlier logins.
@@ -78,8 +72,10 @@ struct LoginRevocation<'a> {
 /// Permissions and logins over time.
 struct Rights<'a> {
     phases: Vec<Phase>,
-    /// Operations that end at or after this time are not checked.
-    until: Time,
+    /// The exemption for what a change of unknown outcome explains, unless the run does without it.
+    doubt: Option<Exemption>,
+    /// When the first change of unknown outcome was invoked.
+    doubtful_since: Time,
     /// The completion time and user of each login.
     logins: Vec<(Time, &'a str)>,
     expulsions: Vec<LoginRevocation<'a>>,
@@ -90,10 +86,11 @@ struct Rights<'a> {
 }
 
 impl<'a> Rights<'a> {
-    fn of(history: &'a History) -> Rights<'a> {
+    fn of(history: &'a History, health: &Health<'_>) -> Rights<'a> {
         let mut rights = Rights {
-            phases: vec![Phase { from: Time::ZERO, to: Time::NEVER, users: Users::default() }],
-            until: Time::NEVER,
+            phases: phases::of(history),
+            doubt: health.grant(Exemption::UnknownAuthChange),
+            doubtful_since: Time::NEVER,
             logins: Vec::new(),
             expulsions: Vec::new(),
             known: BTreeMap::new(),
@@ -135,7 +132,7 @@ impl<'a> Rights<'a> {
         let is_answered = matches!(operation.outcome, Some(Outcome::Ok(_)));
         match &operation.call {
             Call::Auth(change) if **change != AuthCall::Status => {
-                self.note_change(operation, change, is_answered);
+                self.note_change(operation, change)
             }
             Call::Authenticate { user, .. } if is_answered => {
                 // A login that was invoked earlier but completed later is superseded.
@@ -150,33 +147,27 @@ impl<'a> Rights<'a> {
         }
     }
 
-    fn note_change(&mut self, operation: &Operation, change: &'a AuthCall, is_answered: bool) {
-        if matches!(operation.outcome, Some(Outcome::Fail(_))) || self.until != Time::NEVER {
-            return;
+    fn note_change(&mut self, operation: &Operation, change: &'a AuthCall) {
+        let (invoked, completed) = (operation.invoked, operation.completed);
+        match (&operation.outcome, change) {
+            (
+                Some(Outcome::Ok(_)),
+                AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user },
+            ) => self.expulsions.push(LoginRevocation { user, invoked, completed }),
+            (None | Some(Outcome::Unknown(_)), _) => {
+                self.doubtful_since = self.doubtful_since.min(invoked);
+            }
+            _ => {}
         }
-        let settled = self.phases.iter().rev().nth(1).map_or(Time::ZERO, |before| before.to);
-        let Some(last) = self.phases.last_mut() else { return };
-        // The order of concurrent changes is unknown.
-        if operation.invoked < settled {
-            self.until = last.from;
-            return;
-        }
-        if !is_answered {
-            self.until = operation.invoked;
-            return;
-        }
-        last.to = operation.completed;
-        if let AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user } = change {
-            let (invoked, completed) = (operation.invoked, operation.completed);
-            self.expulsions.push(LoginRevocation { user, invoked, completed });
-        }
-        let mut users = last.users.clone();
-        users.change(change);
-        self.phases.push(Phase { from: operation.invoked, to: Time::NEVER, users });
     }
 
-    /// Checks one operation. Returns false if it could not be checked.
-    fn judge(&self, operation: &Operation, report: &mut Report) -> bool {
+    /// Operations that end at or after this time cannot be checked.
+    fn until(&self) -> Time {
+        self.phases.last().map_or(Time::ZERO, |last| last.to)
+    }
+
+    /// Checks one operation.
+    fn judge(&self, operation: &Operation, report: &mut Report) {
         let is_watch = matches!(operation.call, Call::Watch(_));
         let created = self.created.get(&operation.id.0);
         let (is_answered, refusal) = match &operation.outcome {
@@ -186,8 +177,8 @@ impl<'a> Rights<'a> {
             _ => (false, None),
         };
         let ended = created.copied().unwrap_or(operation.completed);
-        if ended >= self.until || !is_answered && refusal.is_none() {
-            return false;
+        if ended >= self.until() || !is_answered && refusal.is_none() {
+            return;
         }
         let needs = needs(operation);
         let callers = self.callers(operation, ended);
@@ -196,35 +187,52 @@ impl<'a> Rights<'a> {
             true => self.known_by(operation).min(operation.invoked),
             false => operation.invoked,
         };
-        let is_possible = |phase: &&Phase| phase.from <= ended && phase.to > from;
-        let phases: Vec<&Phase> = self.phases.iter().filter(is_possible).collect();
-        let allowed = phases.iter().flat_map(|phase| {
-            let may = |caller: &Option<&str>| needs.iter().all(|it| phase.users.may(*caller, *it));
-            callers.iter().map(may)
-        });
-        let allowed: Vec<bool> = allowed.collect();
-        let may_nobody = |it: &Need<'_>| phases.iter().any(|phase| phase.users.may(None, *it));
-        let is_open = needs.is_empty() || needs.iter().any(may_nobody);
-        let (rule, what) = match refusal {
-            None if !allowed.contains(&true) => ("not-allowed", "was served without permission"),
-            None if is_dated(&operation.call)
-                && !is_open
-                && self.is_logged_out(operation, ended) =>
-            {
-                ("logged-out", "was served although its password changed after login")
-            }
-            Some(DENIED) if is_known_in_full(&operation.call) && !allowed.contains(&false) => {
-                ("denied", "was denied despite having permission")
-            }
-            Some(OLD) if phases.len() == 1 => {
-                ("outdated", "was refused for a change of users or roles, and there was none")
-            }
-            _ => return !needs.is_empty(),
+        let is_meanwhile = |phase: &&Phase| phase.from <= ended && phase.to > from;
+        let phases: Vec<&Phase> = self.phases.iter().filter(is_meanwhile).collect();
+        let states = || phases.iter().flat_map(|phase| &phase.states);
+        let may = |state: &State, caller: Option<&str>| {
+            needs.iter().all(|need| state.users.may(caller, *need))
         };
-        let caller = callers.last().copied().flatten().unwrap_or("nobody");
-        let text = format!("{}: {caller} {what}", describe::operation(operation));
-        report.safety(rule, Evidence { at: ended, ..Evidence::of(&[operation]) }, text);
-        true
+        // Whether the outcome fits a state without changes of unknown outcome, and any state.
+        let explained = |fits: &dyn Fn(&State) -> bool| {
+            (states().filter(|state| !state.is_doubtful).any(fits), states().any(fits))
+        };
+        let (rule, (is_certain, is_possible), what) = match refusal {
+            None if !needs.is_empty() => {
+                let fits = explained(&|state| callers.iter().any(|caller| may(state, *caller)));
+                ("not-allowed", fits, "was served without permission")
+            }
+            Some(DENIED) if is_known_in_full(&operation.call) => {
+                let fits = explained(&|state| callers.iter().any(|caller| !may(state, *caller)));
+                ("denied", fits, "was denied despite having permission")
+            }
+            Some(OLD) => {
+                let is_changing =
+                    |phase: &&Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
+                let fits = (
+                    phases.len() > 1 || phases.iter().any(is_changing),
+                    self.doubtful_since <= ended,
+                );
+                ("outdated", fits, "was refused for a change of users or roles, and there was none")
+            }
+            _ => return,
+        };
+        let find = |report: &mut Report, rule: &str, what: &str| {
+            let caller = callers.last().copied().flatten().unwrap_or("nobody");
+            let text = format!("{}: {caller} {what}", describe::operation(operation));
+            report.safety(rule, Evidence { at: ended, ..Evidence::of(&[operation]) }, text);
+        };
+        if report.is_owed(rule, self.doubt.filter(|_| is_possible && !is_certain)) && !is_certain {
+            return find(report, rule, what);
+        }
+        let is_open =
+            || states().any(|state| needs.iter().any(|need| state.users.may(None, *need)));
+        if refusal.is_none() && is_dated(&operation.call) && !is_open() {
+            report.count(&["logged-out"], 1);
+            if self.is_logged_out(operation, ended) {
+                find(report, "logged-out", "was served although its password changed after login");
+            }
+        }
     }
 
     /// The possible callers. A request that waits for its member may be sent with a later login. A

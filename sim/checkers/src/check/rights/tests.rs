@@ -5,6 +5,10 @@ use detsim_reports::record::{Right, Watch, WatchMessage};
 use super::*;
 use crate::check::script::{Script, found_one, get, kv, put};
 
+fn check(history: &History) -> CheckReport {
+    super::check(history, &Health::of(history, None, &[]))
+}
+
 fn auth(call: AuthCall) -> Call {
     Call::Auth(Box::new(call))
 }
@@ -134,11 +138,29 @@ fn a_member_may_use_stale_permissions_until_it_must_be_current() {
 }
 
 #[test]
-fn nothing_is_checked_after_a_change_of_unknown_outcome() {
+fn a_change_of_unknown_outcome_excuses_only_what_it_would_allow() {
     let mut script = with_anna();
-    let change = script.invoke(60, grant(Right::Read, "x", ""));
-    script.unknown(change, 61);
-    script.ok(70, 71, get("y"), 1, found_one(None));
+    let change = script.invoke(44, grant(Right::Read, "x", ""));
+    script.unknown(change, 45);
+    script.ok(70, 71, get("x"), 1, found_one(None));
     assert_eq!(rules(&script), [""; 0]);
-    assert_eq!(check(&script.history).not_checked.len(), 1);
+    assert_eq!(
+        check(&script.history).obligations["not-allowed"].exempted["unknown-auth-change"],
+        1
+    );
+    script.ok(72, 73, get("y"), 1, found_one(None));
+    assert_eq!(rules(&script), ["not-allowed"]);
+}
+
+#[test]
+fn concurrent_changes_take_effect_in_either_order_and_later_requests_are_checked() {
+    let mut script = with_anna();
+    script.ok(17, 19, grant(Right::Read, "x", ""), 1, Body::Auth);
+    script.ok(18, 20, grant(Right::Write, "x", ""), 1, Body::Auth);
+    script.ok(70, 71, get("x"), 1, found_one(None));
+    let denied = script.invoke(72, get("x"));
+    script.fail(denied, 73, DENIED);
+    assert_eq!(rules(&script), [""; 0]);
+    script.ok(74, 75, get("y"), 1, found_one(None));
+    assert_eq!(rules(&script), ["not-allowed"]);
 }

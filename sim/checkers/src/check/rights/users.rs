@@ -8,7 +8,7 @@ use detsim_reports::record::{AuthCall, Blob, Right};
 const ROOT: &str = "root";
 
 /// All users and roles.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users {
     is_enabled: bool,
     /// The roles of each user.
@@ -17,7 +17,7 @@ pub struct Users {
     roles: BTreeMap<String, Vec<Grant>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Grant {
     right: Right,
     key: Blob,
@@ -36,7 +36,7 @@ pub enum Need<'a> {
 }
 
 impl Users {
-    /// Applies an acknowledged change.
+    /// Applies a change.
     pub fn change(&mut self, change: &AuthCall) {
         match change {
             AuthCall::Enable => self.is_enabled = true,

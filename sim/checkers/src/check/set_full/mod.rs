@@ -18,6 +18,7 @@ use super::Checker;
 use super::describe;
 use super::fate::{Fate, fate, is_one_cluster, is_serializable_read};
 use super::report::{Evidence, Report};
+use super::rules;
 use super::steps::{
     DeletableKeys, Step, each_attempt, growing_lists, is_whole, items, list, repeated, taken,
 };
@@ -162,7 +163,7 @@ pub(super) fn check(history: &History) -> CheckReport {
     looks.sort_by_cached_key(|look| look.operation.invoked);
     let known = follow(&looks, &elements);
     judge(&known, &mut report);
-    report.checked(looks.len(), &format!("reads of {} elements", known.len()));
+    report.checked(rules::SET_READS, looks.len(), &format!("reads of {} elements", known.len()));
     report.finish()
 }
 
@@ -246,10 +247,10 @@ fn judge(known: &[(Element<'_>, Observations<'_>)], report: &mut Report) {
             }
         }
     }
-    report.checked(stable, "elements that every later read shows");
-    report.checked(unread, "elements that no later read covered");
+    report.note(stable, "elements that every later read shows");
+    report.note(unread, "elements that no later read covered");
     if !latest.is_zero() {
         let what = "ms at most from knowing an element to a read without it";
-        report.checked(latest.as_millis() as usize, what);
+        report.note(latest.as_millis() as usize, what);
     }
 }

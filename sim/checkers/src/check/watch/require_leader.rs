@@ -3,17 +3,15 @@
 //!
 //! White box, since only internals show when a member has a leader. The member measures the timeout
 //! on its own clock, and its responses may be delayed, so the check uses the much longer recovery
-//! bound. It is skipped for slow clients, and after faults on the member's clock, process or client
-//! links.
-
-use std::time::Duration;
+//! bound, in which neither may have been disturbed.
 
 use detsim_reports::record::{
-    FaultKind, History, Incident, Internals, LinkEnd, Operation, Outcome, RaftState, Time, Watch,
-    Watched,
+    History, Internals, Operation, Outcome, RaftState, Time, Watch, Watched,
 };
 
 use crate::check::describe;
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 
 /// The error that ends a require-leader watch.
@@ -22,17 +20,22 @@ const NO_LEADER: &str = "etcdserver: no leader";
 /// When each member had a leader.
 pub(super) struct Leaders<'a> {
     history: &'a History,
+    health: &'a Health<'a>,
     /// Raft states by member, in time order.
     states: Vec<Vec<&'a RaftState>>,
 }
 
 impl<'a> Leaders<'a> {
-    pub fn of(history: &'a History, internals: &'a Internals) -> Leaders<'a> {
+    pub fn of(
+        history: &'a History,
+        internals: &'a Internals,
+        health: &'a Health<'a>,
+    ) -> Leaders<'a> {
         let mut states: Vec<Vec<&RaftState>> = vec![Vec::new(); history.members.len()];
         for state in &internals.raft {
             states[state.member].push(state);
         }
-        Leaders { history, states }
+        Leaders { history, health, states }
     }
 
     /// Since when a member's process has had no leader; `None` if it has one or has no recorded
@@ -54,57 +57,50 @@ impl<'a> Leaders<'a> {
         first > 0 && states[first - 1..last].iter().all(|state| state.leader != 0)
     }
 
-    /// Checks a watch and its responses. Returns whether it ended with `no leader`.
+    /// Checks a watch and its responses; `slow` is its exemption if it is read slowly. Returns
+    /// whether it ended with `no leader`.
     pub fn check(
         &self,
-        operation: &Operation,
-        watch: &Watch,
+        (operation, watch): (&Operation, &Watch),
         received: &[&Watched],
+        slow: Option<Exemption>,
         report: &mut Report,
     ) -> bool {
+        let (member, bound) = (operation.member, self.health.bounds.recovery());
+        let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound), at));
         if let Some(Outcome::Fail(text)) = &operation.outcome
             && text == NO_LEADER
         {
-            let (from, to) = (operation.invoked, operation.completed);
             // A watch that joins a shared stream may get an error raised before it joined.
-            let is_alone = watch.stream == 0;
-            if !watch.require_leader || (is_alone && self.had_one(operation.member, from, to)) {
+            let (from, exemption) = match watch.stream {
+                0 => (operation.invoked, None),
+                _ => (operation.invoked.before(bound), delay(operation.invoked)),
+            };
+            let is_needless =
+                !watch.require_leader || self.had_one(member, from, operation.completed);
+            let exemption = exemption.filter(|_| watch.require_leader);
+            if report.is_owed("needless-end", exemption) && is_needless {
                 let text = "ended for lack of a leader, though it had one or required none";
-                self.find("needless-end", operation, to, text, report);
+                self.find("needless-end", operation, operation.completed, text, report);
             }
             return true;
         }
-        if watch.require_leader && !self.is_disturbed(operation.member) {
-            let kept =
-                received.iter().find(|message| self.is_overdue(operation.member, message.at));
-            if let Some(message) = kept {
-                let text = "requires a leader and stays open, though its member has long had none";
-                self.find("kept-without-leader", operation, message.at, text, report);
-            }
+        if !watch.require_leader {
+            return false;
+        }
+        let is_overdue = |at: &Time| {
+            self.missed_since(member, *at).is_some_and(|since| since.after(bound) < *at)
+        };
+        let overdue = received.iter().map(|message| message.at).filter(is_overdue);
+        // A message without an exemption comes first.
+        let kept = overdue.map(|at| (delay(at), at)).min();
+        if report.is_owed("kept-without-leader", kept.map_or(slow, |(exemption, _)| exemption))
+            && let Some((_, at)) = kept
+        {
+            let text = "requires a leader and stays open, though its member has long had none";
+            self.find("kept-without-leader", operation, at, text, report);
         }
         false
-    }
-
-    fn is_overdue(&self, member: usize, at: Time) -> bool {
-        let bound = Duration::from_millis(self.history.settings.recovery_within_ms);
-        self.missed_since(member, at).is_some_and(|since| since.after(bound) < at)
-    }
-
-    fn is_disturbed(&self, member: usize) -> bool {
-        let mut faults = self.history.incidents.iter().flat_map(Incident::faults);
-        faults.any(|fault| match fault.kind {
-            // These faults distort the member's timers.
-            FaultKind::Clock | FaultKind::Pause | FaultKind::Processor => {
-                fault.members.contains(&member)
-            }
-            // Link faults may delay responses to clients.
-            _ => {
-                let touches = |(from, to): &(LinkEnd, LinkEnd)| {
-                    [(None, Some(member)), (Some(member), None)].contains(&(*from, *to))
-                };
-                fault.links.iter().any(touches)
-            }
-        })
     }
 
     fn find(&self, rule: &str, operation: &Operation, at: Time, what: &str, report: &mut Report) {

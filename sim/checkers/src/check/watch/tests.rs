@@ -1,13 +1,21 @@
 //! Handwritten watches: a valid one, and a violation of each guarantee.
 
 use detsim_reports::record::{
-    Blob, Body, DeleteRange, Effect, Event, Fault, KeyValue, LinkEnd, Put, RaftRole, RaftState,
-    Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Blob, Body, DeleteRange, Effect, Event, Fault, FaultKind, KeyValue, LinkEnd, Mark, Put,
+    RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::*;
 use crate::check::linearizability;
 use crate::check::script::{self, Script, begins, kv, us};
+
+fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    timeline: Option<&Timeline>,
+) -> CheckReport {
+    super::check(history, internals, timeline, &Health::of(history, internals, &[]))
+}
 
 /// A store in which `a` and `b` are put, `a` again, both in one transaction, and `a` is deleted, at
 /// revisions 2 to 6.
@@ -440,7 +448,15 @@ fn state(at: u64, leader: u64) -> RaftState {
 
 /// A watch gets `messages` progress notifications from a member that lost its leader at 100 µs.
 fn insisting(watch: Watch, messages: u64, outcome: Option<&str>) -> Vec<String> {
-    let mut script = store();
+    insisting_in(store(), watch, messages, outcome)
+}
+
+fn insisting_in(
+    mut script: Script,
+    watch: Watch,
+    messages: u64,
+    outcome: Option<&str>,
+) -> Vec<String> {
     script.history.settings.recovery_within_ms = 1;
     script.internals.raft = vec![state(1, 0), state(2, 1), state(100, 0), state(900, 0)];
     let op = script.invoke(60, Call::Watch(watch));
@@ -472,6 +488,19 @@ fn a_require_leader_watch_ends_after_a_long_time_without_a_leader() {
 }
 
 #[test]
+fn a_clock_fault_excuses_an_open_require_leader_watch_only_while_it_delays_timers() {
+    let found = |fault: Mark, ended: u64| {
+        let mut script = store();
+        script.incident(10, 0, &[fault]);
+        script.incident(ended, 0, &[script::ends(0)]);
+        insisting_in(script, Watch { require_leader: true, ..all() }, 5, None).len()
+    };
+    let frozen = || script::drifts(0, 0, -1_000_000);
+    assert_eq!((found(frozen(), 500), found(frozen(), 300)), (0, 1));
+    assert_eq!(found(begins(0, FaultKind::Clock, 0), 2_000), 1, "the wall clock runs no timer");
+}
+
+#[test]
 fn a_watch_must_not_end_with_no_leader_while_its_member_has_one() {
     let found = |stream, states: Vec<RaftState>| {
         let mut script = store();
@@ -485,7 +514,8 @@ fn a_watch_must_not_end_with_no_leader_while_its_member_has_one() {
     assert_eq!(found(0, vec![state(1, 1), state(65, 0)]), Vec::<String>::new());
     assert_eq!(found(0, vec![state(1, 0), state(65, 1)]), Vec::<String>::new());
     // The shared stream may have been closed before the watch joined it.
-    assert_eq!(found(2, vec![state(1, 1)]), Vec::<String>::new());
+    assert_eq!(found(2, vec![state(0, 0), state(50, 1)]), Vec::<String>::new());
+    assert_eq!(found(2, vec![state(0, 1)]), ["needless-end"]);
 }
 
 #[test]

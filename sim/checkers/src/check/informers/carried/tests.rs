@@ -67,7 +67,7 @@ fn gone(revision: i64) -> WatchMessage {
 }
 
 fn report(script: &Script) -> CheckReport {
-    let reports = all(&mut script.history.clone(), Some(&script.internals), &Selection::all());
+    let reports = all(&script.history, Some(&script.internals), &Selection::all());
     reports.into_iter().find(|report| report.checker == "informers").expect("it is one of them")
 }
 

@@ -1,0 +1,148 @@
+//! Obligations by rule, of one run or summed over a sweep: how many were checked, and how many were
+//! exempted, and why. A rule that checked nothing has not passed; it has not been tried.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use internment::Intern;
+use serde::{Deserialize, Serialize};
+
+use crate::html::{escape, grouped};
+use crate::record::{Obligations, RunRecord};
+
+/// A run's counts in little memory: `checker/rule` with those checked, and `checker/rule exemption`
+/// with those exempted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts(Box<[(Intern<String>, u64)]>);
+
+impl Counts {
+    /// The counts of a run.
+    pub fn of(run: &RunRecord) -> Counts {
+        let mut counts = Vec::new();
+        for (rule, obligations) in run.obligations() {
+            for (exemption, count) in &obligations.exempted {
+                counts.push((Intern::new(format!("{rule} {exemption}")), *count));
+            }
+            counts.push((Intern::new(rule), obligations.checked));
+        }
+        Counts(counts.into())
+    }
+}
+
+/// The sums for each `checker/rule` of many runs.
+#[derive(Clone, Debug)]
+pub struct Totals(BTreeMap<String, Obligations>);
+
+impl Totals {
+    /// Sums up runs. Each of `rules` is listed, even if no run counted it.
+    pub fn of<'a>(rules: &[String], runs: impl Iterator<Item = &'a Counts>) -> Totals {
+        let mut sums: BTreeMap<&str, u64> = rules.iter().map(|rule| (rule.as_str(), 0)).collect();
+        for (label, count) in runs.flat_map(|run| &run.0) {
+            *sums.entry(label).or_default() += count;
+        }
+        let mut totals: BTreeMap<String, Obligations> = BTreeMap::new();
+        for (label, count) in sums {
+            match label.split_once(' ') {
+                None => totals.entry(label.to_owned()).or_default().checked = count,
+                Some((rule, exemption)) => {
+                    let exempted = &mut totals.entry(rule.to_owned()).or_default().exempted;
+                    exempted.insert(exemption.to_owned(), count);
+                }
+            }
+        }
+        Totals(totals)
+    }
+
+    /// The sums by `checker/rule`.
+    pub fn by_rule(&self) -> &BTreeMap<String, Obligations> {
+        &self.0
+    }
+
+    /// The rules that checked nothing.
+    pub fn idle(&self) -> Vec<&str> {
+        self.0.iter().filter(|(_, it)| it.checked == 0).map(|(rule, _)| rule.as_str()).collect()
+    }
+
+    /// For the terminal: how many rules checked something, and the others by checker.
+    pub fn summary(&self) -> String {
+        if self.0.is_empty() {
+            return String::new();
+        }
+        let (idle, rules) = (self.idle(), self.0.len());
+        let mut text = format!("{} of {rules} rules checked something\n", rules - idle.len());
+        let mut by_checker: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (checker, rule) in idle.into_iter().filter_map(|rule| rule.split_once('/')) {
+            by_checker.entry(checker).or_default().push(rule);
+        }
+        for (checker, rules) in by_checker {
+            let _ = writeln!(text, "  checked nothing: {checker}: {}", rules.join(", "));
+        }
+        text
+    }
+
+    /// The section of a sweep's page.
+    pub fn section(&self) -> String {
+        section(self.0.iter().map(|(rule, it)| (rule.as_str(), it)))
+    }
+}
+
+/// A folded table with a row for each rule; those that checked nothing come first.
+pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> String {
+    let mut rules: Vec<_> = rules.collect();
+    if rules.is_empty() {
+        return String::new();
+    }
+    rules.sort_by_key(|(_, it)| (it.checked > 0, it.exempted.is_empty()));
+    let checked = rules.iter().map(|(_, it)| it.checked).sum();
+    let exempted = rules.iter().flat_map(|(_, it)| it.exempted.values()).sum();
+    let idle = rules.iter().filter(|(_, it)| it.checked == 0).count();
+    let mut text = format!(
+        "<section>\n<h2>Obligations</h2>\n<details><summary>{} checked and {} exempted; {idle} of \
+         {} rules checked nothing</summary>\n<table><thead><tr><th>rule<th class=\"n\">checked\
+         <th>exempted (see <code>detsim list exemptions</code>)</tr></thead><tbody>\n",
+        grouped(checked),
+        grouped(exempted),
+        rules.len()
+    );
+    for (rule, obligations) in rules {
+        let class = if obligations.checked == 0 { " class=\"never\"" } else { "" };
+        let _ = writeln!(
+            text,
+            "<tr{class}><td>{}<td class=\"n\">{}<td>{}</tr>",
+            escape(rule),
+            grouped(obligations.checked),
+            escape(&obligations.exemptions())
+        );
+    }
+    text + "</tbody></table></details>\n</section>\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::CheckReport;
+
+    fn run(checked: u64, exempted: u64) -> Counts {
+        let exempted = [("partition".to_owned(), exempted)].into();
+        let obligations = [("hangs".to_owned(), Obligations { checked, exempted })].into();
+        let check =
+            CheckReport { checker: "answers".to_owned(), obligations, ..Default::default() };
+        Counts::of(&RunRecord { checks: vec![check], ..RunRecord::of("swarm", 1) })
+    }
+
+    #[test]
+    fn a_sweep_sums_its_runs_and_names_the_rules_that_checked_nothing() {
+        let rules = ["answers/hangs", "watch/undelivered", "watch/unique"].map(str::to_owned);
+        let totals = Totals::of(&rules, [run(3, 1), run(4, 2)].iter());
+        assert_eq!(
+            totals.by_rule()["answers/hangs"].to_string(),
+            "7 checked; exempted: 3 partition"
+        );
+        let expected =
+            "1 of 3 rules checked something\n  checked nothing: watch: undelivered, unique\n";
+        assert_eq!(totals.summary(), expected);
+        assert!(totals.section().contains("<tr class=\"never\"><td>watch/unique<"));
+        // A rule whose obligations were all exempted has checked nothing either.
+        assert_eq!(Totals::of(&rules[..1], [run(0, 9)].iter()).idle(), ["answers/hangs"]);
+    }
+}

@@ -1,0 +1,127 @@
+//! What checkers report: findings, and how much each rule checked.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{OpId, Time};
+
+/// How bad a finding is; decides the exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// A safety property was violated.
+    Safety,
+    /// The cluster did not recover though it could have.
+    Liveness,
+    /// A member crashed unexpectedly.
+    Crash,
+    /// An expectation of the scenario was not met: either the scenario or a member is wrong.
+    Unmet,
+    /// The harness is wrong, or a run was not deterministic.
+    Harness,
+}
+
+/// What a checker found.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The checker: `linearizability`.
+    pub checker: String,
+    /// The violated rule: `stale-read`.
+    pub rule: String,
+    /// The severity.
+    pub severity: Severity,
+    /// One or two sentences with the values that prove it.
+    pub explanation: String,
+    /// The operations that prove it.
+    pub operations: Vec<OpId>,
+    /// The members concerned.
+    pub members: Vec<usize>,
+    /// When the violation became visible.
+    pub at: Time,
+}
+
+impl Finding {
+    /// `checker/rule`, which identifies a failure and is preserved by shrinking.
+    pub fn signature(&self) -> String {
+        format!("{}/{}", self.checker, self.rule)
+    }
+}
+
+/// How many obligations a rule checked, and how many were waived. An obligation is one thing that
+/// had to hold: one request's deadline, one event's place in its watch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Obligations {
+    /// Those whose violation would have been a finding.
+    pub checked: u64,
+    /// The others, by the name of their exemption.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub exempted: BTreeMap<String, u64>,
+}
+
+impl Obligations {
+    /// Adds the counts of another part of the run, or of another run.
+    pub fn add(&mut self, other: &Obligations) {
+        self.checked += other.checked;
+        for (exemption, count) in &other.exempted {
+            *self.exempted.entry(exemption.clone()).or_default() += count;
+        }
+    }
+
+    /// The exemptions with their counts, the most used first: `31 no-leader, 2 partition`.
+    pub fn exemptions(&self) -> String {
+        let mut used: Vec<(&String, &u64)> = self.exempted.iter().collect();
+        used.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+        let used: Vec<String> =
+            used.iter().map(|(name, count)| format!("{count} {name}")).collect();
+        used.join(", ")
+    }
+}
+
+impl fmt::Display for Obligations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} checked", self.checked)?;
+        if !self.exempted.is_empty() {
+            write!(f, "; exempted: {}", self.exemptions())?;
+        }
+        Ok(())
+    }
+}
+
+/// A checker's result.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CheckReport {
+    /// The checker: `linearizability`.
+    pub checker: String,
+    /// What it found.
+    pub findings: Vec<Finding>,
+    /// What it checked, counted: `4211 operations by witness`.
+    pub checked: Vec<String>,
+    /// The obligations of each rule that had any, over the whole run.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub obligations: BTreeMap<String, Obligations>,
+    /// What it could not check, and why.
+    pub not_checked: Vec<String>,
+    /// The checker reached its search limit: neither passed nor failed.
+    pub undecided: bool,
+}
+
+impl CheckReport {
+    /// Adds the same checker's report on another part of the run.
+    pub fn append(&mut self, other: CheckReport) {
+        self.findings.extend(other.findings);
+        self.checked.extend(other.checked);
+        for (rule, obligations) in other.obligations {
+            self.obligations.entry(rule).or_default().add(&obligations);
+        }
+        self.not_checked.extend(other.not_checked);
+        self.undecided |= other.undecided;
+    }
+
+    /// Prefixes a `checked` or `not_checked` line with the checker's name, unless already there.
+    pub fn named(&self, line: &str) -> String {
+        let prefix = format!("{}: ", self.checker);
+        if line.starts_with(&prefix) { line.to_owned() } else { prefix + line }
+    }
+}

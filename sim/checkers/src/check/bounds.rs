@@ -1,0 +1,209 @@
+//! How long a correct member may take, derived from the run's settings and the size of its data.
+//! Every time bound of every checker is here. A bound says what etcd's own timers add up to; a
+//! false alarm is mended by a better bound or an exemption with a cause, never by a margin.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use detsim_reports::record::{Call, Command, History, Internals, Settings};
+
+use super::steps::each_attempt;
+
+/// How long a graceful stop may take.
+pub const STOP: Duration = Duration::from_secs(30);
+/// How long a joining member may wait for each unreachable peer: two seconds for the member list,
+/// seven for its version, and seven for the downgrade status.
+pub const JOIN_PER_PEER: Duration = Duration::from_secs(16);
+
+/// How long a message sent over a degraded link can delay those behind it.
+pub(super) const IN_FLIGHT: Duration = Duration::from_secs(10);
+/// TCP's initial retransmission timeout, plus the same again for transit.
+pub(super) const RETRANSMISSION: Duration = Duration::from_millis(400);
+/// How long peers take to replace a dead stream: etcd's read timeout, and a second to dial.
+pub(super) const REDIAL: Duration = Duration::from_secs(6);
+/// The resolution of a member's clock readings.
+pub(super) const CLOCK_RESOLUTION: Duration = Duration::from_millis(1);
+/// How late a timer may fire: at the member's first step after its deadline.
+pub(super) const TIMER_DELAY: Duration = Duration::from_secs(1);
+/// How often a member purges old files (`purgeFileInterval` of etcd's server).
+pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(30);
+/// More terms than this after the recovery deadline are an election storm.
+pub(super) const TERMS_MAX: usize = 3;
+
+/// The most that a row of the database takes beyond its key and value, in bytes.
+const ROW_OVERHEAD: u64 = 512;
+/// The most that encoding adds to a request, and to each of its parts, in bytes.
+const ENCODING_OVERHEAD: u64 = 128;
+/// The rate at which a healthy member copies or hashes its database at least, in bytes per second.
+const REWRITE_RATE: u64 = 100 << 20;
+/// HTTP/2's initial flow-control window, in bytes.
+const STREAM_WINDOW: u64 = 64 << 10;
+/// How many expired leases a leader revokes in a second (`leaseRevokeRate` of etcd's lessor).
+const REVOKE_RATE: u64 = 1_000;
+
+/// The most database space that a key and a value of `bytes` take. Pages are at least half full.
+pub(super) const fn row_bytes(bytes: usize) -> u64 {
+    2 * (bytes as u64 + ROW_OVERHEAD)
+}
+
+/// The bounds of one run.
+#[derive(Clone, Debug)]
+pub(super) struct Bounds {
+    settings: Settings,
+    /// The largest size of a member's database, in bytes.
+    database_bytes: u64,
+    /// How many rows all compactions together visit, at most.
+    compacted_rows: u64,
+    /// How many leases were requested.
+    leases: u64,
+}
+
+impl Bounds {
+    pub fn of(history: &History, internals: Option<&Internals>) -> Bounds {
+        let (mut rows, mut bytes, mut leases, mut compactions) = (0, 0, 0, 0);
+        let is_physical = |call: &Call| matches!(call, Call::Compact { physical: true, .. });
+        let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
+        let mut keys = BTreeSet::new();
+        for operation in &history.operations {
+            leases += u64::from(matches!(operation.call, Call::LeaseGrant { .. }));
+            compactions += u64::from(matches!(operation.call, Call::Compact { .. }));
+            each_attempt(&operation.call, &mut |attempt| {
+                // Each put may be followed by a tombstone.
+                rows += 2;
+                bytes += row_bytes(attempt.put.key.0.len() + attempt.put.value.0.len());
+                keys.extend(needs_keys.then_some(&attempt.put.key));
+            });
+        }
+        let mut keys = keys.len() as u64;
+        for entry in internals.iter().flat_map(|internals| &internals.committed) {
+            match &entry.command {
+                Command::Client(Call::Compact { .. }) if entry.op.is_none() => compactions += 1,
+                Command::Imported(imported) => keys += imported.changes.len() as u64,
+                _ => {}
+            }
+        }
+        let measured = internals.iter().flat_map(|internals| &internals.measured);
+        Bounds {
+            settings: history.settings.clone(),
+            database_bytes: measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes),
+            compacted_rows: rows + compactions * keys,
+            leases,
+        }
+    }
+
+    pub fn election(&self) -> Duration {
+        Duration::from_millis(self.settings.election_timeout_ms)
+    }
+
+    /// How long recovery may take after the last fault.
+    pub fn recovery(&self) -> Duration {
+        Duration::from_millis(self.settings.recovery_within_ms)
+    }
+
+    /// How long a member may take to catch up once it has a working leader.
+    pub fn catch_up(&self) -> Duration {
+        self.election() * 10
+    }
+
+    /// When etcd gives up on a request (`ReqTimeout` of its configuration).
+    pub fn request_timeout(&self) -> Duration {
+        Duration::from_secs(5) + self.election() * 2
+    }
+
+    /// How long voters must have followed a leader until it adds a member: `HealthInterval` of
+    /// etcd's server, and the time to dial all streams.
+    pub fn healthy_interval(&self) -> Duration {
+        Duration::from_secs(5) + self.election() * 3
+    }
+
+    /// How long one raft round may take. It covers the renewal of an expired lease, which blocks
+    /// until the lease is revoked, and a defragmentation, which blocks applying.
+    pub fn round(&self) -> Duration {
+        Duration::from_secs(2) + self.election() * 3 + self.rewrite()
+    }
+
+    /// How long a member with a working leader may take to answer. `None` for calls that stay open
+    /// by design.
+    pub fn response(&self, call: &Call) -> Option<Duration> {
+        Some(self.round() + self.work(call)?)
+    }
+
+    /// How much longer a proposal that was lost takes: it has to time out, and a round already
+    /// counts the timeout's two elections.
+    pub fn lost_proposal(&self) -> Duration {
+        self.request_timeout() - self.election() * 2
+    }
+
+    /// How long a client must wait until its timeout shows that a recovered cluster does not serve.
+    pub fn patience(&self, call: &Call) -> Duration {
+        match self.work(call) {
+            Some(Duration::ZERO) => Duration::from_millis(100),
+            work => self.election() * 2 + work.unwrap_or_default(),
+        }
+    }
+
+    /// What a call takes beyond one raft round.
+    fn work(&self, call: &Call) -> Option<Duration> {
+        Some(match call {
+            Call::Watch(_) | Call::Foreign { .. } => return None,
+            // Compactions run one after another, and sleep after each full batch.
+            Call::Compact { physical: true, .. } => {
+                let batches = self.compacted_rows / self.settings.compaction_batch_limit.max(1);
+                let sleeps = self.settings.compaction_sleep_ms.saturating_mul(batches + 1);
+                self.rewrite() + Duration::from_millis(sleeps)
+            }
+            // etcd's tuning guide wants ten round trips in an election timeout.
+            Call::Snapshot { .. } => {
+                let windows = self.database_bytes.div_ceil(STREAM_WINDOW);
+                self.election() / 10 * u32::try_from(windows + 1).unwrap_or(u32::MAX)
+            }
+            Call::Defragment | Call::HashKv { .. } => self.rewrite(),
+            // A transfer that does not complete, and a promotion that is retried, time out.
+            Call::MoveLeader { .. } | Call::MemberPromote { .. } => self.request_timeout(),
+            // Passwords are hashed with bcrypt.
+            Call::Authenticate { .. } | Call::Auth(_) => Duration::from_secs(1),
+            Call::Range(_)
+            | Call::Put(_)
+            | Call::DeleteRange(_)
+            | Call::Txn(_)
+            | Call::Compact { physical: false, .. }
+            | Call::LeaseGrant { .. }
+            | Call::LeaseRevoke { .. }
+            | Call::LeaseKeepAlive { .. }
+            | Call::LeaseTimeToLive { .. }
+            | Call::LeaseLeases
+            | Call::MemberAdd { .. }
+            | Call::MemberRemove { .. }
+            | Call::MemberUpdate { .. }
+            | Call::MemberList { .. }
+            | Call::Status
+            | Call::AlarmList
+            | Call::AlarmRaise(_)
+            | Call::AlarmDisarm(_)
+            | Call::Downgrade { .. } => Duration::ZERO,
+        })
+    }
+
+    /// How long it takes to read and write the whole database once.
+    fn rewrite(&self) -> Duration {
+        Duration::from_millis(self.database_bytes.saturating_mul(1_000) / REWRITE_RATE + 1)
+    }
+
+    /// An exclusive bound on the time that a leader change adds to a lease.
+    pub fn lease_extension(&self) -> Duration {
+        Duration::from_secs(self.settings.lease_ttl_min_s.max(0) as u64)
+    }
+
+    /// The time from a lease's expiry to its removal: the leader scans twice a second, then
+    /// proposes and commits the revocation.
+    pub fn lease_removal(&self) -> Duration {
+        Duration::from_secs(3 + self.leases / REVOKE_RATE)
+    }
+
+    /// Whether the encoded request may be larger than `--max-request-bytes`.
+    pub fn may_be_too_large(&self, call: &Call) -> bool {
+        let parts = super::steps::payloads(call);
+        let bytes = parts.iter().map(|bytes| *bytes as u64 + ENCODING_OVERHEAD).sum::<u64>();
+        bytes + ENCODING_OVERHEAD > self.settings.max_request_bytes
+    }
+}

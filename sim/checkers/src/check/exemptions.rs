@@ -1,0 +1,220 @@
+//! Exemptions: the only reasons for which a checker waives an obligation. Each has a cause that the
+//! record shows, a scope and an end, and reports count how often each was used.
+//!
+//! Each exemption has a scenario in `scenarios/exemptions` that fails without it, and a test that
+//! finds a defect just outside it. When a fault's exemption is in force is decided in `health`, and
+//! how long a member may take otherwise in `bounds`.
+
+/// What an exemption is for, in the words that `detsim list exemptions` prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Definition {
+    /// Its name in reports and in `option without-exemption=`.
+    pub name: &'static str,
+    /// The rules that it applies to.
+    pub rules: &'static [&'static str],
+    /// What must have happened.
+    pub cause: &'static str,
+    /// Which obligations it waives.
+    pub scope: &'static str,
+    /// When it ends.
+    pub end: &'static str,
+}
+
+macro_rules! exemptions {
+    ($($(#[$source:meta])* $exemption:ident $name:literal $rules:expr,
+       $cause:literal, $scope:literal, $end:literal;)*) => {
+        /// A reason to waive an obligation.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Exemption { $($(#[$source])* $exemption,)* }
+
+        impl Exemption {
+            /// All exemptions.
+            pub const ALL: &'static [Exemption] = &[$(Exemption::$exemption,)*];
+            /// Their names, in the same order.
+            pub const NAMES: &'static [&'static str] = &[$($name,)*];
+
+            /// Its name, rules, cause, scope and end.
+            pub const fn definition(self) -> Definition {
+                match self {
+                    $(Exemption::$exemption => Definition {
+                        name: $name, rules: $rules, cause: $cause, scope: $scope, end: $end,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+/// The rules that need a working leader.
+const LED: &[&str] = &["hangs", "cannot-grow", "no-successor"];
+/// The same, and the rules that need a member's timers and responses to be on time.
+const TIMED: &[&str] =
+    &["hangs", "cannot-grow", "no-successor", "kept-without-leader", "needless-end"];
+
+exemptions! {
+    /// Raft is available only while a majority runs (Raft paper, section 2).
+    MemberDown "member-down" LED,
+        "a member is down, starting or stopping",
+        "its requests, its vote, and its followers if it leads",
+        "when it is ready to serve";
+    /// As `MemberDown`.
+    Paused "paused" TIMED,
+        "a process is paused",
+        "its requests and timers, its vote, and its followers if it leads",
+        "when it resumes";
+    /// Progress needs messages handled well within an election timeout (Raft paper, section 5.6).
+    SlowProcessor "slow-processor" TIMED,
+        "a process's steps are slowed down",
+        "its requests and timers, its vote, and its followers if it leads",
+        "with the fault";
+    /// Entries are durable before they are acknowledged (Raft paper, figure 2).
+    SlowDisk "slow-disk" LED,
+        "a disk hangs, is slow, full or read-only",
+        "its member's requests, its vote, and its followers if it leads",
+        "when the operations that were issued under the fault have completed";
+    /// Timers run on the monotonic clock. Faults of the wall clock exempt nothing.
+    ClockDrift "clock-drift" TIMED,
+        "a monotonic clock drifts or is frozen",
+        "its member's requests and timers, its vote, and its followers if it leads",
+        "with the fault";
+    /// TCP doubles its retransmission timeout after each attempt (RFC 6298, section 5).
+    Partition "partition" TIMED,
+        "a link is cut",
+        "what needs that link",
+        "as long after the cut as it lasted, at TCP's next retransmission";
+    /// TCP delivers in order, so a late segment delays those behind it.
+    DegradedLink "degraded-link" TIMED,
+        "a link is slow, narrow or lossy",
+        "what needs that link",
+        "when what was sent under the fault has arrived";
+    /// etcd's peer transport does not resend, and a forwarded proposal is not retried.
+    ConnectionLoss "connection-loss" LED,
+        "connections between two members are reset or half-open",
+        "what needs that link",
+        "at once after a reset; otherwise when the streams have timed out and are dialed again";
+    /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
+    DeadConnection "dead-connection"
+        &["hangs", "unanswered", "undelivered", "progress-unanswered", "not-converged"],
+        "a member lost power or dropped its connections, and its clients were not told",
+        "the requests and watches that were open on that member",
+        "at once: later requests use new connections";
+    /// Raft is unavailable for about an election timeout (Raft paper, section 5.6).
+    NoLeader "no-leader" LED,
+        "a member knows no leader, or one that no longer leads",
+        "its requests and its vote",
+        "when it follows a leader";
+    /// As `MemberDown`.
+    NoQuorum "no-quorum" LED,
+        "a leader has no majority of unimpaired voters",
+        "the requests of the leader and its followers",
+        "when a majority follows it again";
+    /// A leader drops proposals while it transfers leadership (Ongaro's thesis, section 3.10), and
+    /// a new leader renews all leases.
+    LeaderTransfer "leader-transfer" &["hangs", "no-successor", "not-serving", "expired-late"],
+        "a client asked for a leadership transfer",
+        "the requests in flight and the leases of the whole cluster",
+        "at once";
+    /// Raft drops a configuration change while another is pending (Ongaro's thesis, section 4.1),
+    /// and etcd waits for it as long as its client does. A change may also replace the leader.
+    MembershipChange "membership-change" &["hangs", "unanswered", "not-serving", "expired-late"],
+        "a client asked for a membership change",
+        "other changes at that time, a change that may have been lost, and the deadlines of leases",
+        "with its response";
+    /// Nobody knows whether the member would have answered in time.
+    ClientTimeout "client-timeout" &["hangs", "not-serving"],
+        "the client gave up before the member's deadline",
+        "that request",
+        "at the deadline";
+    /// A black-box checker cannot see leaders, so it requires progress only after all faults.
+    Unhealed "unhealed"
+        &["not-serving", "no-leader", "election-storm", "lagging", "undelivered",
+          "progress-unanswered", "not-converged", "not-listed-again", "expired-late"],
+        "a fault is active or recent, or a member is not one of the survivors",
+        "recovery, the delivery of events and the expiry of leases",
+        "one recovery bound after healing";
+    /// etcd refuses writes above `--quota-backend-bytes` until the alarm is disarmed.
+    Quota "quota" &["not-serving"],
+        "enough was put to fill the database",
+        "refusals for lack of space",
+        "when all members are compacted and defragmented, and the alarm is disarmed";
+    /// The watches of a stream share its flow-control window (RFC 9113, section 5.2).
+    SlowReader "slow-reader"
+        &["undelivered", "progress-unanswered", "not-converged", "kept-without-leader",
+          "needless-end"],
+        "a client reads a watch at a limited rate",
+        "when the responses of that watch and its stream arrive",
+        "with the stream";
+    /// etcd reports progress only if every watcher of the stream is synced (etcd-io/etcd#15237).
+    FutureRevision "future-revision" &["progress-unanswered"],
+        "a watch waits for a revision that does not exist yet",
+        "progress requests on its stream",
+        "when that revision exists";
+    /// A leader renews leases and reports their TTL without a quorum.
+    StaleLeader "stale-leader" &["expired-early", "resurrected"],
+        "a leader that may be deposed or behind answered a keep-alive or a TTL request",
+        "that response",
+        "with a response of the renewal's term, or one response time into a quiet period";
+    /// A leader revokes expired leases in nobody's name until it has applied `auth enable`.
+    ExpiryInFlight "expiry-in-flight" &["expiry-refused"],
+        "the expiry of a lease was in flight when authentication was enabled",
+        "the first attempt to revoke that lease",
+        "one request timeout after the leader applied the change, or at a later client's entry";
+    /// A request that timed out may take effect at any later time (etcd's API guarantees).
+    UnknownAuthChange "unknown-auth-change" &["not-allowed", "denied", "outdated"],
+        "a change of users or roles has an unknown outcome",
+        "the requests whose permission depends on that change",
+        "when an acknowledged change makes it irrelevant";
+    /// bbolt has no checksum over values. A client that reads the value still makes a finding.
+    BitRot "bit-rot" &["replica-divergence", "hash-mismatch", "model-divergence"],
+        "a bit of a value was flipped in a member's database",
+        "that member's digests and hashes, and one bit in one of its values",
+        "when its disk is wiped or restored";
+    /// etcd exits when it cannot write or read its files.
+    DiskError "disk-error" &["unexpected-exit"],
+        "an injected I/O error has occurred, or the disk was full or read-only",
+        "an exit of that process with that error",
+        "with the process";
+    /// etcd refuses to start from files that fail their checks.
+    DamagedFiles "damaged-files" &["unexpected-exit"],
+        "a member's log, database or snapshot was damaged",
+        "a start that fails with an error about these files",
+        "when the member serves, or its disk is wiped or restored";
+    /// A member stops when it learns that it is not in the cluster any more.
+    Removed "removed" &["unexpected-exit"],
+        "a member was removed, or left out of a forced new cluster, and has logged that",
+        "an orderly exit of that member",
+        "when it starts with a new member ID";
+    /// A joining member exits unless a peer answers with the member list that it expects.
+    FailedJoin "failed-join" &["unexpected-exit"],
+        "a member joins during faults, or after its removal",
+        "a start that fails because no peer has the expected member list",
+        "when it has joined";
+}
+
+impl Exemption {
+    /// Its name: `slow-disk`.
+    pub const fn name(self) -> &'static str {
+        self.definition().name
+    }
+
+    /// The exemption with this name, if there is one.
+    pub fn named(name: &str) -> Option<Exemption> {
+        Exemption::ALL.iter().copied().find(|exemption| exemption.name() == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::Checker;
+
+    #[test]
+    fn exemptions_name_rules_that_exist() {
+        for exemption in Exemption::ALL {
+            for rule in exemption.definition().rules {
+                let is_known = Checker::ALL.iter().any(|it| it.rules().any(|known| known == *rule));
+                assert!(is_known, "{exemption:?} names {rule}");
+            }
+        }
+    }
+}

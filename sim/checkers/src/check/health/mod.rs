@@ -1,0 +1,228 @@
+//! A cluster's health over a run, computed once for all checkers: which exemption is in force for
+//! which member or link, and when; the quiet periods; and when each member has a working leader.
+//!
+//! No checker reads faults from the history's incidents to decide whether a member was undisturbed.
+//! It asks here, and gets a time from which an obligation holds, or the exemption that waives it.
+
+mod service;
+mod windows;
+
+use std::collections::BTreeSet;
+
+use detsim_reports::record::{History, Internals, Mark, Operation, QuietPeriod, RaftRole, Time};
+
+pub(super) use self::service::Span;
+pub(super) use self::windows::{Scope, Window, is_membership_change};
+use super::bounds::Bounds;
+use super::exemptions::Exemption;
+
+/// The health of one cluster.
+pub struct Health<'a> {
+    history: &'a History,
+    internals: Option<&'a Internals>,
+    /// The time bounds that hold where no exemption does.
+    pub(super) bounds: Bounds,
+    /// The exemptions that the run does without.
+    withheld: &'a [Exemption],
+    /// Ordered by their beginnings.
+    windows: Vec<Window>,
+    /// By member, the windows in which its clients lose their connections, ordered by their ends.
+    disconnections: Vec<Vec<Window>>,
+    /// The windows of `BitRot`, which are looked up for every applied entry.
+    rotten: Vec<Window>,
+    /// All quiet periods in order, the one at the end of the run included.
+    quiet_periods: Vec<QuietPeriod>,
+    /// By member, consecutive spans that cover all time; none without internals.
+    spans: Vec<Vec<Span>>,
+}
+
+impl<'a> Health<'a> {
+    /// The health as the history shows it, and the internals if there are any. The `withheld`
+    /// exemptions are never in force.
+    pub fn of(
+        history: &'a History,
+        internals: Option<&'a Internals>,
+        withheld: &'a [Exemption],
+    ) -> Health<'a> {
+        let mut windows = windows::all(history, internals);
+        windows.retain(|window| !withheld.contains(&window.exemption));
+        let disconnections = (0..history.members.len()).map(|member| {
+            let mut own: Vec<Window> =
+                windows.iter().filter(|it| it.disconnects(member)).copied().collect();
+            own.sort_by_key(|window| window.until);
+            own
+        });
+        let mut health = Health {
+            history,
+            internals,
+            bounds: Bounds::of(history, internals),
+            withheld,
+            disconnections: disconnections.collect(),
+            rotten: windows
+                .iter()
+                .filter(|it| it.exemption == Exemption::BitRot)
+                .copied()
+                .collect(),
+            windows,
+            quiet_periods: quiet_periods(history, withheld),
+            spans: Vec::new(),
+        };
+        health.spans = internals.map(|it| service::spans(&health, it)).unwrap_or_default();
+        health
+    }
+
+    /// Whether no fault impairs the member at this time, whatever the effects of earlier ones.
+    pub fn is_unimpaired(&self, member: usize, at: Time) -> bool {
+        let is_own = |it: &&Window| it.scope == Scope::Member(member) && it.impairs();
+        !self.windows.iter().filter(is_own).any(|window| window.has_cause_at(at))
+    }
+
+    /// Whether no link between the two members is cut at this time.
+    pub fn are_connected(&self, one: usize, other: usize, at: Time) -> bool {
+        let link = Scope::link(Some(one), Some(other));
+        let is_cut = |it: &&Window| it.scope == link && it.exemption == Exemption::Partition;
+        !self.windows.iter().filter(is_cut).any(|window| window.has_cause_at(at))
+    }
+
+    /// The exemption, unless the run does without it.
+    pub(super) fn grant(&self, exemption: Exemption) -> Option<Exemption> {
+        (!self.withheld.contains(&exemption)).then_some(exemption)
+    }
+
+    /// The windows that overlap `from..=to`.
+    pub(super) fn during(&self, from: Time, to: Time) -> impl Iterator<Item = &Window> {
+        let begun = self.windows.partition_point(|window| window.from <= to);
+        self.windows[..begun].iter().filter(move |window| window.until >= from)
+    }
+
+    /// What delayed a member's timers, or its responses on their way to clients, in `from..=to`.
+    pub(super) fn delay(&self, member: usize, from: Time, to: Time) -> Option<Exemption> {
+        use Exemption::{ClockDrift, DegradedLink, Partition, Paused, SlowProcessor};
+        let delays = |window: &&Window| match window.exemption {
+            Paused | SlowProcessor | ClockDrift => window.scope == Scope::Member(member),
+            Partition | DegradedLink => window.scope == Scope::link(Some(member), None),
+            _ => false,
+        };
+        self.during(from, to).find(delays).map(|window| window.exemption)
+    }
+
+    /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`.
+    pub(super) fn bit_rot(&self, member: usize, from: Time, to: Time) -> Option<Exemption> {
+        let mut own = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
+        own.find(|window| window.from < to && from <= window.until).map(|window| window.exemption)
+    }
+
+    /// The first window, from the operation's invocation on, in which its connection was lost.
+    pub(super) fn disconnection(&self, operation: &Operation) -> Option<&Window> {
+        let own = self.disconnections.get(operation.member)?;
+        own.get(own.partition_point(|window| window.until < operation.invoked))
+    }
+
+    /// `DeadConnection`, if the operation's client lost its connection unawares by `until`.
+    pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Exemption> {
+        let open = operation.invoked..=until.min(operation.completed);
+        let mut own = self.disconnections.get(operation.member)?.iter();
+        let dead =
+            own.find(|it| it.exemption == Exemption::DeadConnection && open.contains(&it.from));
+        dead.map(|window| window.exemption)
+    }
+
+    /// `MembershipChange`, if the operation is one, and raft may have dropped it for another.
+    pub(super) fn competing_change(&self, operation: &Operation) -> Option<Exemption> {
+        if !is_membership_change(&operation.call) {
+            return None;
+        }
+        let election = self.bounds.election();
+        let near =
+            self.during(operation.invoked.before(election), operation.invoked.after(election));
+        let others = near.filter(|it| it.operation.is_some_and(|other| other != operation.id));
+        others.map(|window| window.exemption).find(|it| *it == Exemption::MembershipChange)
+    }
+
+    /// All quiet periods, in order.
+    pub(super) fn quiet_periods(&self) -> &[QuietPeriod] {
+        &self.quiet_periods
+    }
+
+    /// The quiet period in which the member is a survivor at this time, if any.
+    pub(super) fn quiet_period(&self, member: usize, at: Time) -> Option<&QuietPeriod> {
+        let holds = |it: &&QuietPeriod| (it.healed..=it.until).contains(&at);
+        self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
+    }
+
+    /// When the last fault before `at` ended, and from when one leader has certainly served since.
+    pub(super) fn stable_since(&self, at: Time) -> Result<(Time, Time), Exemption> {
+        let period = self.quiet_periods.iter().find(|it| (it.healed..=it.until).contains(&at));
+        let healed = period.map(|period| period.healed).or_else(|| self.faultless_since());
+        let healed = healed.ok_or(Exemption::Unhealed)?;
+        let requested = self.during(healed, at).filter(|window| window.operation.is_some());
+        let (since, cause) = match requested.max_by_key(|window| window.until) {
+            Some(last) => (last.until, last.exemption),
+            None => (healed, Exemption::Unhealed),
+        };
+        let stable = since.after(self.bounds.recovery());
+        if stable <= at { Ok((healed, stable)) } else { Err(cause) }
+    }
+
+    /// When the last member was started, in a run without any fault.
+    fn faultless_since(&self) -> Option<Time> {
+        let incidents = &self.history.incidents;
+        let mut marks = incidents.iter().flat_map(|incident| &incident.marks);
+        let is_faultless = self.history.healed.is_none()
+            && marks.all(|mark| matches!(mark, Mark::Started(_) | Mark::Wiped(_)));
+        is_faultless.then(|| incidents.last().map_or(Time::ZERO, |last| last.at))
+    }
+
+    /// A member's spans from the one that holds `at`; none without internals.
+    pub(super) fn spans_from(&self, member: usize, at: Time) -> &[Span] {
+        let spans = self.spans.get(member).map_or(&[][..], Vec::as_slice);
+        &spans[spans.partition_point(|span| span.until <= at)..]
+    }
+
+    /// For each voter of a member that leads just before `at`: since when it has followed that
+    /// leader unimpaired, or why it does not. The leader comes first. Empty unless the member leads
+    /// and is a voter.
+    pub(super) fn voters(&self, leader: usize, at: Time) -> Vec<Result<Time, Exemption>> {
+        let Some(internals) = self.internals else { return Vec::new() };
+        let states = || internals.raft.iter().rev().filter(|state| state.at < at);
+        let led = states().find(|state| state.member == leader);
+        let Some(led) = led.filter(|state| state.role == RaftRole::Leader) else {
+            return Vec::new();
+        };
+        let facts = internals.facts.iter().rev().filter(|it| it.member == leader && it.at < at);
+        let mut voters = facts.filter_map(service::voters_of).next().unwrap_or_default().to_vec();
+        voters.sort_by_key(|voter| *voter != led.identity);
+        if voters.first() != Some(&led.identity) {
+            return Vec::new();
+        }
+        let since = |voter: u64| {
+            let member =
+                states().find(|it| it.identity == voter).ok_or(Exemption::MemberDown)?.member;
+            let path = [Scope::Member(member), Scope::link(Some(member), Some(leader))];
+            let windows = self.windows.iter().filter(|it| it.from < at && it.impairs());
+            let last = windows.filter(|it| path.contains(&it.scope)).max_by_key(|it| it.until);
+            if let Some(window) = last.filter(|window| window.until >= at) {
+                return Err(window.exemption);
+            }
+            let following = states()
+                .filter(|state| state.member == member)
+                .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
+            let first = following.last().ok_or(Exemption::NoLeader)?;
+            Ok(first.at.max(last.map_or(Time::ZERO, |window| window.until)))
+        };
+        voters.into_iter().map(since).collect()
+    }
+}
+
+/// The quiet periods in the middle of a run, and the one at its end if it ended healed.
+fn quiet_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
+    if withheld.contains(&Exemption::Unhealed) {
+        let asked: BTreeSet<usize> = history.operations.iter().map(|it| it.member).collect();
+        let survivors = asked.into_iter().collect();
+        return vec![QuietPeriod { healed: Time::ZERO, until: history.ended, survivors }];
+    }
+    let survivors = history.survivors.clone();
+    let last = history.healed.map(|healed| QuietPeriod { healed, until: history.ended, survivors });
+    let all = history.quiet_periods.iter().cloned().chain(last);
+    all.filter(|period| !period.survivors.is_empty()).collect()
+}

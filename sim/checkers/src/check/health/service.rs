@@ -1,0 +1,162 @@
+//! When each member can serve, and otherwise why not. White box, since only internals show leaders.
+//!
+//! A member can serve while it, its leader, and the links from its clients to that leader are
+//! unimpaired, and so are a majority of the leader's voters and their links to it.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{Internals, Mark, RaftEvent, RaftFact, RaftRole, RaftState, Time};
+
+use super::Health;
+use super::windows::{Scope, Window};
+use crate::check::bounds::REDIAL;
+use crate::check::exemptions::Exemption;
+
+/// An interval in which a member has the same working leader, or the same reason to have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Span {
+    pub since: Time,
+    pub until: Time,
+    /// Proposals from before this time may be lost: the member catches up, or its peers have not
+    /// replaced the streams that it had before a power loss, and etcd's pipeline overflows.
+    pub reliable_since: Time,
+    /// The leader's term, or why the member need not serve.
+    pub term: Result<u64, Exemption>,
+}
+
+/// An event that may change which members can serve.
+enum Change<'a> {
+    Raft(&'a RaftState),
+    Voters(usize, &'a [u64]),
+    Exited(usize),
+    PowerLost(usize),
+    Begins(&'a Window),
+    Ends(&'a Window),
+}
+
+/// The voters in the configuration that a fact shows, if it shows one.
+pub(super) fn voters_of(fact: &RaftFact) -> Option<&[u64]> {
+    match &fact.event {
+        RaftEvent::Configured { voters, .. } | RaftEvent::Loaded { voters, .. } => Some(voters),
+        _ => None,
+    }
+}
+
+/// For each member, consecutive spans from the beginning of the run on. The last one never ends.
+pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>> {
+    let members = health.history.members.len();
+    let mut cluster = Cluster {
+        health,
+        impaired: BTreeMap::new(),
+        raft: vec![None; members],
+        voters: vec![&[]; members],
+        redialed: vec![Time::ZERO; members],
+    };
+    let mut spans: Vec<Vec<Span>> = vec![Vec::new(); members];
+    for (at, change) in changes(health, internals) {
+        cluster.change(at, &change);
+        for (member, spans) in spans.iter_mut().enumerate() {
+            let term = cluster.term_of(member);
+            match spans.last_mut() {
+                Some(last) if last.term == term => continue,
+                Some(last) => last.until = at,
+                None => {}
+            }
+            let reliable_since = at.after(health.bounds.catch_up()).max(cluster.redialed[member]);
+            spans.push(Span { since: at, until: Time::NEVER, reliable_since, term });
+        }
+    }
+    spans
+}
+
+/// All changes in time order.
+fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, Change<'a>)> {
+    let mut changes: Vec<(Time, Change<'_>)> = Vec::new();
+    let windows = || health.windows.iter().filter(|window| window.impairs());
+    changes.extend(windows().map(|window| (window.from, Change::Begins(window))));
+    // A process's last raft state has the same timestamp as its exit, and must sort first.
+    changes.extend(internals.raft.iter().map(|state| (state.at, Change::Raft(state))));
+    for incident in &health.history.incidents {
+        changes.extend(incident.marks.iter().filter_map(|mark| match mark {
+            Mark::Ended(member) => Some((incident.at, Change::Exited(*member))),
+            Mark::PowerLost(member) => Some((incident.at, Change::PowerLost(*member))),
+            _ => None,
+        }));
+    }
+    let voters = |it: &'a RaftFact| Some((it.at, Change::Voters(it.member, voters_of(it)?)));
+    changes.extend(internals.facts.iter().filter_map(voters));
+    changes.extend(windows().map(|window| (window.until, Change::Ends(window))));
+    changes.retain(|(at, _)| *at != Time::NEVER);
+    changes.sort_by_cached_key(|(at, _)| *at);
+    changes
+}
+
+/// The members and the windows in force at one point in time.
+struct Cluster<'a> {
+    health: &'a Health<'a>,
+    /// The exemptions in force for each scope, one for each window.
+    impaired: BTreeMap<Scope, Vec<Exemption>>,
+    raft: Vec<Option<&'a RaftState>>,
+    voters: Vec<&'a [u64]>,
+    /// When each member's peers have noticed its last power loss.
+    redialed: Vec<Time>,
+}
+
+impl<'a> Cluster<'a> {
+    fn change(&mut self, at: Time, change: &Change<'a>) {
+        match *change {
+            Change::Raft(state) => self.raft[state.member] = Some(state),
+            Change::Voters(member, voters) => self.voters[member] = voters,
+            Change::Exited(member) => self.raft[member] = None,
+            Change::PowerLost(member) => self.redialed[member] = at.after(REDIAL),
+            Change::Begins(window) => {
+                self.impaired.entry(window.scope).or_default().push(window.exemption);
+            }
+            Change::Ends(window) => {
+                let active = self.impaired.entry(window.scope).or_default();
+                let index = active.iter().position(|it| *it == window.exemption);
+                active.remove(index.expect("a window begins before it ends"));
+            }
+        }
+    }
+
+    /// Fails with the first exemption that is in force for one of the scopes.
+    fn unimpaired(&self, scopes: &[Scope]) -> Result<(), Exemption> {
+        let mut active = scopes.iter().filter_map(|scope| self.impaired.get(scope)?.first());
+        active.next().map_or(Ok(()), |exemption| Err(*exemption))
+    }
+
+    /// Fails with the exemption, unless the run does without it.
+    fn exempt(&self, exemption: Exemption) -> Result<u64, Exemption> {
+        self.health.grant(exemption).map_or(Ok(0), Err)
+    }
+
+    /// The term of a member's working leader, or why the member need not serve.
+    fn term_of(&self, member: usize) -> Result<u64, Exemption> {
+        let clients = Scope::link(Some(member), None);
+        self.unimpaired(&[Scope::Member(member), clients, Scope::Cluster])?;
+        let Some(leader) = self.leader_of(member) else { return self.exempt(Exemption::NoLeader) };
+        let path = |member| [Scope::Member(member), Scope::link(Some(member), Some(leader.member))];
+        self.unimpaired(&path(leader.member))?;
+        self.unimpaired(&path(member))?;
+        let voters = self.voters[leader.member];
+        let followers = self.raft.iter().flatten().filter(|state| {
+            voters.contains(&state.identity)
+                && (state.leader, state.term) == (leader.identity, leader.term)
+                && self.unimpaired(&path(state.member)).is_ok()
+        });
+        if followers.count() <= voters.len() / 2 {
+            self.exempt(Exemption::NoQuorum)?;
+        }
+        Ok(leader.term)
+    }
+
+    /// The state of the member's leader, if that still leads in the member's term.
+    fn leader_of(&self, member: usize) -> Option<&'a RaftState> {
+        let known = self.raft[member]?;
+        self.raft.iter().flatten().copied().find(|state| {
+            state.role == RaftRole::Leader
+                && (state.identity, state.term) == (known.leader, known.term)
+        })
+    }
+}

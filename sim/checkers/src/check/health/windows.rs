@@ -1,0 +1,208 @@
+//! Turns faults, exits and operators' requests into windows: the interval in which an exemption is
+//! in force for one member, one link or the cluster.
+
+use std::time::Duration;
+
+use detsim_reports::record::{
+    Call, Fault, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, OpId,
+    Outcome, Time, lasting_faults,
+};
+
+use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, STOP};
+use crate::check::exemptions::Exemption;
+
+/// What a window covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    Member(usize),
+    /// Both directions; the smaller end comes first.
+    Link(LinkEnd, LinkEnd),
+    Cluster,
+}
+
+impl Scope {
+    /// The link between two ends, in both directions.
+    pub fn link(one: LinkEnd, other: LinkEnd) -> Scope {
+        Scope::Link(one.min(other), one.max(other))
+    }
+}
+
+/// An interval in which an exemption is in force. It is empty for an instantaneous cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub exemption: Exemption,
+    pub scope: Scope,
+    pub from: Time,
+    /// When the cause ended.
+    ended: Time,
+    /// When its effects are over.
+    pub until: Time,
+    /// The operator's request that is the cause, if it is one.
+    pub operation: Option<OpId>,
+}
+
+impl Window {
+    fn new(exemption: Exemption, scope: Scope, from: Time, until: Time) -> Window {
+        Window { exemption, scope, from, ended: until, until, operation: None }
+    }
+
+    /// Whether the cause is active at this time.
+    pub fn has_cause_at(&self, at: Time) -> bool {
+        (self.from..self.ended).contains(&at)
+    }
+
+    /// Whether it keeps requests within its scope from being answered.
+    pub fn impairs(&self) -> bool {
+        !matches!(self.exemption, Exemption::BitRot | Exemption::MembershipChange)
+    }
+
+    /// Whether the member's clients lose their connections.
+    pub fn disconnects(&self, member: usize) -> bool {
+        match self.exemption {
+            Exemption::MemberDown => self.scope == Scope::Member(member),
+            Exemption::DeadConnection => self.scope == Scope::link(Some(member), None),
+            _ => false,
+        }
+    }
+}
+
+/// Whether the call proposes a configuration change.
+pub fn is_membership_change(call: &Call) -> bool {
+    matches!(
+        call,
+        Call::MemberAdd { .. }
+            | Call::MemberRemove { .. }
+            | Call::MemberUpdate { .. }
+            | Call::MemberPromote { .. }
+    )
+}
+
+/// All windows of a run, ordered by their beginnings.
+pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Window> {
+    let mut windows = Vec::new();
+    for member in 0..history.members.len() {
+        downtimes(history, internals, member, &mut windows);
+    }
+    lasting(history, &mut windows);
+    history.incidents.iter().for_each(|incident| instantaneous(incident, &mut windows));
+    requests(history, &mut windows);
+    windows.sort_by_key(|window| window.from);
+    windows
+}
+
+/// A member is down until it is ready, which only internals show, or else until it is started; and
+/// again from the request to stop.
+fn downtimes(
+    history: &History,
+    internals: Option<&Internals>,
+    member: usize,
+    windows: &mut Vec<Window>,
+) {
+    let mut add = |from, until| {
+        windows.push(Window::new(Exemption::MemberDown, Scope::Member(member), from, until));
+    };
+    let times = |mark: Mark| {
+        let incidents = history.incidents.iter().filter(|it| it.marks.contains(&mark));
+        incidents.map(|incident| incident.at).collect::<Vec<Time>>()
+    };
+    let (starts, ends) = (times(Mark::Started(member)), times(Mark::Ended(member)));
+    let ready = internals.map(|it| it.ready.iter().filter(|ready| ready.member == member));
+    let ups = ready.map_or_else(|| starts.clone(), |ready| ready.map(|it| it.at).collect());
+    let first = |times: &[Time], from: Time| {
+        times.iter().copied().find(|at| *at >= from).unwrap_or(Time::NEVER)
+    };
+    for down in std::iter::once(Time::ZERO).chain(ends.iter().copied()) {
+        add(down, first(&ups, first(&starts, down)));
+    }
+    let is_stop = |it: &Fault| it.kind == FaultKind::Stop && it.members.contains(&member);
+    // `restart` only starts a member that is down.
+    let stops = history.incidents.iter().filter(|it| !it.marks.contains(&Mark::Started(member)));
+    for asked in stops.filter(|incident| incident.faults().any(is_stop)).map(|it| it.at) {
+        add(asked, first(&ends, asked).min(asked.after(STOP)));
+    }
+}
+
+fn lasting(history: &History, windows: &mut Vec<Window>) {
+    let mut cuts: Vec<(Time, Time)> = Vec::new();
+    for LastingFault { fault, from, to, felt_until } in lasting_faults(&history.incidents) {
+        let (exemption, until) = match fault.kind {
+            // The backoff goes on over cuts that overlap.
+            FaultKind::Cut => {
+                let overlapping = cuts.iter().filter(|(_, until)| *until >= from);
+                let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
+                cuts.push((since, to));
+                (Exemption::Partition, to.after(to.since(since)).after(RETRANSMISSION))
+            }
+            FaultKind::Link => (Exemption::DegradedLink, to.after(IN_FLIGHT)),
+            FaultKind::Pause => (Exemption::Paused, to),
+            FaultKind::Processor => (Exemption::SlowProcessor, to),
+            FaultKind::Hang | FaultKind::Disk => (Exemption::SlowDisk, felt_until),
+            FaultKind::Clock if fault.rate_ppm.is_some() => (Exemption::ClockDrift, to),
+            FaultKind::BitRot => (Exemption::BitRot, to),
+            // These end a process or leave it alone.
+            FaultKind::Clock | FaultKind::DiskError | FaultKind::Damage | FaultKind::KillToCome => {
+                continue;
+            }
+            FaultKind::Connection
+            | FaultKind::HalfOpen
+            | FaultKind::Stop
+            | FaultKind::Operation => {
+                unreachable!("{:?} is instantaneous", fault.kind)
+            }
+        };
+        let members = fault.members.iter().map(|member| Scope::Member(*member));
+        let links = fault.links.iter().map(|(one, other)| Scope::link(*one, *other));
+        let window = |scope| Window { ended: to, ..Window::new(exemption, scope, from, until) };
+        windows.extend(members.chain(links).map(window));
+    }
+}
+
+fn instantaneous(incident: &Incident, windows: &mut Vec<Window>) {
+    let mut add = |exemption, (one, other), lingers: Duration| {
+        let window = Window::new(exemption, Scope::link(one, other), incident.at, incident.at);
+        windows.push(Window { until: incident.at.after(lingers), ..window });
+    };
+    for mark in &incident.marks {
+        if let Mark::PowerLost(member) = mark {
+            add(Exemption::DeadConnection, (None, Some(*member)), Duration::ZERO);
+        }
+    }
+    for fault in incident.faults() {
+        for &link in &fault.links {
+            match (fault.kind, link) {
+                (FaultKind::Connection, (Some(_), Some(_))) => {
+                    add(Exemption::ConnectionLoss, link, Duration::ZERO);
+                }
+                (FaultKind::HalfOpen, (Some(_), Some(_))) => {
+                    add(Exemption::ConnectionLoss, link, REDIAL);
+                }
+                (FaultKind::HalfOpen, (None, Some(_))) => {
+                    add(Exemption::DeadConnection, link, Duration::ZERO);
+                }
+                // A client that sees its connection close ends its requests, and dials again.
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A request to move the leader counts at both of its ends, so that it has a deadline itself.
+fn requests(history: &History, windows: &mut Vec<Window>) {
+    for operation in &history.operations {
+        let mut add = |exemption, from, until| {
+            let window = Window::new(exemption, Scope::Cluster, from, until);
+            windows.push(Window { operation: Some(operation.id), ..window });
+        };
+        match (&operation.call, &operation.outcome) {
+            (_, Some(Outcome::Fail(_))) => {}
+            (Call::MoveLeader { .. }, _) => {
+                add(Exemption::LeaderTransfer, operation.invoked, operation.invoked);
+                add(Exemption::LeaderTransfer, operation.completed, operation.completed);
+            }
+            (call, _) if is_membership_change(call) => {
+                add(Exemption::MembershipChange, operation.invoked, operation.completed);
+            }
+            _ => {}
+        }
+    }
+}

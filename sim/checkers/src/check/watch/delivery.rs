@@ -1,0 +1,115 @@
+//! What a watch must have delivered, and by when: in each quiet period, everything that was
+//! acknowledged one recovery bound before the watch or the period ended.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{History, Operation, Outcome, QuietPeriod, Time, Watch};
+
+use super::watches;
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+
+/// One deadline of a watch.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::check) struct Due {
+    /// From when the watch had to make progress.
+    pub since: Time,
+    /// The newest revision that was acknowledged by then.
+    pub revision: i64,
+    /// When it must have arrived.
+    pub until: Time,
+}
+
+/// The deadlines of a history's watches.
+pub(in crate::check) struct Deliveries<'a> {
+    health: &'a Health<'a>,
+    acknowledged: Acknowledged,
+    /// The watches of each shared stream, by member and stream.
+    streams: BTreeMap<(usize, u32), Stream>,
+}
+
+#[derive(Default)]
+struct Stream {
+    /// One of its watches is read slowly.
+    is_slow: bool,
+    /// The latest start revision of its watches.
+    start_revision: i64,
+}
+
+impl<'a> Deliveries<'a> {
+    pub fn of(history: &History, health: &'a Health<'a>) -> Deliveries<'a> {
+        let mut streams: BTreeMap<(usize, u32), Stream> = BTreeMap::new();
+        for (operation, watch) in watches(history).filter(|(_, watch)| watch.stream > 0) {
+            let stream = streams.entry((operation.member, watch.stream)).or_default();
+            stream.is_slow |= watch.drain_bytes_per_s > 0;
+            stream.start_revision = stream.start_revision.max(watch.start_revision);
+        }
+        Deliveries { health, acknowledged: Acknowledged::of(history), streams }
+    }
+
+    /// A watch's deadline in each quiet period in which it was open for a whole recovery bound, or
+    /// why it has none. There is at least one item.
+    pub fn of_watch(&self, operation: &Operation, watch: &Watch) -> Vec<Result<Due, Exemption>> {
+        let within = self.health.bounds.recovery();
+        let due = |period: &QuietPeriod| {
+            let until = operation.completed.min(period.until);
+            let is_open = operation.invoked.max(period.healed).after(within) <= until;
+            (is_open && period.survivors.contains(&operation.member)).then(|| {
+                let since = until.before(within);
+                let dead = self.health.dead_connection(operation, until);
+                let due = Due { since, revision: self.acknowledged.by(since), until };
+                dead.or(self.slow_reader(operation, watch)).map_or(Ok(due), Err)
+            })
+        };
+        let all: Vec<_> = self.health.quiet_periods().iter().filter_map(due).collect();
+        if all.is_empty() { vec![Err(Exemption::Unhealed)] } else { all }
+    }
+
+    /// The same deadline for the watch's progress requests, or why they have none.
+    pub fn of_progress(
+        &self,
+        operation: &Operation,
+        watch: &Watch,
+        due: Due,
+    ) -> Result<Due, Exemption> {
+        let stream = self.streams.get(&(operation.member, watch.stream));
+        let start = stream.map_or(watch.start_revision, |stream| stream.start_revision);
+        let is_ahead = start > due.revision;
+        self.health.grant(Exemption::FutureRevision).filter(|_| is_ahead).map_or(Ok(due), Err)
+    }
+
+    /// `SlowReader`, if the watch or another on its stream is read slowly.
+    pub fn slow_reader(&self, operation: &Operation, watch: &Watch) -> Option<Exemption> {
+        let stream = self.streams.get(&(operation.member, watch.stream));
+        let is_slow = watch.drain_bytes_per_s > 0 || stream.is_some_and(|stream| stream.is_slow);
+        self.health.grant(Exemption::SlowReader).filter(|_| is_slow)
+    }
+}
+
+/// The newest revision that any operation had reported, by time.
+struct Acknowledged(Vec<(Time, i64)>);
+
+impl Acknowledged {
+    /// Collects the revisions of all replies.
+    fn of(history: &History) -> Acknowledged {
+        let revision = |operation: &Operation| match &operation.outcome {
+            Some(Outcome::Ok(reply)) => Some((operation.completed, reply.header.revision)),
+            _ => None,
+        };
+        let mut reported: Vec<(Time, i64)> =
+            history.operations.iter().filter_map(revision).collect();
+        reported.sort_unstable();
+        let mut newest = 1;
+        for (_, revision) in &mut reported {
+            newest = newest.max(*revision);
+            *revision = newest;
+        }
+        Acknowledged(reported)
+    }
+
+    /// The newest revision reported by then.
+    fn by(&self, at: Time) -> i64 {
+        let before = self.0.partition_point(|&(reported, _)| reported <= at);
+        before.checked_sub(1).map_or(1, |last| self.0[last].1)
+    }
+}

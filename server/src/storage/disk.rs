@@ -23,6 +23,7 @@ pub fn go_error_text(error: &io::Error) -> String {
         io::ErrorKind::IsADirectory => "is a directory",
         io::ErrorKind::NotADirectory => "not a directory",
         io::ErrorKind::StorageFull => "no space left on device",
+        io::ErrorKind::ReadOnlyFilesystem => "read-only file system",
         io::ErrorKind::InvalidInput => "invalid argument",
         _ => return error.to_string(),
     };

@@ -6,12 +6,13 @@ use std::io;
 use thiserror::Error;
 
 use crate::config::CompatVersion;
+use crate::storage::disk::go_error_text;
 
 /// A failure of the write-ahead log. `file` names the segment where it occurred.
 #[derive(Debug, Error)]
 pub enum WalError {
     /// A disk operation failed.
-    #[error("{operation} {path}: {source}")]
+    #[error("{operation} {path}: {}", go_error_text(source))]
     Io {
         /// The system call's name.
         operation: &'static str,

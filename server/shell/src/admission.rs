@@ -14,7 +14,8 @@ use crate::self_signed::Side;
 /// An inbound connection that is not admitted yet.
 #[derive(Debug)]
 pub struct Caller {
-    side: Side,
+    /// The port that it came to.
+    pub port: Port,
     /// `None` for a Unix socket.
     address: Option<SocketAddr>,
     checks_address: bool,
@@ -26,7 +27,7 @@ impl Caller {
     /// Starts admission for a connection from `address`.
     pub fn new(flags: &Settings, port: Port, address: Option<SocketAddr>) -> Caller {
         let checks_address = checks_address(flags, port);
-        Caller { side: Side::of(port), address, checks_address, is_waiting: false }
+        Caller { port, address, checks_address, is_waiting: false }
     }
 
     /// After the handshake, returns the DNS lookup still needed, or the reason for rejection.
@@ -40,7 +41,8 @@ impl Caller {
         // Load balancers constantly probe whether the port is open.
         let level = if why == "EOF" { Level::Debug } else { Level::Warn };
         let address = self.address.map(|address| address.to_string()).unwrap_or_default();
-        LogLine::new(level, format!("rejected connection on {} endpoint", self.side.name()))
+        let side = Side::of(self.port).name();
+        LogLine::new(level, format!("rejected connection on {side} endpoint"))
             .with("remote-addr", address)
             .with("error", why)
     }

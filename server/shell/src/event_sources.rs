@@ -13,7 +13,7 @@ use mio::{Poll, Token, Waker};
 
 use crate::log::Log;
 use crate::self_signed::{self, Side};
-use crate::socket::Listener;
+use crate::socket::{Listener, Security};
 use crate::tls::Tls;
 use crate::workers::{Mailbox, Message, Workers};
 
@@ -31,23 +31,64 @@ pub struct EventSources {
     pub mailbox: Mailbox,
     pub messages: Receiver<Message>,
     pub workers: Workers,
+    /// By `Side`.
+    tls: [Tls; 2],
+}
+
+/// The entries of `--listen-client-urls` that are served. As in etcd, a port for gRPC alone serves
+/// only TLS if it is listed with both schemes.
+pub fn served_client_urls(config: &Config) -> Vec<String> {
+    let urls = &config.listen_client_urls;
+    let is_grpc_only = !config.flags.list("listen-client-http-urls").is_empty();
+    let is_dropped = |url: &str| {
+        is_grpc_only
+            && Security::of(url) == Security::Plain
+            && urls.iter().any(|it| is_twin(it, url))
+    };
+    urls.iter().filter(|url| !is_dropped(url)).cloned().collect()
+}
+
+/// Whether two URLs are one address with and without TLS.
+fn is_twin(one: &str, other: &str) -> bool {
+    strip_scheme(one) == strip_scheme(other) && Security::of(one) != Security::of(other)
+}
+
+/// Binds the addresses of `urls`. One that is listed with and without TLS serves both on a client
+/// port. On others, as in etcd, it is bound twice, which fails.
+fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<Vec<Listener>> {
+    let may_mix = matches!(port, Port::Clients(role) if role != PortRole::Metrics);
+    let mut listeners = Vec::new();
+    for (at, url) in urls.iter().enumerate() {
+        if Security::of(url) == Security::Tls {
+            tls.check_for_port(strip_scheme(url))?;
+        }
+        if may_mix && urls[..at].iter().any(|it| strip_scheme(it) == strip_scheme(url)) {
+            continue;
+        }
+        let has_twin = urls.iter().any(|it| is_twin(it, url));
+        let hint =
+            if has_twin && !may_mix { "; only client ports can serve both schemes" } else { "" };
+        let fail = |error: io::Error| io::Error::other(format!("listen {url}: {error}{hint}"));
+        let mut listener =
+            Listener::bind(url, config.flags.is_on("socket-reuse-port")).map_err(fail)?;
+        if has_twin && may_mix {
+            listener.security = Security::Either;
+        }
+        listeners.push(listener);
+    }
+    Ok(listeners)
 }
 
 impl EventSources {
     /// Binds the listeners, starts the workers and logs the startup lines.
     pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, EventSources)> {
         self_signed::make_missing(config, log)?;
-        Tls::of(config, Side::Peer).check_for_calls()?;
+        let tls = [Side::Client, Side::Peer].map(|side| Tls::of(config, side));
+        tls[Side::Peer as usize].check_for_calls()?;
         let poll = Poll::new()?;
         let mut listeners = Vec::new();
-        let shares_port = config.flags.is_on("socket-reuse-port");
         let mut listen = |port, urls: &[String]| -> io::Result<()> {
-            for url in urls {
-                let fail = |error: io::Error| io::Error::other(format!("listen {url}: {error}"));
-                let mut listener = Listener::bind(url, shares_port).map_err(fail)?;
-                if listener.is_secure {
-                    Tls::of(config, Side::of(port)).check_for_port(port, strip_scheme(url))?;
-                }
+            for mut listener in bind(config, port, urls, &tls[Side::of(port) as usize])? {
                 listener.register(poll.registry(), Token(LISTENERS + listeners.len()))?;
                 listeners.push((port, listener));
             }
@@ -61,9 +102,19 @@ impl EventSources {
         log.write(&info("configuring client listeners").with("listen-client-urls", urls));
         let pages = config.flags.list("listen-client-http-urls");
         let offer = if pages.is_empty() { PortRole::All } else { PortRole::Grpc };
-        listen(Port::Clients(offer), &config.listen_client_urls)?;
+        let served = served_client_urls(config);
+        for url in config.listen_client_urls.iter().filter(|url| !served.contains(url)) {
+            let text = "ignoring a URL without TLS: with --listen-client-http-urls, a gRPC port \
+                        cannot serve both schemes";
+            log.write(&LogLine::new(Level::Warn, text).with("client-url", &**url));
+        }
+        listen(Port::Clients(offer), &served)?;
         listen(Port::Clients(PortRole::Http), pages)?;
         listen(Port::Clients(PortRole::Metrics), config.flags.list("listen-metrics-urls"))?;
+        for error in tls.iter().filter_map(|tls| tls.revoked().err()) {
+            let text = "rejecting all certificates until the revocation list can be read";
+            log.write(&LogLine::new(Level::Warn, text).with("error", error.to_string()));
+        }
         log.write(
             &info("starting an etcd server")
                 .with("etcd-version", config.compat.server_version())
@@ -74,7 +125,12 @@ impl EventSources {
         );
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), WAKER)?);
         let workers = Workers::start(config.clone(), &mailbox)?;
-        let event_sources = EventSources { listeners, mailbox, messages, workers };
+        let event_sources = EventSources { listeners, mailbox, messages, workers, tls };
         Ok((poll, event_sources))
+    }
+
+    /// The TLS configuration of one side.
+    pub fn tls(&self, side: Side) -> &Tls {
+        &self.tls[side as usize]
     }
 }

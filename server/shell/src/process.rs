@@ -19,15 +19,14 @@ use signal_hook::low_level::emulate_default_handler;
 
 use crate::admission::Caller;
 use crate::clock::Clock;
-use crate::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER};
+use crate::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
 use crate::files;
 use crate::log::Log;
 use crate::notify;
 use crate::resolver::{Call, Resolver};
 use crate::self_signed::Side;
-use crate::socket::{Stream, resolve_all};
+use crate::socket::{Security, Stream, resolve_all};
 use crate::sockets::Sockets;
-use crate::tls::Tls;
 use crate::workers::{self, Message};
 
 /// File descriptors reserved for files: a member that cannot open a file has to stop.
@@ -50,8 +49,6 @@ pub struct Process {
     event_sources: EventSources,
     sockets: Sockets,
     resolver: Resolver,
-    client_tls: Tls,
-    peer_tls: Tls,
     node: Node,
     /// The seed of the member's random numbers.
     seed: [u8; 32],
@@ -94,8 +91,6 @@ impl Process {
             event_sources,
             sockets,
             resolver: Resolver::new(resolve_all),
-            client_tls: Tls::of(&config, Side::Client),
-            peer_tls: Tls::of(&config, Side::Peer),
             node: Node::new(config.clone()),
             seed,
             connections_max: files::raise_limit().saturating_sub(RESERVED_FILES),
@@ -185,18 +180,36 @@ impl Process {
                     return;
                 }
             };
-            let tls = if port == Port::Peers { &self.peer_tls } else { &self.client_tls };
-            let tls = listener.is_secure.then(|| tls.accept(port)).transpose();
-            let number = self.node.accept(port, listener.is_secure);
+            let security = listener.security;
+            let number = self.node.accept(port, false);
             self.node.set_address(number, || address);
-            let caller = listener.is_secure.then(|| Caller::new(&self.config.flags, port, address));
-            let add = |tls| self.sockets.add(number, stream, tls, caller, self.clock.nanos());
-            if let Err(error) = tls.and_then(add) {
-                self.node.closed(number, "", self.clock.now());
-                self.log_error(Level::Warn, "cannot accept a connection", &error.to_string());
+            let caller = || Caller::new(&self.config.flags, port, address);
+            let undecided = (security == Security::Either).then(caller);
+            match self.sockets.add(number, stream, None, undecided, self.clock.nanos()) {
+                Ok(()) if security == Security::Tls => self.secure(number, caller()),
+                Ok(()) => {}
+                Err(error) => self.give_up(number, &error),
             }
         }
         self.accept_in = Some(Duration::ZERO);
+    }
+
+    /// Begins TLS on an inbound connection.
+    fn secure(&mut self, number: u32, caller: Caller) {
+        match self.event_sources.tls(Side::of(caller.port)).accept(caller.port) {
+            Ok(session) => {
+                self.node.secured(number);
+                self.sockets.secure(number, session, caller, self.clock.nanos());
+            }
+            Err(error) => self.give_up(number, &error),
+        }
+    }
+
+    /// Closes an inbound connection that cannot be set up.
+    fn give_up(&mut self, number: u32, error: &io::Error) {
+        self.sockets.close(number);
+        self.node.closed(number, "", self.clock.now());
+        self.log_error(Level::Warn, "cannot accept a connection", &error.to_string());
     }
 
     fn accept_all(&mut self) {
@@ -214,6 +227,9 @@ impl Process {
                 self.handle_message(message);
             }
             self.sockets.read(&mut self.node, self.clock.now());
+            for (connection, caller) in std::mem::take(&mut self.sockets.upgrades) {
+                self.secure(connection, caller);
+            }
             self.node.step(self.clock.now());
             for order in self.node.take_actions() {
                 self.perform_action(order);
@@ -266,7 +282,10 @@ impl Process {
             if self.sockets.count() >= self.connections_max {
                 return Err(io::Error::other("too many open files"));
             }
-            let tls = call.is_secure.then(|| self.peer_tls.connect(&call.host)).transpose()?;
+            let tls = call
+                .is_secure
+                .then(|| self.event_sources.tls(Side::Peer).connect(&call.host))
+                .transpose()?;
             self.sockets.add(call.connection, stream, tls, None, self.clock.nanos())
         });
         if let Err(error) = connected {
@@ -282,10 +301,10 @@ impl Process {
         self.is_ready = true;
         notify::ready().iter().for_each(|line| self.log.write(line));
         self.accept_all();
-        for url in self.config.listen_client_urls.clone() {
-            let text = match url.starts_with("https:") {
-                true => "serving client traffic securely",
-                false => "serving client traffic insecurely; this is strongly discouraged!",
+        for url in served_client_urls(&self.config) {
+            let text = match Security::of(&url) {
+                Security::Tls => "serving client traffic securely",
+                _ => "serving client traffic insecurely; this is strongly discouraged!",
             };
             self.log.write(&LogLine::new(Level::Info, text).with("address", strip_scheme(&url)));
         }

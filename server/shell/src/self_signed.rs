@@ -9,11 +9,8 @@ use std::path::Path;
 use detcd::config::Config;
 use detcd::config::url::Url;
 use detcd::report::{Level, LogLine};
-use detcd_tls::provider;
 use detcd_wire::node::Port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use time::{Duration, OffsetDateTime};
 
 use crate::clock;
@@ -95,7 +92,9 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
             )));
         }
         match made {
-            Some((certificate, key)) if !is_usable(&key) || !Path::new(&certificate).exists() => {
+            Some((certificate, key))
+                if ![&certificate, &key].iter().all(|it| Path::new(it).exists()) =>
+            {
                 make(config, port, &certificate, &key, log)?;
             }
             None if config.flags.is_on(&format!("{}auto-tls", port.prefix())) => {
@@ -106,12 +105,6 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Whether a key can be loaded. etcd generates keys on a curve that this TLS stack lacks.
-fn is_usable(key: &str) -> bool {
-    let known = PrivateKeyDer::from_pem_file(key).ok();
-    known.is_some_and(|key| provider().key_provider.load_private_key(key).is_ok())
 }
 
 fn make(
@@ -149,7 +142,7 @@ fn make(
     for (what, path, text) in
         [("cert", certificate, signed.pem()), ("key", key, pair.serialize_pem())]
     {
-        // Keep another program's files: clients may already trust them.
+        // Half of a pair is kept: clients may already trust the certificate.
         if Path::new(path).exists() {
             rename(path, format!("{path}.old"))?;
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use detcd::config::url::Url;
-use detcd_tls::{Lookup, Session};
+use detcd_tls::{FIRST_BYTE, Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
@@ -30,8 +30,27 @@ pub const READ_BYTES: usize = 1 << 16;
 #[derive(Debug)]
 pub struct Listener {
     socket: Listening,
-    /// Whether accepted connections use TLS.
-    pub is_secure: bool,
+    /// Which connections it serves.
+    pub security: Security,
+}
+
+/// Whether the connections of a listener use TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Security {
+    /// None does.
+    Plain,
+    /// All do.
+    Tls,
+    /// The first byte of each one decides.
+    Either,
+}
+
+impl Security {
+    /// What the scheme of a URL asks for.
+    pub fn of(url: &str) -> Security {
+        let is_secure = url.starts_with("https:") || url.starts_with("unixs:");
+        if is_secure { Security::Tls } else { Security::Plain }
+    }
 }
 
 #[derive(Debug)]
@@ -44,14 +63,14 @@ impl Listener {
     /// Binds to a URL, with `SO_REUSEPORT` if `shares_port` is set.
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
         let parsed = Url::parse(url).map_err(|error| io::Error::other(error.to_string()))?;
-        let is_secure = matches!(&*parsed.scheme, "https" | "unixs");
+        let security = Security::of(url);
         let Some((host, port)) = parsed.host_port().filter(|_| !parsed.is_unix()) else {
             let path = url.split_once(':').map_or(url, |(_, path)| path);
             let path = path.strip_prefix("//").unwrap_or(path);
             // Remove a stale socket file left by a previous process.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
-            return Ok(Listener { socket, is_secure });
+            return Ok(Listener { socket, security });
         };
         let address = resolve(host, port)?;
         let listen = |address| listen(address, shares_port);
@@ -61,7 +80,7 @@ impl Listener {
             true => listen(both).or_else(|_| listen(address))?,
             false => listen(address)?,
         };
-        Ok(Listener { socket: Listening::Tcp(socket), is_secure })
+        Ok(Listener { socket: Listening::Tcp(socket), security })
     }
 
     /// Accepts a connection. For TCP, also returns the remote address, which could not be queried
@@ -149,6 +168,15 @@ impl Stream {
         }
     }
 
+    /// Like `read`, but the bytes stay in the socket.
+    fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (size, _) = match self {
+            Stream::Tcp(stream) => net::recv(stream, buffer, net::RecvFlags::PEEK),
+            Stream::Unix(stream) => net::recv(stream, buffer, net::RecvFlags::PEEK),
+        }?;
+        Ok(size)
+    }
+
     fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
         match self {
             Stream::Tcp(stream) => stream.write(buffer),
@@ -219,6 +247,8 @@ pub struct Socket {
     tls: Option<Box<Session>>,
     /// Set while an inbound connection awaits admission. Input is held back until then.
     pub caller: Option<Box<Caller>>,
+    /// Set on a port that serves both TLS and plain text, until the first byte tells which this is.
+    pub undecided: Option<Box<Caller>>,
     /// Plaintext not yet encrypted.
     plain: Outbox,
     /// Bytes not yet written to the socket.
@@ -260,6 +290,7 @@ impl Socket {
             stream,
             tls: tls.map(Box::new),
             caller: None,
+            undecided: None,
             plain: Outbox::default(),
             sent: Outbox::default(),
             input: BytesMut::new(),
@@ -270,6 +301,25 @@ impl Socket {
             is_broken: false,
             is_lingering: false,
         })
+    }
+
+    /// What the remote end speaks, by its first byte; `Either` until that has arrived. An error or
+    /// an EOF is left for `read` to report.
+    pub fn detect(&mut self) -> Security {
+        let mut first = [0];
+        match self.stream.peek(&mut first) {
+            Ok(1) if first == [FIRST_BYTE] => Security::Tls,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                self.may_read = false;
+                Security::Either
+            }
+            _ => Security::Plain,
+        }
+    }
+
+    /// Begins TLS on an inbound connection from which nothing has been read.
+    pub fn secure(&mut self, tls: Session, caller: Caller) {
+        (self.tls, self.caller) = (Some(Box::new(tls)), Some(Box::new(caller)));
     }
 
     /// The common name of the remote certificate, if one was presented; empty if it has no name.

@@ -16,7 +16,7 @@ use crate::admission::Caller;
 use crate::event_sources::CONNECTIONS;
 use crate::metrics::process_metrics;
 use crate::resolver::Dials;
-use crate::socket::{READ_BYTES, Socket, Stream, TURN_BYTES};
+use crate::socket::{READ_BYTES, Security, Socket, Stream, TURN_BYTES};
 
 /// How long a TLS handshake may take, as in etcd.
 const HANDSHAKE_NS: u64 = 10_000_000_000;
@@ -49,6 +49,8 @@ pub struct Sockets {
     pub profiles: Vec<(u32, Duration)>,
     /// Pending DNS checks. Their results go to `looked_up`.
     pub lookups: Vec<(u32, Lookup)>,
+    /// Connections that have turned out to use TLS. They go to `secure` before the next read.
+    pub upgrades: Vec<(u32, Caller)>,
     /// Log lines for rejected connections.
     pub rejections: Vec<LogLine>,
 }
@@ -83,28 +85,37 @@ impl Sockets {
             dials: Dials::default(),
             profiles: Vec::new(),
             lookups: Vec::new(),
+            upgrades: Vec::new(),
             rejections: Vec::new(),
         }
     }
 
-    /// Registers a connection. `caller` is set for an inbound TLS connection that needs admission.
+    /// Registers a connection. `undecided` is set if its first byte decides whether it uses TLS.
     pub fn add(
         &mut self,
         number: u32,
         stream: Stream,
         tls: Option<Session>,
-        caller: Option<Caller>,
+        undecided: Option<Caller>,
         now_ns: u64,
     ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);
         let mut socket = Socket::new(stream, tls, &self.registry, token)?;
-        socket.caller = caller.map(Box::new);
+        socket.undecided = undecided.map(Box::new);
         if socket.is_handshaking() {
             self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
         }
         self.sockets.insert(number, socket);
         self.writable.insert(number);
         Ok(())
+    }
+
+    /// Begins TLS on an inbound connection, which is admitted after its handshake.
+    pub fn secure(&mut self, number: u32, tls: Session, caller: Caller, now_ns: u64) {
+        let Some(socket) = self.sockets.get_mut(&number) else { return };
+        socket.secure(tls, caller);
+        self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+        self.readable.insert(number);
     }
 
     /// Records a readiness event.
@@ -158,6 +169,19 @@ impl Sockets {
                     self.lost(node, number, "connection reset by peer", now);
                 }
                 continue;
+            }
+            if let Some(caller) = socket.undecided.take() {
+                match socket.detect() {
+                    Security::Plain => {}
+                    Security::Tls => {
+                        self.upgrades.push((number, *caller));
+                        continue;
+                    }
+                    Security::Either => {
+                        socket.undecided = Some(caller);
+                        continue;
+                    }
+                }
             }
             let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
             let read =

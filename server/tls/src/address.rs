@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use x509_cert::Certificate;
-use x509_cert::der::{Decode, Tag};
-use x509_cert::ext::pkix::SubjectAltName;
-use x509_cert::ext::pkix::name::GeneralName;
+use crate::certificate::{self, hosts};
+use crate::names::check_host;
 
 /// A pending DNS check of whether an address belongs to one of these names.
 #[derive(Debug)]
@@ -17,36 +15,15 @@ pub struct Lookup {
 /// Checks an address. Returns the DNS lookup still needed, if any, or the reason for rejection.
 pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, String> {
     let address = address.to_canonical();
-    let (addresses, names) = places(shown).map_err(|error| error.to_string())?;
+    let shown = certificate::parse(shown)?;
+    let (addresses, names) = hosts(&shown);
     if addresses.contains(&address) || addresses.is_empty() && names.is_empty() {
         Ok(None)
     } else if names.is_empty() {
-        let valid: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
-        Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")))
+        check_host(&shown, &address.to_string()).map(|()| None)
     } else {
-        Ok(Some(Lookup { address, names }))
+        Ok(Some(Lookup { address, names: names.into_iter().map(str::to_owned).collect() }))
     }
-}
-
-/// The IP and DNS subject alternative names of a certificate.
-fn places(certificate: &[u8]) -> x509_cert::der::Result<(Vec<IpAddr>, Vec<String>)> {
-    let listed = Certificate::from_der(certificate)?.tbs_certificate.get::<SubjectAltName>()?;
-    let (mut addresses, mut names) = (Vec::new(), Vec::new());
-    for place in listed.into_iter().flat_map(|(_, listed)| listed.0) {
-        match place {
-            GeneralName::DnsName(name) => names.push(name.to_string()),
-            GeneralName::IpAddress(octets) => addresses.push(match *octets.as_bytes() {
-                [a, b, c, d] => IpAddr::from([a, b, c, d]),
-                ref long => {
-                    let long =
-                        <[u8; 16]>::try_from(long).map_err(|_| Tag::OctetString.length_error())?;
-                    IpAddr::from(long).to_canonical()
-                }
-            }),
-            _ => {}
-        }
-    }
-    Ok((addresses, names))
 }
 
 impl Lookup {
@@ -61,7 +38,10 @@ impl Lookup {
         let is_listed = |own: String| names.iter().any(|name| covers(name, &own));
         match reverse(*address).is_some_and(is_listed) || names.iter().any(leads_there) {
             true => Ok(()),
-            false => Err(format!("tls: \"{address}\" does not match any of DNSNames {names:?}")),
+            false => Err(format!(
+                "tls: \"{address}\" does not match any of DNSNames {names:?}; make one of them \
+                 resolve to that address, or add it to the certificate's subjectAltName"
+            )),
         }
     }
 }

@@ -1,219 +1,314 @@
-//! Certificate identities: their names, and whether the flags allow them (contract-cluster.md,
-//! section 1.2).
+//! Certificates as etcd sees them. `x509-parser` decodes them, and is made to tolerate errors;
+//! `parse` adds the checks that Go makes when it parses one.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
-use detcd::config::flags::Settings;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_name;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_cert::Certificate;
-use x509_cert::crl::CertificateList;
-use x509_cert::der::Decode;
-use x509_cert::der::asn1::ObjectIdentifier;
-use x509_cert::serial_number::SerialNumber;
+use detcd::config::url::Url;
+use x509_parser::asn1_rs::{Any, Class, FromDer, Oid, Tag, oid};
+use x509_parser::extensions::{DistributionPointName, NameConstraints};
+use x509_parser::prelude::{GeneralName, ParsedExtension, X509Extension, X509Name, X509Version};
 
-use super::policy::provider;
+use crate::signature::KeyType;
 
-/// The attribute `commonName` (RFC 4519, section 2.3).
-const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+pub type Certificate<'a> = x509_parser::certificate::X509Certificate<'a>;
 
-/// The subject's common name, which serves as the client's user name. If there are several, the
-/// last one counts, as in etcd.
-pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let parts = certificate.tbs_certificate.subject.0.iter().flat_map(|part| part.0.iter());
-    let name = parts.rev().find(|part| part.oid == COMMON_NAME)?;
-    String::from_utf8(name.value.value().to_vec()).ok()
+/// The extensions that may be critical.
+pub const UNDERSTOOD: [Oid<'static>; 10] = [
+    oid!(2.5.29.15), // keyUsage
+    oid!(2.5.29.17), // subjectAltName
+    oid!(2.5.29.19), // basicConstraints
+    oid!(2.5.29.30), // nameConstraints
+    oid!(2.5.29.31), // cRLDistributionPoints
+    oid!(2.5.29.32), // certificatePolicies
+    oid!(2.5.29.33), // policyMappings
+    oid!(2.5.29.36), // policyConstraints
+    oid!(2.5.29.37), // extKeyUsage
+    oid!(2.5.29.54), // inhibitAnyPolicy
+];
+
+/// The extensions that must not be critical: both key identifiers, and authorityInfoAccess.
+const INFORMATIVE: [Oid<'static>; 3] = [oid!(2.5.29.14), oid!(2.5.29.35), oid!(1.3.6.1.5.5.7.1.1)];
+
+/// The value of an extension, by its variant of `ParsedExtension`.
+macro_rules! extension {
+    ($certificate:expr, $variant:ident) => {
+        $crate::certificate::extensions($certificate).iter().find_map(|extension| {
+            match extension.parsed_extension() {
+                x509_parser::prelude::ParsedExtension::$variant(value) => Some(value),
+                _ => None,
+            }
+        })
+    };
 }
+pub(crate) use extension;
 
-/// The revoked serial numbers in one DER or several PEM revocation lists. As in etcd, their
-/// signatures are not verified, since the operator configured the file.
-pub fn revoked_serials(file: &[u8]) -> Result<Vec<SerialNumber>, String> {
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(file).collect();
-    let mut lists = lists.map_err(|error| error.to_string())?;
-    if lists.is_empty() {
-        lists.push(file.to_vec().into());
+/// Parses one DER certificate. The error says what is malformed.
+pub fn parse(der: &[u8]) -> Result<Certificate<'_>, String> {
+    let Ok(([], certificate)) = Certificate::from_der(der) else {
+        return Err("x509: malformed certificate".to_owned());
+    };
+    match check_fields(&certificate).and_then(|()| check_extensions(&certificate)) {
+        Ok(()) => Ok(certificate),
+        Err(why) => Err(format!("x509: {} is malformed: {why}", describe(&certificate))),
     }
-    let mut serials = Vec::new();
-    for list in lists {
-        let list = CertificateList::from_der(&list).map_err(|error| error.to_string())?;
-        let entries = list.tbs_cert_list.revoked_certificates.into_iter().flatten();
-        serials.extend(entries.map(|entry| entry.serial_number));
+}
+
+fn require(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
+}
+
+fn check_fields(certificate: &Certificate<'_>) -> Result<(), String> {
+    require(certificate.version.0 <= X509Version::V3.0, "invalid version")?;
+    let is_natural = matches!(certificate.raw_serial(), [0] | [0, 0x80..=0xff, ..] | [1..0x80, ..]);
+    require(is_natural, "negative or padded serial number")?;
+    require(
+        certificate.signature == certificate.signature_algorithm,
+        "inner and outer signature algorithms differ",
+    )?;
+    require(certificate.signature_value.unused_bits == 0, "invalid signature")?;
+    for name in [&certificate.issuer, &certificate.subject] {
+        let is_whole = count_elements(name.as_raw()) == Some(name.iter().count());
+        let is_text = name
+            .iter_attributes()
+            .all(|it| is_readable(it.attr_type()) && text(it.attr_value()).is_some());
+        require(is_whole && is_text, "invalid subject or issuer name")?;
     }
-    Ok(serials)
+    KeyType::of(certificate.public_key())?;
+    Ok(())
 }
 
-/// The names allowed in the remote certificate. If empty, any name is allowed.
-#[derive(Clone, Debug, Default)]
-pub struct Names {
-    common: Vec<String>,
-    hosts: Vec<String>,
-}
-
-impl Names {
-    /// Reads the `cert-allowed-*` flags with this prefix.
-    pub fn of(flags: &Settings, prefix: &str) -> Names {
-        let list = |name: &str| match flags.get(&format!("{prefix}cert-allowed-{name}")) {
-            Some(_) => flags.list(&format!("{prefix}cert-allowed-{name}")).to_vec(),
-            None => Vec::new(),
+fn check_extensions(certificate: &Certificate<'_>) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for extension in extensions(certificate) {
+        let oid = &extension.oid;
+        let why = if !seen.insert(oid.as_bytes()) {
+            "appears twice"
+        } else if !is_readable(oid) {
+            "has a number of more than 31 bits in its OID"
+        } else if INFORMATIVE.contains(oid) && extension.critical {
+            "must not be critical"
+        } else if (INFORMATIVE.contains(oid) || UNDERSTOOD.contains(oid)) && !is_valid(extension) {
+            "has an invalid value"
+        } else {
+            continue;
         };
-        Names { common: list("cn"), hosts: list("hostname") }
+        return Err(format!("{} {why}", describe_extension(extension)));
     }
+    Ok(())
+}
 
-    /// etcd takes common names or host names, but not both.
-    pub fn validate(&self) -> Result<(), String> {
-        let Names { common, hosts } = self;
-        if common.is_empty() || hosts.is_empty() {
-            return Ok(());
+fn is_valid(extension: &X509Extension<'_>) -> bool {
+    match extension.parsed_extension() {
+        ParsedExtension::ParseError { .. } => false,
+        ParsedExtension::SubjectAlternativeName(names) => {
+            names.general_names.iter().all(is_valid_name)
         }
-        Err(format!(
-            "AllowedCNs and AllowedHostnames are mutually exclusive \
-             (cns={common:?}, hostnames={hosts:?})"
-        ))
+        ParsedExtension::NameConstraints(constraints) => {
+            // A list that the parser cannot read would otherwise count as absent.
+            let lists = [&constraints.permitted_subtrees, &constraints.excluded_subtrees];
+            let count = lists.into_iter().flatten().count();
+            count > 0
+                && count_elements(extension.value) == Some(count)
+                && subtrees(constraints).all(is_valid_subtree)
+        }
+        ParsedExtension::ExtendedKeyUsage(usages) => usages.other.iter().all(is_readable),
+        ParsedExtension::AuthorityInfoAccess(access) => {
+            access.iter().all(|it| is_readable(&it.access_method))
+        }
+        ParsedExtension::CertificatePolicies(policies) => {
+            let mut seen = BTreeSet::new();
+            policies.iter().all(|policy| seen.insert(policy.policy_id.as_bytes()))
+        }
+        ParsedExtension::CRLDistributionPoints(points) => !points.iter().any(|point| {
+            let name = &point.distribution_point;
+            matches!(name, Some(DistributionPointName::NameRelativeToCRLIssuer(_)))
+        }),
+        _ => true,
     }
+}
 
-    /// Checks that a certificate has an allowed name.
-    pub fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let has = |host: &String| {
-            let name = ServerName::try_from(host.as_str());
-            name.is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
-        };
-        let is_common = || common_name(certificate).is_some_and(|name| self.common.contains(&name));
-        let hosts_fit = self.hosts.is_empty() || self.hosts.iter().any(has);
-        match hosts_fit && (self.common.is_empty() || is_common()) {
-            true => Ok(()),
-            false => Err(Error::General("client certificate authentication failed".to_owned())),
+/// Whether each number of an OID fits into 31 bits. Go reads larger ones only in policies.
+fn is_readable(oid: &Oid<'_>) -> bool {
+    let mut numbers = oid.as_bytes().split_inclusive(|byte| *byte < 0x80);
+    let fits = |number: &[u8]| match number {
+        [0x80, ..] | [.., 0x80..=0xff] => false,
+        [first, _, _, _, _] => *first < 0x88,
+        _ => number.len() < 5,
+    };
+    !oid.as_bytes().is_empty() && numbers.all(fits)
+}
+
+fn is_valid_name(name: &GeneralName<'_>) -> bool {
+    match name {
+        GeneralName::DNSName(text) | GeneralName::RFC822Name(text) => text.is_ascii(),
+        GeneralName::URI(text) => {
+            text.is_ascii() && Url::parse(text).is_ok_and(|url| is_domain(&url.host))
+        }
+        GeneralName::IPAddress(octets) => matches!(octets.len(), 4 | 16),
+        other => !is_supported(other),
+    }
+}
+
+fn is_valid_subtree(base: &GeneralName<'_>) -> bool {
+    let is_suffix = |text: &str| text != "." && is_domain(text.strip_prefix('.').unwrap_or(text));
+    match base {
+        GeneralName::RFC822Name(text) if text.contains('@') => mailbox(text).is_some(),
+        GeneralName::DNSName(text) | GeneralName::RFC822Name(text) => is_suffix(text),
+        GeneralName::URI(text) => is_suffix(text) && text.parse::<IpAddr>().is_err(),
+        GeneralName::IPAddress(range) => {
+            let mask = &range[range.len() / 2..];
+            let mut rest = mask.iter().skip_while(|byte| **byte == 0xff);
+            matches!(range.len(), 8 | 32)
+                && rest.next().is_none_or(|byte| byte.leading_ones() + byte.trailing_zeros() == 8)
+                && rest.all(|byte| *byte == 0)
+        }
+        other => !is_supported(other),
+    }
+}
+
+/// Whether etcd reads names of this type: email addresses, DNS names, URIs and IP addresses.
+fn is_supported(name: &GeneralName<'_>) -> bool {
+    use GeneralName::{DNSName, IPAddress, Invalid, RFC822Name, URI};
+    matches!(
+        name,
+        RFC822Name(_) | DNSName(_) | URI(_) | IPAddress(_) | Invalid(Tag(1 | 2 | 6 | 7), _)
+    )
+}
+
+fn subtrees<'a>(constraints: &'a NameConstraints<'a>) -> impl Iterator<Item = &'a GeneralName<'a>> {
+    let lists = constraints.permitted_subtrees.iter().chain(&constraints.excluded_subtrees);
+    lists.flatten().map(|subtree| &subtree.base)
+}
+
+/// The number of elements of a DER sequence.
+fn count_elements(sequence: &[u8]) -> Option<usize> {
+    let Ok(([], Any { mut data, .. })) = Any::from_der(sequence) else { return None };
+    let mut count = 0;
+    while !data.is_empty() {
+        (data, count) = (Any::from_der(data).ok()?.0, count + 1);
+    }
+    Some(count)
+}
+
+/// Whether `text` is empty, or consists of nonempty labels of visible ASCII.
+pub fn is_domain(text: &str) -> bool {
+    let is_label = |label: &str| !label.is_empty() && label.bytes().all(|it| it.is_ascii_graphic());
+    text.is_empty() || text.split('.').all(is_label)
+}
+
+/// The local part and the domain of an email address (RFC 5321, section 4.1.2), without escapes.
+pub fn mailbox(text: &str) -> Option<(&str, &str)> {
+    let is_atom = |atom: &str| {
+        let is_plain = |it: char| it.is_ascii_graphic() && !"\"(),:;<>[\\]".contains(it);
+        !atom.is_empty() && atom.chars().all(is_plain)
+    };
+    let is_quotable = |it: char| matches!(it, ' '..='~') && !"\"\\".contains(it);
+    let parts = match text.strip_prefix('"') {
+        Some(rest) => rest.split_once("\"@").filter(|(local, _)| local.chars().all(is_quotable)),
+        None => text.split_once('@').filter(|(local, _)| local.split('.').all(is_atom)),
+    };
+    parts.filter(|(_, domain)| is_domain(domain))
+}
+
+/// The text of an attribute in a distinguished name.
+fn text(value: &Any<'_>) -> Option<String> {
+    let bytes = value.data;
+    let of_bytes = |is_allowed: fn(&u8) -> bool| {
+        bytes.iter().all(is_allowed).then(|| bytes.iter().copied().map(char::from).collect())
+    };
+    match value.tag() {
+        _ if value.class() != Class::Universal || value.header.is_constructed() => None,
+        Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
+        // Go tolerates `*` and `&`, which are common.
+        Tag::PrintableString => {
+            of_bytes(|it| it.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(it))
+        }
+        Tag::NumericString => of_bytes(|it| it.is_ascii_digit() || *it == b' '),
+        Tag::Ia5String => of_bytes(u8::is_ascii),
+        Tag::T61String => of_bytes(|_| true),
+        Tag::BmpString => {
+            let (units, []) = bytes.strip_suffix(&[0, 0]).unwrap_or(bytes).as_chunks() else {
+                return None;
+            };
+            let units = units.iter().map(|unit| u16::from_be_bytes(*unit));
+            let is_character = |unit: &u16| !matches!(unit, 0xfdd0..=0xfdef | 0xfffe..);
+            units.map(|unit| char::from_u32(Some(unit).filter(is_character)?.into())).collect()
+        }
+        _ => None,
+    }
+}
+
+/// The extensions. Only version 3 has any.
+pub fn extensions<'c, 'a>(certificate: &'c Certificate<'a>) -> &'c [X509Extension<'a>] {
+    if certificate.version == X509Version::V3 { certificate.extensions() } else { &[] }
+}
+
+/// A critical extension that is not understood, or that has names of which etcd knows no type.
+pub fn unhandled_extension<'c>(certificate: &'c Certificate<'c>) -> Option<&'c X509Extension<'c>> {
+    let mut critical = extensions(certificate).iter().filter(|extension| extension.critical);
+    critical.find(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectAlternativeName(it) => !it.general_names.iter().any(is_supported),
+        ParsedExtension::NameConstraints(constraints) => !subtrees(constraints).all(is_supported),
+        _ => !UNDERSTOOD.contains(&extension.oid),
+    })
+}
+
+/// The subject alternative names.
+pub fn alternative_names<'c>(certificate: &'c Certificate<'c>) -> &'c [GeneralName<'c>] {
+    extension!(certificate, SubjectAlternativeName).map_or(&[], |names| &names.general_names)
+}
+
+/// The IP addresses and the DNS names among the subject alternative names.
+pub fn hosts<'c>(certificate: &'c Certificate<'c>) -> (Vec<IpAddr>, Vec<&'c str>) {
+    let (mut addresses, mut names) = (Vec::new(), Vec::new());
+    for name in alternative_names(certificate) {
+        match name {
+            GeneralName::DNSName(name) => names.push(*name),
+            GeneralName::IPAddress(bytes) => addresses.extend(address(bytes)),
+            _ => {}
         }
     }
+    (addresses, names)
 }
 
-/// Accepts only client certificates that have an allowed name and are not revoked.
-#[derive(Debug)]
-pub struct Named {
-    /// Verifies the certificate chain.
-    pub inner: Arc<dyn ClientCertVerifier>,
-    /// The allowed names.
-    pub names: Names,
-    /// The serial numbers of revoked certificates.
-    pub revoked: Vec<SerialNumber>,
+/// The address in 4 or 16 bytes. One that is mapped from IPv4 counts as IPv4.
+pub fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let long = || <[u8; 16]>::try_from(bytes).map(|bytes| IpAddr::from(bytes).to_canonical());
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| long()).ok()
 }
 
-impl Named {
-    fn refuse_revoked(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
-        if self.revoked.is_empty() {
-            return Ok(());
-        }
-        let shown = Certificate::from_der(shown).map_err(|_| CertificateError::BadEncoding)?;
-        match self.revoked.contains(&shown.tbs_certificate.serial_number) {
-            true => Err(CertificateError::Revoked.into()),
-            false => Ok(()),
-        }
-    }
+/// The common name. If there are several, the last one counts, as in etcd.
+pub fn common_name(name: &X509Name<'_>) -> Option<String> {
+    text(name.iter_common_name().last()?.attr_value())
 }
 
-impl ClientCertVerifier for Named {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.inner.root_hint_subjects()
-    }
-
-    fn verify_client_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(end_entity, intermediates, now)?;
-        intermediates
-            .iter()
-            .chain([end_entity])
-            .try_for_each(|shown| self.refuse_revoked(shown))?;
-        self.names.check(end_entity).map(|()| verified)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.inner.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.inner.supported_verify_schemes()
-    }
+/// Whether subject and issuer are the same name.
+pub fn is_self_issued(certificate: &Certificate<'_>) -> bool {
+    certificate.subject.as_raw() == certificate.issuer.as_raw()
 }
 
-/// Accepts any server. Self-signed member certificates cannot be verified, and neither can
-/// signatures on the curve that etcd uses for them (P-521).
-#[derive(Debug)]
-pub struct NoServerVerification;
-
-impl ServerCertVerifier for NoServerVerification {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let mut schemes = provider().signature_verification_algorithms.supported_schemes();
-        schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
-        schemes
-    }
+/// How the log refers to a certificate.
+pub fn describe(certificate: &Certificate<'_>) -> String {
+    format!("certificate {}", describe_name(&certificate.subject))
 }
 
-#[cfg(test)]
-mod tests {
-    use rcgen::{CertificateParams, DnType, KeyPair};
+/// The common name, or else the last attribute, in quotes.
+pub fn describe_name(name: &X509Name<'_>) -> String {
+    let last = || text(name.iter_attributes().last()?.attr_value());
+    quote(&common_name(name).or_else(last).unwrap_or_default())
+}
 
-    use super::*;
+/// How the log refers to an extension.
+pub fn describe_extension(extension: &X509Extension<'_>) -> String {
+    let oid = Some(&extension.oid).filter(|oid| oid.as_bytes().len() <= 64);
+    format!(
+        "extension {}",
+        oid.map_or_else(|| "with an overlong OID".to_owned(), Oid::to_id_string)
+    )
+}
 
-    #[test]
-    fn of_two_common_names_the_last_counts() {
-        let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, "first");
-        // A second `DnType::CommonName` would replace the first.
-        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "last");
-        let signed = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-        assert_eq!(common_name(signed.der()).as_deref(), Some("last"));
-    }
+/// Quotes text that a stranger may have chosen, cut to a length that suits the log.
+pub fn quote(text: &str) -> String {
+    format!("{:?}", text.chars().take(128).collect::<String>())
 }

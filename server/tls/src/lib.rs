@@ -1,12 +1,16 @@
 //! TLS without sockets, files or clocks: converts between ciphertext and plaintext and identifies
-//! the remote end. Key exchanges use system entropy, so ciphertext is not deterministic. Sources:
-//! contract-api.md, section 8.1; contract-cluster.md, section 1.2.
+//! the remote end. Key exchanges use system entropy, so ciphertext is not deterministic.
 
 mod address;
 mod certificate;
+mod chain;
+mod files;
+mod names;
 mod policy;
+mod signature;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::IpAddr;
@@ -19,18 +23,23 @@ use detcd::time::Wall;
 use detcd_wire::client::PortRole;
 use detcd_wire::node::Port;
 use rustls::client::Resumption;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{
-    ClientConfig, ClientConnection, Connection, RootCertStore, ServerConfig, ServerConnection,
+    AlertDescription, ClientConfig, ClientConnection, Connection, Error, InvalidMessage,
+    ServerConfig, ServerConnection,
 };
-use x509_cert::serial_number::SerialNumber;
 
 pub use self::address::{Lookup, check as check_address};
-use self::certificate::{Named, NoServerVerification};
-pub use self::certificate::{Names, common_name, revoked_serials};
+pub use self::chain::{Rejection, Roots};
+pub use self::files::{File, Identity, Revoked, SUPPORTED_KEYS};
+pub use self::names::Names;
 pub use self::policy::{CipherPolicy, lacks_ciphers, provider};
+pub use self::signature::{KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
+pub use self::verifier::Trust;
+use self::verifier::Verifier;
 
 /// ALPN protocol ids (RFC 7301).
 const HTTP: &[u8] = b"http/1.1";
@@ -39,21 +48,11 @@ const HTTP2: &[u8] = b"h2";
 /// Encryption pauses while this much ciphertext is buffered.
 const CIPHERTEXT_MAX: usize = 1 << 18;
 
-/// A certificate chain, leaf first, and its private key.
-pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+/// The first byte that a TLS client sends: the type of a handshake record. No HTTP request begins
+/// with it.
+pub const FIRST_BYTE: u8 = 22;
 
-/// The requirements on the remote certificate.
-#[derive(Debug)]
-pub struct Trust {
-    /// The trusted CAs.
-    pub roots: Arc<RootCertStore>,
-    /// The allowed names.
-    pub names: Names,
-    /// Revoked certificates. As in etcd, only client certificates are checked against them.
-    pub revoked: Vec<SerialNumber>,
-}
-
-/// The session's start time, at which certificates must be valid.
+/// The session's start time, which stands in for a clock.
 #[derive(Debug)]
 struct StartTime(Wall);
 
@@ -86,15 +85,16 @@ pub fn checks_address(flags: &Settings, port: Port) -> bool {
 #[derive(Debug)]
 pub struct Session {
     connection: Connection,
-    /// The allowed server names, until the server's certificate has matched one.
-    unproven: Option<Names>,
+    verifier: Arc<Verifier>,
+    /// The file of the certificate that this end presents.
+    own: Option<String>,
 }
 
 impl Session {
     /// Creates a server session. Without `trust`, no client certificate is requested.
     pub fn accept(
         port: Port,
-        (chain, key): Identity,
+        own: Identity,
         trust: Option<Trust>,
         policy: &CipherPolicy,
         now: Wall,
@@ -104,20 +104,15 @@ impl Session {
             ServerConfig::builder_with_details(provider.clone(), Arc::new(StartTime(now)))
                 .with_protocol_versions(versions)
                 .map_err(io::Error::other)?;
-        let builder = match trust {
-            Some(Trust { roots, names, revoked }) => {
-                let inner = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-                let inner = inner.build().map_err(io::Error::other)?;
-                builder.with_client_cert_verifier(Arc::new(Named { inner, names, revoked }))
-            }
-            None => builder.with_no_client_auth(),
-        };
-        let mut config = builder.with_single_cert(chain, key).map_err(io::Error::other)?;
+        let verifier = Arc::new(Verifier::new(trust, now));
+        let mut config = builder
+            .with_client_cert_verifier(verifier.clone())
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified)));
         config.alpn_protocols = protocols(port).iter().map(|name| name.to_vec()).collect();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let connection = ServerConnection::new(Arc::new(config)).map_err(io::Error::other)?;
-        Ok(Session { connection: connection.into(), unproven: None })
+        Ok(Session { connection: connection.into(), verifier, own: Some(own.path) })
     }
 
     /// Creates a client session to `host`. Without `trust`, the server is not verified.
@@ -133,29 +128,23 @@ impl Session {
             ClientConfig::builder_with_details(provider.clone(), Arc::new(StartTime(now)))
                 .with_protocol_versions(versions)
                 .map_err(io::Error::other)?;
-        let (roots, unproven) = trust.map(|trust| (trust.roots, trust.names)).unzip();
-        let builder = match roots {
-            Some(roots) => builder.with_root_certificates(roots),
-            None => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(NoServerVerification))
-            }
-        };
-        let mut config = match own {
-            Some((chain, key)) => {
-                builder.with_client_auth_cert(chain, key).map_err(io::Error::other)?
-            }
+        let verifier = Arc::new(Verifier::new(trust, now));
+        let builder = builder.dangerous().with_custom_certificate_verifier(verifier.clone());
+        let (own, certified) = own.map(|own| (own.path, own.certified)).unzip();
+        let mut config = match certified {
+            Some(it) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(it))),
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let connection = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-        Ok(Session { connection: connection.into(), unproven })
+        Ok(Session { connection: connection.into(), verifier, own })
     }
 
-    /// Whether the handshake or name check is incomplete. No plaintext passes until both are done.
+    /// Whether the handshake is incomplete. No plaintext passes until it is done.
     pub fn is_handshaking(&self) -> bool {
-        self.connection.is_handshaking() || self.unproven.is_some()
+        self.connection.is_handshaking()
     }
 
     /// Decrypts received bytes, split at any boundary. An error ends the session; `encrypt` may
@@ -166,16 +155,54 @@ impl Session {
                 // The remote end has sent close_notify.
                 return Err(ErrorKind::ConnectionAborted.into());
             }
-            let state = self.connection.process_new_packets().map_err(io::Error::other)?;
-            if let (Some(names), Some(shown)) = (&self.unproven, self.certificate()) {
-                names.check(shown).map_err(io::Error::other)?;
-                self.unproven = None;
-            }
+            let state = self.connection.process_new_packets();
+            let state = state.map_err(|error| io::Error::other(self.explain(&error)))?;
             let start = plaintext.len();
             plaintext.resize(start + state.plaintext_bytes_to_read(), 0);
             self.connection.reader().read_exact(&mut plaintext[start..])?;
         }
         Ok(())
+    }
+
+    /// Says what went wrong and how to mend it, beginning with Go's words where it has any.
+    fn explain(&self, error: &Error) -> String {
+        if let Some(rejection) = self.verifier.rejection.get() {
+            return rejection.clone();
+        }
+        match (error, &self.verifier.trust) {
+            (Error::NoCertificatesPresented, Some(trust)) => format!(
+                "tls: client didn't provide a certificate; give it one from a CA in {}",
+                trust.roots.origin()
+            ),
+            (Error::AlertReceived(alert), _) => {
+                let Some(words) = about_certificates(*alert) else {
+                    return format!(
+                        "remote error: tls: {error}; the remote end's log has the cause"
+                    );
+                };
+                let remedy = match &self.own {
+                    Some(path) => format!(
+                        "the remote end rejects {path}: make it trust that certificate's CA, and \
+                         check the certificate's dates, names and usages"
+                    ),
+                    None => "the remote end requires a certificate, and none is set".to_owned(),
+                };
+                format!("remote error: tls: {words}; {remedy}")
+            }
+            (Error::InvalidMessage(InvalidMessage::InvalidContentType), _)
+                if self.is_handshaking() =>
+            {
+                "tls: first record does not look like a TLS handshake; the remote end speaks plain \
+                 text: use the same scheme in the URLs of both ends"
+                    .to_owned()
+            }
+            (Error::PeerIncompatible(what), _) => format!(
+                "tls: no protocol version, cipher suite or signature algorithm in common \
+                 ({what:?}); compare --tls-min-version, --tls-max-version and --cipher-suites with \
+                 what the remote end offers"
+            ),
+            _ => format!("tls: {error}"),
+        }
     }
 
     /// Appends pending TLS records and encrypts as much plaintext as fits. Returns the number of
@@ -211,7 +238,8 @@ impl Session {
 
     /// The common name of the remote certificate, if one was presented; empty if it has no name.
     pub fn common_name(&self) -> Option<String> {
-        Some(common_name(self.certificate()?).unwrap_or_default())
+        let shown = certificate::parse(self.certificate()?).ok()?;
+        Some(certificate::common_name(&shown.subject).unwrap_or_default())
     }
 
     /// After the handshake, checks the client's certificate against its address. Returns the DNS
@@ -219,4 +247,18 @@ impl Session {
     pub fn check_address(&self, address: IpAddr) -> Result<Option<Lookup>, String> {
         self.certificate().map_or(Ok(None), |shown| address::check(shown, address))
     }
+}
+
+/// The words for an alert by which the remote end rejects a certificate.
+fn about_certificates(alert: AlertDescription) -> Option<&'static str> {
+    Some(match alert {
+        AlertDescription::BadCertificate => "bad certificate",
+        AlertDescription::UnsupportedCertificate => "unsupported certificate",
+        AlertDescription::CertificateRevoked => "revoked certificate",
+        AlertDescription::CertificateExpired => "expired certificate",
+        AlertDescription::CertificateUnknown => "unknown certificate",
+        AlertDescription::UnknownCA => "unknown certificate authority",
+        AlertDescription::CertificateRequired => "certificate required",
+        _ => return None,
+    })
 }

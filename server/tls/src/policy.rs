@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use detcd::config::flags::Settings;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ProtocolVersion, SupportedProtocolVersion};
 
@@ -49,9 +49,8 @@ pub fn lacks_ciphers(flags: &Settings) -> bool {
 }
 
 /// The ciphers and curves of this server.
-#[allow(deprecated, reason = "the other one takes minutes to compile; it has newer key exchanges")]
 pub fn provider() -> CryptoProvider {
-    ring::default_provider()
+    aws_lc_rs::default_provider()
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Two sessions that talk to each other in memory.
 
 use detcd::config::flags::parse;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
-use rustls::pki_types::pem::PemObject;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
 
 use super::*;
 
@@ -13,26 +15,29 @@ const SERVER: usize = 1;
 /// The configuration of a pair of sessions. Certificates are valid only around the year 2000.
 struct Setup {
     issuer: Issuer<'static, KeyPair>,
-    roots: Arc<RootCertStore>,
+    roots: Arc<Roots>,
     flags: Settings,
-    revoked: Vec<SerialNumber>,
+    revoked: Revoked,
     years: [i32; 2],
     dialed: &'static str,
+}
+
+fn file(path: &str, content: impl AsRef<[u8]>) -> File {
+    File { path: path.to_owned(), content: content.as_ref().to_vec() }
 }
 
 impl Setup {
     fn new(flags: &[(&str, &str)]) -> Setup {
         let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let mut roots = RootCertStore::empty();
-        roots.add(params.self_signed(&key).unwrap().into()).unwrap();
+        let roots = Roots::parse(&file("ca.pem", params.self_signed(&key).unwrap().pem())).unwrap();
         let flags: Vec<_> =
             flags.iter().map(|&(name, value)| (name.into(), value.into())).collect();
         Setup {
             issuer: Issuer::new(params, key),
             roots: Arc::new(roots),
             flags: parse(&flags).unwrap().flags,
-            revoked: Vec::new(),
+            revoked: Revoked::default(),
             years: [2000; 2],
             dialed: "server.test",
         }
@@ -46,8 +51,9 @@ impl Setup {
         params.not_before = date_time_ymd(1999, 1, 1);
         params.not_after = date_time_ymd(2001, 1, 1);
         let key = KeyPair::generate().unwrap();
-        let chain = vec![params.signed_by(&key, &self.issuer).unwrap().into()];
-        (chain, PrivateKeyDer::Pkcs8(key.serialize_der().into()))
+        let chain =
+            file(&format!("{name}.pem"), params.signed_by(&key, &self.issuer).unwrap().pem());
+        Identity::parse(&chain, &file("key.pem", key.serialize_pem())).unwrap()
     }
 
     fn pair(&self) -> Pair {
@@ -71,7 +77,11 @@ impl Setup {
         let mut pair = self.pair();
         let (end, error) = pair.talk(b"secret", usize::MAX).unwrap_err();
         assert!(end == by && error.to_string().contains(why), "{end}: {error}");
-        assert_eq!(pair.ends[by].encrypt(b"secret", &mut Vec::new()).unwrap(), 0);
+        let mut alert = Vec::new();
+        assert_eq!(pair.ends[by].encrypt(b"secret", &mut alert).unwrap(), 0);
+        let told = pair.ends[1 - by].decrypt(&alert, &mut pair.heard[1 - by]).unwrap_err();
+        let rejected = ["rejects server.pem", "rejects client.pem"][by];
+        assert!(told.to_string().contains(rejected), "{told}");
         assert_eq!(pair.heard, ["", ""]);
     }
 }
@@ -162,13 +172,30 @@ fn data_after_close_notify_ends_the_connection() {
 #[test]
 fn certificates_are_validated_at_the_given_time() {
     Setup { years: [2002, 2000], ..Setup::new(&[]) }.assert_refused(CLIENT, "expired");
-    Setup { years: [2000, 1998], ..Setup::new(&[]) }.assert_refused(SERVER, "not valid yet");
+    Setup { years: [2000, 1998], ..Setup::new(&[]) }.assert_refused(SERVER, "not yet valid");
 }
 
 #[test]
 fn revoked_clients_and_wrong_hosts_are_rejected() {
-    Setup { revoked: vec![1_u8.into()], ..Setup::new(&[]) }.assert_refused(SERVER, "Revoked");
-    Setup { dialed: "other.test", ..Setup::new(&[]) }.assert_refused(CLIENT, "not valid for name");
+    let (setup, date) = (Setup::new(&[]), date_time_ymd(2000, 1, 1));
+    let entry = RevokedCertParams {
+        serial_number: 1.into(),
+        revocation_time: date,
+        reason_code: None,
+        invalidity_date: None,
+    };
+    let list = CertificateRevocationListParams {
+        this_update: date,
+        next_update: date_time_ymd(2001, 1, 1),
+        crl_number: 1.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![entry],
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    let revoked =
+        Revoked::parse(&file("crl", list.signed_by(&setup.issuer).unwrap().der())).unwrap();
+    Setup { revoked, ..setup }.assert_refused(SERVER, "certificate \"client\" is listed in crl");
+    Setup { dialed: "other.test", ..Setup::new(&[]) }.assert_refused(CLIENT, ", not other.test");
 }
 
 #[test]
@@ -198,23 +225,13 @@ fn an_address_that_is_not_in_the_certificate_is_looked_up() {
     assert!(lookup.decide(|_| Some("other.test".into()), |_| Vec::new()).is_err());
 }
 
-/// A key for tests only. `rcgen` cannot generate one on this curve.
-const P521_KEY: &[u8] = include_bytes!("../../shell/src/signatures/p521.pem");
-
 #[test]
-fn version_1_certificates_and_p521_keys_cannot_be_served() {
-    let setup = Setup::new(&[]);
-    let assert_rejected = |identity, why| {
-        let (policy, now) = (CipherPolicy::of(&setup.flags), Wall::from_unix_nanos(0));
-        let error =
-            Session::accept(Port::Peers, identity, None, &policy, now).map(drop).unwrap_err();
-        assert!(error.to_string().contains(why), "{error}");
-    };
-    let (chain, key) = setup.identity("server", 2);
-    let mut der = chain[0].to_vec();
-    // The version field, which counts from zero.
-    let at = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]).unwrap();
-    der[at + 4] = 0;
-    assert_rejected((vec![der.into()], key), "UnsupportedCertVersion");
-    assert_rejected((chain, PrivateKeyDer::from_pem_slice(P521_KEY).unwrap()), "parse private key");
+fn of_two_common_names_the_last_counts() {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "first");
+    // A second `DnType::CommonName` would replace the first.
+    params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), "last");
+    let signed = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    let subject = &certificate::parse(signed.der()).unwrap().tbs_certificate.subject;
+    assert_eq!(certificate::common_name(subject).as_deref(), Some("last"));
 }

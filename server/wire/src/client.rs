@@ -90,6 +90,11 @@ impl ClientConnection {
         matches!(self.speaks, Protocol::Unknown(_))
     }
 
+    /// Records that the connection uses TLS, before anything is received.
+    pub fn secured(&mut self) {
+        self.is_secure = true;
+    }
+
     /// Records the name in the client's certificate. It does not authenticate JSON requests; in
     /// etcd those all arrive with the gateway's certificate.
     pub fn certified(&mut self, name: String) {

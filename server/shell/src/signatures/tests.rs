@@ -7,26 +7,36 @@ use rcgen::{
 
 use super::*;
 
-/// Test-only keys generated with `openssl`. Each file has the private key, then the public key.
+/// A test-only key generated with `openssl`: the private key in PKCS #1, then the public key.
 const RSA: &str = include_str!("rsa.pem");
-const P521: &str = include_str!("p521.pem");
+
+/// The rest of the file of test keys, from the one with this name.
+fn named(name: &str) -> &'static str {
+    let all = include_str!("../../tests/process/chains/keys.pem");
+    all.split_once(&format!("# {name}\n")).unwrap().1
+}
 
 fn generated(algorithm: &'static SignatureAlgorithm) -> KeyPair {
     KeyPair::generate_for(algorithm).unwrap()
 }
 
+fn keys(method: &str, private: &[u8], public: &[u8]) -> Result<Keys, String> {
+    let file = |path: &str, content: &[u8]| File { path: path.into(), content: content.into() };
+    Keys::new(method, &file("private.pem", private), &file("public.pem", public))
+}
+
 fn refused(method: &str, private: &str, public: &str) -> String {
-    Keys::new(method, private.as_bytes(), public.as_bytes()).err().unwrap_or_default()
+    keys(method, private.as_bytes(), public.as_bytes()).err().unwrap_or_default()
 }
 
 #[test]
 fn signatures_of_every_method_verify() {
     let check = |method: &str, private: &str, public: &str| {
-        let signs = Keys::new(method, private.as_bytes(), public.as_bytes()).unwrap();
+        let signs = keys(method, private.as_bytes(), public.as_bytes()).unwrap();
         let signature = signs.sign(b"a message").unwrap();
         let checks = match public {
             "" => signs,
-            public => Keys::new(method, b"", public.as_bytes()).unwrap(),
+            public => keys(method, b"", public.as_bytes()).unwrap(),
         };
         assert!(checks.verify(b"a message", &signature), "{method}");
         assert!(!checks.verify(b"another", &signature), "{method}");
@@ -39,7 +49,10 @@ fn signatures_of_every_method_verify() {
     for method in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"] {
         check(method, RSA, RSA);
     }
-    check("ES512", P521, P521);
+    for name in ["RSA-2048-e3", "RSA-5120", "RSA-8192"] {
+        check("RS256", named(name), named(name));
+    }
+    check("ES512", named("P-521"), named("P-521"));
     for (method, algorithm) in [
         ("ES256", &PKCS_ECDSA_P256_SHA256),
         ("ES384", &PKCS_ECDSA_P384_SHA384),
@@ -61,7 +74,7 @@ fn hmac_matches_the_rfc_example() {
                   CAow";
     let message = "eyJ0eXAiOiJKV1QiLA0KICJhbGciOiJIUzI1NiJ9.eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkz\
                    ODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
-    let keys = Keys::new("HS256", &BASE64.decode(secret).unwrap(), b"").unwrap();
+    let keys = keys("HS256", &BASE64.decode(secret).unwrap(), b"").unwrap();
     let signature = BASE64.encode(keys.sign(message.as_bytes()).unwrap());
     assert_eq!(signature, "dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
 }
@@ -74,15 +87,25 @@ fn missing_invalid_and_mismatched_keys_are_rejected() {
     for method in ["HS256", "RS256", "ES256", "EdDSA"] {
         assert_eq!(refused(method, "", ""), "auth: missing key data");
     }
-    assert_eq!(refused("ES256", &key, &other), "auth: public and private keys don't match");
-    assert_eq!(refused("RS256", "junk", ""), NOT_PEM);
-    assert_eq!(refused("RS256", "", &other), "key is not a valid RSA public key");
-    assert_eq!(refused("ES256", RSA, ""), "key is not a valid ECDSA private key");
-    for (method, key) in [("RS256", &key), ("ES384", &key), ("EdDSA", &key)] {
-        let refused = refused(method, key, "");
-        assert!(refused.starts_with("key is not a valid "), "{method}: {refused}");
+    for (method, private, public, why) in [
+        ("ES256", &*key, &*other, "auth: public and private keys don't match: public.pem and"),
+        ("RS256", "junk", "", "private.pem: failed to find a private key in PEM"),
+        ("RS256", "", "junk", "public.pem: failed to find a public key in PEM"),
+        ("RS256", "", &other, "public.pem: key is not a valid RSA public key"),
+        ("ES256", RSA, "", "private.pem: key is not a valid ECDSA private key"),
+        (
+            "RS256",
+            &key,
+            "",
+            "private.pem: key is not a valid RSA private key; generate one of 2048",
+        ),
+        ("RS256", named("RSA-1024"), "", "RSA private key; generate one of 2048 to 8192 bits"),
+        ("RS256", "", named("RSA-1024"), "RSA public key; generate one of 2048 to 8192 bits"),
+        ("EdDSA", &key, "", "private.pem: key is not a valid Ed25519 private key"),
+        ("ES512", &key, "", "ECDSA private key; generate one on the curve P-521"),
+        ("ES512", "", &other, "ECDSA public key; generate one on the curve P-521"),
+    ] {
+        let refused = refused(method, private, public);
+        assert!(refused.contains(why), "{method}: {refused}");
     }
-    let curve = "key is not a valid ECDSA private key: wrong curve";
-    assert_eq!(refused("ES512", &key, ""), curve);
-    assert_eq!(refused("ES512", "", &other), "key is not a valid ECDSA public key");
 }

@@ -19,7 +19,7 @@ use scripts::peers;
 
 use super::ask;
 use super::member::{
-    Certificates, Cluster, Member, Scratch, TIMEOUT, both_servers, detcd, free_port, send,
+    Certificates, Cluster, Member, Scratch, TIMEOUT, both_servers, detcd, exchange, free_port, send,
 };
 
 const HERE: &str = "127.0.0.1";
@@ -101,11 +101,9 @@ impl Holder {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain.pop());
         let key = PrivateKeyDer::Pkcs8(self.issuer.key().serialize_der().into());
-        #[allow(deprecated, reason = "it is the one that the server is built with")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config =
-            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config = config.expect("it has them").with_root_certificates(roots);
+        let config = ClientConfig::builder_with_provider(Arc::new(detcd_tls::provider()));
+        let config = config.with_safe_default_protocol_versions().expect("it has them");
+        let config = config.with_root_certificates(roots);
         let mut config = config.with_client_auth_cert(chain, key).expect("the key fits");
         config.alpn_protocols = protocols;
         let tls = ClientConnection::new(Arc::new(config), HERE.try_into().expect("an address"));
@@ -197,13 +195,107 @@ fn only_allowed_names_are_accepted() {
 }
 
 #[test]
-fn new_certificates_need_no_restart() {
-    let (scratch, roots) = (Scratch::new("reload"), [Holder::root(), Holder::root()]);
-    let member = serve(&scratch, &roots[0], &detcd(), &[]);
-    let served = || roots.each_ref().map(|root| root.sign(3, &[]).is_served(member.client_port));
-    assert_eq!(served(), [true, false]);
-    roots[1].equip(&scratch);
-    assert_eq!(served(), [false, true]);
+fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart() {
+    let (scratch, [old, new]) = (Scratch::new("reload"), [Holder::root(), Holder::root()]);
+    // Clients of either CA that trust only the new one.
+    let callers = [&old, &new].map(|root| {
+        let mut caller = root.sign(3, &[]);
+        caller.chain[1] = new.chain[0].clone();
+        caller
+    });
+    let served = |member: &Member| callers.each_ref().map(|it| it.is_served(member.client_port));
+    for program in both_servers("a_new_certificate_is_served_at_once") {
+        let mut member = serve(&scratch, &old, &program, &[]);
+        assert_eq!(served(&member), [false, false], "{program:?}");
+        new.equip(&scratch);
+        assert_eq!(served(&member), [true, false], "{program:?}");
+        member.kill();
+        assert_eq!(served(&serve(&scratch, &new, &program, &[])), [false, true], "{program:?}");
+    }
+}
+
+#[test]
+fn a_missing_revocation_list_shuts_clients_out_until_it_is_written() {
+    let (scratch, root) = (Scratch::new("late-list"), Holder::root());
+    for program in both_servers("a_missing_revocation_list_shuts_clients_out") {
+        let list = scratch.path("list");
+        let _ = std::fs::remove_file(&list);
+        let flag = format!("--client-crl-file={}", list.display());
+        let mut member = serve(&scratch, &root, &program, &[&flag]);
+        assert!(!root.sign(3, &[]).is_served(member.client_port), "{program:?}");
+        member.wait_until_it_says(&format!("open {}: no such file", list.display()));
+        scratch.write("list", root.revoke(&[4]).der());
+        assert!(root.sign(3, &[]).is_served(member.client_port), "{program:?}");
+    }
+}
+
+fn with_both_schemes(flag: &str, port: u16) -> String {
+    format!("--listen-{flag}-urls=http://{HERE}:{port},https://{HERE}:{port}")
+}
+
+fn is_served_plainly(port: u16) -> bool {
+    let answer = exchange(port, "GET /version HTTP/1.0\r\nHost: b\r\n\r\n");
+    answer.is_some_and(|answer| answer.contains("etcdserver"))
+}
+
+#[test]
+fn a_client_port_serves_tls_and_plain_text() {
+    let name = "a_client_port_serves_tls_and_plain_text";
+    let (scratch, root, port) = (Scratch::new("both-schemes"), Holder::root(), free_port());
+    let mut stranger = Holder::root().sign(3, &[]);
+    stranger.chain[1] = root.chain[0].clone();
+    for program in both_servers(name) {
+        for flag in ["client", "client-http"] {
+            let flags = [&*with_both_schemes(flag, port), "--host-whitelist=b"];
+            let mut member = serve(&scratch, &root, &program, &flags);
+            // A client that has said nothing yet holds up no other.
+            let mut silent = root.sign(3, &[]).connect(port);
+            member.wait_until(|_| is_served_plainly(port));
+            assert!(root.sign(3, &[]).is_served(port) && !stranger.is_served(port), "{program:?}");
+            // The list of hosts protects plain text only.
+            let request = "GET /version HTTP/1.0\r\nHost: a\r\n\r\n";
+            assert!(exchange(port, request).is_some_and(|it| it.contains(" 421 ")), "{program:?}");
+            let mut status = [0; 12];
+            silent.write_all(request.as_bytes()).expect("it is let in");
+            silent.read_exact(&mut status).expect("it is answered");
+            assert!(status.ends_with(b" 200"), "{program:?}");
+            let ctl = peers::tool(name, "etcdctl", &peers::minor()).filter(|_| flag == "client");
+            let Some(ctl) = ctl else { continue };
+            let files = [("cacert", "ca.pem"), ("cert", "cert.pem"), ("key", "key.pem")]
+                .map(|(flag, file)| format!("--{flag}={}", scratch.path(file).display()));
+            let at = |scheme| format!("--endpoints={scheme}://{HERE}:{port}");
+            let patient = ["--dial-timeout=30s", "--command-timeout=30s"];
+            ask(&ctl, &[&patient[..], &[&at("http"), "put", "a", "b"]].concat());
+            let get = [&*at("https"), &files[0], &files[1], &files[2], "get", "a"];
+            assert_eq!(ask(&ctl, &[&patient[..], &get].concat()), "a\nb\n");
+        }
+    }
+}
+
+#[test]
+fn other_ports_serve_one_scheme_only() {
+    let (scratch, root, port) = (Scratch::new("one-scheme"), Holder::root(), free_port());
+    for program in both_servers("other_ports_serve_one_scheme_only") {
+        for flag in ["peer", "metrics"] {
+            let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
+            cluster.flags.push(with_both_schemes(flag, port));
+            cluster.forget(0);
+            let log = cluster.start(0, &program).wait_for_its_end();
+            assert!(log.contains("ddress already in use"), "{flag}: {log}");
+        }
+        let pages = format!("--listen-client-http-urls=https://{HERE}:{}", free_port());
+        let _member =
+            serve(&scratch, &root, &program, &[&with_both_schemes("client", port), &pages]);
+        // Over HTTP/2, a server's first frame is its settings.
+        let is_http_2 = |stream: &mut dyn Read| {
+            let mut frame = [0; 4];
+            stream.read_exact(&mut frame).is_ok() && frame[3] == 4 && frame[0] == 0
+        };
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+        assert!(!is_http_2(&mut send(port, preface)), "{program:?}");
+        let mut secure = root.sign(3, &[]).connect_with(port, vec![b"h2".into()]);
+        assert!(secure.write_all(preface).is_ok() && is_http_2(&mut secure), "{program:?}");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
 mod certificates;
+mod chains;
 mod conformance;
 mod connections;
 mod ctl;
@@ -279,7 +280,9 @@ fn auto_tls_generates_certificates() {
     }
     assert_eq!(call(&members[0], &["put", "a", "1"]).as_deref(), Some("OK\n"));
     members[1].terminate();
+    let certificate = || std::fs::read(scratch.path("n2/fixtures/client/cert.pem")).ok();
+    let of_etcd = certificate().expect("etcd has made one");
     members[1] = cluster.start(1, &own);
     members[1].wait_until(|member| call(member, &["get", "a"]).as_deref() == Some("a\n1\n"));
-    assert!(scratch.path("n2/fixtures/client/key.pem.old").exists(), "what etcd made is kept");
+    assert_eq!(certificate(), Some(of_etcd), "what etcd made is served");
 }

@@ -6,17 +6,17 @@ use std::sync::{Arc, LazyLock};
 use bytes::BytesMut;
 use detcd::config::flags::{Settings, parse};
 use detcd::time::Wall;
-use detcd_tls::{self as tls, CipherPolicy, Identity, Names, Session, Trust};
+use detcd_tls::{self as tls, CipherPolicy, File, Identity, Names, Revoked, Roots, Session, Trust};
 use detcd_wire::node::Port;
-use rcgen::{CertificateParams, DnType, KeyPair};
-use rustls::RootCertStore;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rcgen::{Certificate, CertificateParams, DnType, KeyPair};
 
 /// An Ed25519 key in PKCS #8. Its signatures, and so the certificates, are the same in every run.
 const KEY: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20\
     0123456789abcdef0123456789abcdef";
 
-static OWN: LazyLock<Vec<u8>> = LazyLock::new(|| signed(&["a.test", "10.0.0.1"]));
+const NOW: Wall = Wall::from_unix_nanos(1 << 60);
+
+static OWN: LazyLock<Certificate> = LazyLock::new(|| signed(&["a.test", "10.0.0.1"]));
 
 static FLAGS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
     [
@@ -27,27 +27,32 @@ static FLAGS: LazyLock<[Settings; 2]> = LazyLock::new(|| {
     .map(|flags| parse(&flags).expect("they are valid").flags)
 });
 
-fn signed(hosts: &[&str]) -> Vec<u8> {
+fn signed(hosts: &[&str]) -> Certificate {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut params = CertificateParams::new(hosts).expect("they are hosts");
     params.distinguished_name.push(DnType::CommonName, "a");
     let key = KeyPair::try_from(KEY).expect("it is a key");
-    params.self_signed(&key).expect("it signs").der().to_vec()
+    params.self_signed(&key).expect("it signs")
+}
+
+fn file(text: String) -> File {
+    File { path: String::new(), content: text.into_bytes() }
+}
+
+/// Trusts `OWN` alone.
+fn trust(flags: &Settings) -> Trust {
+    let roots = Arc::new(Roots::parse(&file(OWN.pem())).expect("it is a certificate"));
+    Trust { roots, names: Names::of(flags, "peer-"), revoked: Revoked::default() }
 }
 
 /// A client and a server that require each other's certificate.
 fn pair(flags: &Settings) -> [Session; 2] {
-    let own = || -> Identity { (vec![OWN.clone().into()], PrivateKeyDer::Pkcs8(KEY.into())) };
-    let trust = || {
-        let mut roots = RootCertStore::empty();
-        roots.add(OWN.clone().into()).expect("it is a certificate");
-        let (names, revoked) = (Names::of(flags, "peer-"), vec![1_u8.into()]);
-        Some(Trust { roots: Arc::new(roots), names, revoked })
-    };
-    let (policy, now) = (&CipherPolicy::of(flags), Wall::from_unix_nanos(1 << 60));
+    let key = KeyPair::try_from(KEY).expect("it is a key").serialize_pem();
+    let own = Identity::parse(&file(OWN.pem()), &file(key)).expect("they match");
+    let policy = &CipherPolicy::of(flags);
     [
-        Session::connect("a.test", Some(own()), trust(), policy, now),
-        Session::accept(Port::Peers, own(), trust(), policy, now),
+        Session::connect("a.test", Some(own.clone()), Some(trust(flags)), policy, NOW),
+        Session::accept(Port::Peers, own, Some(trust(flags)), policy, NOW),
     ]
     .map(|end| end.expect("the key fits"))
 }
@@ -88,17 +93,18 @@ pub fn records(bytes: &[u8]) {
 
 /// Certificates with all kinds of alternative names.
 pub fn certificates() -> Vec<Vec<u8>> {
-    vec![OWN.clone(), signed(&[]), signed(&["::1", "10.0.0.2"]), signed(&["*.b.test"])]
+    let others = [signed(&[]), signed(&["::1", "10.0.0.2"]), signed(&["*.b.test"])];
+    others.iter().chain([&*OWN]).map(|it| it.der().to_vec()).collect()
 }
 
-/// Certificate parsing. No check may match a name that the certificate lacks.
+/// Certificate parsing and verification. `OWN` is no CA, so nothing else is accepted, and no check
+/// may match a name that the certificate lacks.
 pub fn certificate(bytes: &[u8]) {
-    let shown = CertificateDer::from(bytes);
     let text = String::from_utf8_lossy(bytes).to_ascii_lowercase();
-    let name = tls::common_name(&shown);
-    let [by_name, by_host] = FLAGS.each_ref().map(|it| Names::of(it, "peer-").check(&shown));
-    assert!(by_name.is_err() || name.as_deref() == Some("a"));
-    assert!(by_host.is_err() || text.contains(".test"));
+    for flags in &*FLAGS {
+        let verdict = trust(flags).verify(&[bytes, bytes], Some("a.test"), NOW);
+        assert_eq!(verdict.is_ok(), bytes == &**OWN.der());
+    }
     if let Ok(Some(lookup)) = tls::check_address(bytes, [10, 0, 0, 9].into()) {
         let decided = lookup.decide(|_| Some("c.b.test".into()), |_| Vec::new());
         assert!(decided.is_err() || text.contains(".test"));

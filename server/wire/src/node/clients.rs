@@ -89,6 +89,13 @@ impl Clients {
         self.by_name && self.clients.get(&number).is_some_and(ClientConnection::is_new)
     }
 
+    /// Records that a client uses TLS.
+    pub fn secured(&mut self, number: u32) {
+        if let Some(client) = self.clients.get_mut(&number) {
+            client.secured();
+        }
+    }
+
     /// Records the name in a client's certificate.
     pub fn certified(&mut self, number: u32, name: String) {
         if let Some(client) = self.clients.get_mut(&number) {

@@ -221,6 +221,11 @@ impl Node {
         }
     }
 
+    /// Records that an accepted connection has turned out to use TLS. Precedes `receive`.
+    pub fn secured(&mut self, connection: u32) {
+        self.clients.secured(connection);
+    }
+
     /// Whether the client's certificate name must be passed to `certified` before `receive`.
     pub fn needs_common_name(&self, connection: u32) -> bool {
         self.clients.needs_common_name(connection)

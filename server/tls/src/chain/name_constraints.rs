@@ -1,0 +1,120 @@
+//! Name constraints (RFC 5280, section 4.2.1.10) as etcd applies them: to subject alternative names
+//! only, never to the subject. A domain covers its subdomains in email addresses and URIs too.
+
+use std::net::IpAddr;
+
+use detcd::config::url::Url;
+use x509_parser::prelude::{GeneralName, GeneralSubtree};
+
+use crate::certificate::{
+    Certificate, address, alternative_names, describe, extension, is_domain, mailbox, quote,
+};
+
+/// A subject alternative name, reduced to what constraints look at.
+enum Name<'a> {
+    Dns(&'a str),
+    /// The local part and the domain.
+    Email(&'a str, &'a str),
+    /// The host.
+    Uri(String),
+    Ip(&'a [u8]),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum List {
+    Permitted,
+    Excluded,
+}
+
+/// Checks the names of each certificate against the constraints of all CAs above it.
+pub fn check(chain: &[&Certificate<'_>]) -> Result<(), String> {
+    for (at, authority) in chain.iter().enumerate() {
+        let Some(constraints) = extension!(authority, NameConstraints) else { continue };
+        let permitted = constraints.permitted_subtrees.as_deref().unwrap_or_default();
+        let excluded = constraints.excluded_subtrees.as_deref().unwrap_or_default();
+        for certificate in &chain[..at] {
+            for listed in alternative_names(certificate) {
+                let Some((text, name)) = Name::of(listed) else { continue };
+                let why = match name {
+                    None => "cannot be matched against",
+                    Some(name) if name.is_in(permitted, List::Permitted) == Some(false) => {
+                        "is not permitted by"
+                    }
+                    Some(name) if name.is_in(excluded, List::Excluded) == Some(true) => {
+                        "is excluded by"
+                    }
+                    Some(_) => continue,
+                };
+                return Err(format!(
+                    "the name {} in {} {why} the name constraints of {}; issue it without that \
+                     name, or from another CA",
+                    quote(&text),
+                    describe(certificate),
+                    describe(authority)
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Name<'a> {
+    /// For a name of a type that can be constrained: its text, and the name if it is well-formed.
+    fn of(listed: &GeneralName<'a>) -> Option<(String, Option<Name<'a>>)> {
+        Some(match *listed {
+            GeneralName::DNSName(text) => (text.into(), is_domain(text).then_some(Name::Dns(text))),
+            GeneralName::RFC822Name(text) => {
+                (text.into(), mailbox(text).map(|(local, domain)| Name::Email(local, domain)))
+            }
+            GeneralName::URI(text) => (text.into(), domain_of_uri(text).map(Name::Uri)),
+            GeneralName::IPAddress(bytes) => {
+                let address = address(bytes)?;
+                let is_mapped = address.is_ipv4() && bytes.len() > 4;
+                (address.to_string(), (!is_mapped).then_some(Name::Ip(bytes)))
+            }
+            _ => return None,
+        })
+    }
+
+    /// Whether a subtree has this name; `None` if there is no subtree of its type.
+    fn is_in(&self, subtrees: &[GeneralSubtree<'_>], list: List) -> Option<bool> {
+        let verdicts = subtrees.iter().filter_map(|subtree| match (self, &subtree.base) {
+            (Name::Dns(name), GeneralName::DNSName(base)) => Some(is_under(name, base, list)),
+            (Name::Uri(host), GeneralName::URI(base)) => Some(is_under(host, base, list)),
+            (Name::Email(local, domain), GeneralName::RFC822Name(base)) => {
+                Some(match mailbox(base) {
+                    Some(base) => base.0 == *local && base.1.eq_ignore_ascii_case(domain),
+                    None => is_under(domain, base, list),
+                })
+            }
+            (Name::Ip(address), GeneralName::IPAddress(range)) => {
+                let (network, mask) = range.split_at(range.len() / 2);
+                let mut bytes = address.iter().zip(network).zip(mask);
+                Some(address.len() == mask.len() && bytes.all(|((a, b), mask)| (a ^ b) & mask == 0))
+            }
+            _ => None,
+        });
+        verdicts.reduce(|one, other| one || other)
+    }
+}
+
+/// The host of a URI, if it is a domain.
+fn domain_of_uri(text: &str) -> Option<String> {
+    let url = Url::parse(text).ok()?;
+    let host = url.host_port().map_or(&*url.host, |(host, _)| host);
+    let is_address = url.host.starts_with('[') || host.parse::<IpAddr>().is_ok();
+    (!host.is_empty() && !is_address && is_domain(host)).then(|| host.to_owned())
+}
+
+/// Whether a name is `base` or a subdomain of it; with a leading dot, only the latter. A wildcard
+/// is excluded if any name that it stands for is.
+fn is_under(name: &str, base: &str, list: List) -> bool {
+    let (name, base) = (name.to_ascii_lowercase(), base.to_ascii_lowercase());
+    let is_boundary = |rest: &str| rest.is_empty() || rest.ends_with('.') || base.starts_with('.');
+    let parent = |domain: &str| domain.split_once('.').map(|(_, parent)| parent.to_owned());
+    let may_stand_for =
+        || name.starts_with('*') && parent(&name).is_some_and(|it| Some(it) == parent(&base));
+    base.is_empty()
+        || name.strip_suffix(&base).is_some_and(is_boundary)
+        || list == List::Excluded && may_stand_for()
+}

@@ -1,0 +1,79 @@
+//! Certificate policies (RFC 5280, section 6.1). etcd asks for no particular policy, so they matter
+//! only if a CA requires an explicit one: then some policy must hold from the top of the chain down
+//! to the leaf. For that, the lowest level of the RFC's policy tree is enough.
+
+use std::collections::BTreeSet;
+
+use crate::certificate::{Certificate, extension, is_self_issued};
+
+/// The encoded OID of anyPolicy, 2.5.29.32.0.
+const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0x00];
+
+/// How many more certificates may follow until a restriction applies.
+struct Countdown(u32);
+
+impl Countdown {
+    const NEVER: Countdown = Countdown(u32::MAX);
+
+    fn has_ended(&self) -> bool {
+        self.0 == 0
+    }
+
+    /// Passes a certificate that counts as `step`, and that may set a limit of its own.
+    fn pass(&mut self, step: u32, limit: Option<u32>) {
+        self.0 = self.0.saturating_sub(step).min(limit.unwrap_or(u32::MAX));
+    }
+}
+
+/// Whether a chain, leaf first, meets its policy constraints. Those of the trusted CA do not count.
+pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
+    let [leaf, intermediates @ .., _] = chain else { return true };
+    let (mut explicit, mut mapping, mut any) =
+        (Countdown::NEVER, Countdown::NEVER, Countdown::NEVER);
+    let mut valid = BTreeSet::from([ANY]);
+    let mut has_tree = true;
+    for authority in intermediates.iter().rev() {
+        has_tree &= extension!(authority, CertificatePolicies).is_some_and(|it| !it.is_empty());
+        let step = u32::from(!is_self_issued(authority));
+        valid = narrow(valid, authority, if step == 0 { &Countdown::NEVER } else { &any });
+        let listed = extension!(authority, PolicyMappings).into_iter().flat_map(|it| &it.mappings);
+        let pairs: Vec<_> = listed
+            .map(|it| (it.issuer_domain_policy.as_bytes(), it.subject_domain_policy.as_bytes()))
+            .collect();
+        let mut mapped = Vec::new();
+        if !mapping.has_ended() {
+            if has_tree && pairs.iter().any(|(from, to)| [*from, *to].contains(&ANY)) {
+                return false;
+            }
+            mapped.extend(pairs.iter().filter(|(from, _)| admits(&valid, from)).map(|pair| pair.1));
+        }
+        valid.retain(|policy| pairs.iter().all(|(from, _)| from != policy));
+        valid.extend(mapped);
+        let constraints = extension!(authority, PolicyConstraints);
+        explicit.pass(step, constraints.and_then(|it| it.require_explicit_policy));
+        mapping.pass(step, constraints.and_then(|it| it.inhibit_policy_mapping));
+        any.pass(step, extension!(authority, InhibitAnyPolicy).map(|it| it.skip_certs));
+    }
+    explicit.pass(1, extension!(leaf, PolicyConstraints).and_then(|it| it.require_explicit_policy));
+    !explicit.has_ended() || !narrow(valid, leaf, &any).is_empty()
+}
+
+fn admits(valid: &BTreeSet<&[u8]>, policy: &[u8]) -> bool {
+    valid.contains(policy) || valid.contains(ANY)
+}
+
+/// The policies that stay valid through a certificate. `any` says whether it may assert anyPolicy.
+fn narrow<'a>(
+    valid: BTreeSet<&'a [u8]>,
+    certificate: &'a Certificate<'_>,
+    any: &Countdown,
+) -> BTreeSet<&'a [u8]> {
+    let listed = extension!(certificate, CertificatePolicies).into_iter().flatten();
+    let mut asserted: BTreeSet<_> = listed.map(|it| it.policy_id.as_bytes()).collect();
+    let keeps_all = asserted.remove(ANY) && !any.has_ended();
+    asserted.retain(|policy| admits(&valid, policy));
+    if keeps_all {
+        asserted.extend(valid);
+    }
+    asserted
+}

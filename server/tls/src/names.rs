@@ -1,0 +1,99 @@
+//! Whether a certificate is valid for a host, and whether the flags allow its names.
+
+use std::net::IpAddr;
+
+use detcd::config::flags::Settings;
+
+use crate::certificate::{Certificate, common_name, describe, hosts, quote};
+
+/// The names allowed in the remote certificate. If empty, any name is allowed.
+#[derive(Clone, Debug, Default)]
+pub struct Names {
+    /// What the names of both flags begin with.
+    flags: String,
+    common: Vec<String>,
+    hosts: Vec<String>,
+}
+
+impl Names {
+    /// Reads the `cert-allowed-*` flags with this prefix.
+    pub fn of(flags: &Settings, prefix: &str) -> Names {
+        let list = |name: &str| match flags.get(&format!("{prefix}cert-allowed-{name}")) {
+            Some(_) => flags.list(&format!("{prefix}cert-allowed-{name}")).to_vec(),
+            None => Vec::new(),
+        };
+        let flags = format!("--{prefix}cert-allowed");
+        Names { flags, common: list("cn"), hosts: list("hostname") }
+    }
+
+    /// etcd takes common names or host names, but not both.
+    pub fn validate(&self) -> Result<(), String> {
+        let Names { common, hosts, .. } = self;
+        if common.is_empty() || hosts.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "AllowedCNs and AllowedHostnames are mutually exclusive \
+             (cns={common:?}, hostnames={hosts:?})"
+        ))
+    }
+
+    /// Checks that a certificate has an allowed name.
+    pub(crate) fn check(&self, certificate: &Certificate<'_>) -> Result<(), String> {
+        let Names { flags, common, hosts } = self;
+        let own = common_name(&certificate.subject).unwrap_or_default();
+        let is_valid_for = |host: &String| check_host(certificate, host).is_ok();
+        let (flag, allowed) = if !common.is_empty() && !common.contains(&own) {
+            ("cn", common)
+        } else if !hosts.is_empty() && !hosts.iter().any(is_valid_for) {
+            ("hostname", hosts)
+        } else {
+            return Ok(());
+        };
+        Err(format!(
+            "client certificate authentication failed: {} has none of the names {allowed:?}; issue \
+             it with one, or add its name to {flags}-{flag}",
+            describe(certificate)
+        ))
+    }
+}
+
+/// Checks that a certificate is valid for a host name or an address (RFC 9525). The common name
+/// never counts.
+pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), String> {
+    let (addresses, names) = hosts(certificate);
+    let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
+    let is_valid = match bare.parse::<IpAddr>() {
+        Ok(address) => addresses.contains(&address.to_canonical()),
+        Err(_) => names.iter().any(|pattern| matches(pattern, host)),
+    };
+    if is_valid {
+        return Ok(());
+    }
+    let listed = addresses.iter().map(IpAddr::to_string).chain(names.into_iter().map(quote));
+    let listed = Some(listed.take(16).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
+    Err(format!(
+        "x509: certificate is valid for {}, not {host}; add that to the subjectAltName of {}",
+        listed.as_deref().unwrap_or("no host"),
+        describe(certificate)
+    ))
+}
+
+/// Whether a DNS name in a certificate stands for a host. `*` stands for the first label. What is
+/// no host name matches only itself.
+fn matches(pattern: &str, host: &str) -> bool {
+    let is_host_name = |name: &str| {
+        name.split('.').all(|label| {
+            let is_allowed = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
+            !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed)
+        })
+    };
+    let relative = host.strip_suffix('.').unwrap_or(host);
+    let is_same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
+    match (pattern.strip_prefix("*."), relative.split_once('.')) {
+        _ if is_same(pattern, host) => !relative.is_empty(),
+        _ if !is_host_name(relative) => false,
+        (Some(domain), Some((_, parent))) => is_same(domain, parent),
+        _ => is_same(pattern, relative),
+    }
+}

@@ -102,7 +102,7 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
         test.env("DETCD_REQUIRE_PEERS", scope.minors().join(" "));
     }
     if scope == Scope::Full {
-        test.env("DETCD_EVERY_BYTE", "1");
+        test.env("DETCD_EVERY_BYTE", "1").env("DETCD_EVERY_SETTING", "1");
     }
     stages.command("test", &mut test);
     if peers == Peers::Needed {
@@ -110,6 +110,7 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
         for minor in &scope.minors()[1..] {
             let mut test = process_tests(root);
             test.env("DETCD_PEER_MINOR", minor).env("DETCD_REQUIRE_PEERS", minor);
+            test.env("DETCD_EVERY_SETTING", "1");
             stages.command(&format!("processes {minor}"), &mut test);
         }
         let mut h2spec = Command::new(root.join("scripts/h2spec.sh"));

@@ -1,11 +1,17 @@
 //! Command-line handling: help, version and the configuration file.
 
 use std::fmt::Write;
+use std::path::Path;
 
-use detcd::config::flags::{TABLE, file_flags, parse};
+use detcd::config::flags::{ConfigError, TABLE, parse_file};
 use detcd::config::{CompatVersion, Config};
 use detcd::report::{Level, LogLine};
+use detcd::storage::disk::go_error_text;
 use detcd_tls::lacks_ciphers;
+
+use crate::self_signed::Side;
+use crate::socket::default_host;
+use crate::yaml;
 
 /// The usage text, also shown for invalid arguments.
 pub const USAGE: &str = "\
@@ -69,35 +75,49 @@ pub fn version(compat: CompatVersion) -> String {
     )
 }
 
-/// Loads the configuration file, if one is given. It replaces all other settings except
-/// `--compat-version`.
-pub fn from_file(config: Config, told: &mut Vec<LogLine>) -> Result<Config, String> {
-    let path = config.flags.text("config-file");
-    if path.is_empty() {
-        return Ok(config);
-    }
-    let text = std::fs::read_to_string(path).map_err(|error| format!("open {path}: {error}"))?;
-    let file: serde_json::Value = serde_saphyr::from_str(&text)
-        .map_err(|error| format!("error converting YAML to JSON: yaml: {error}"))?;
-    let mut flags = file_flags(&file, config.compat).map_err(|error| error.to_string())?;
-    flags.push(("compat-version".to_owned(), config.compat.name().to_owned()));
-    let told_of = "loaded server configuration, other configuration command line flags and \
-                   environment variables will be ignored if provided";
-    told.push(LogLine::new(Level::Info, told_of).with("path", path));
-    parse(&flags).map_err(|error| error.to_string())
+/// Loads the configuration file.
+pub fn from_file(
+    path: &str,
+    compat: CompatVersion,
+    told: &mut Vec<LogLine>,
+) -> Result<Config, ConfigError> {
+    let unreadable = |text| ConfigError::unreadable(path, text);
+    let bytes = std::fs::read(path)
+        .map_err(|error| unreadable(format!("open {path}: {}", go_error_text(&error))))?;
+    let file = yaml::to_json(&bytes)
+        .map_err(|error| unreadable(format!("error converting YAML to JSON: yaml: {error}")))?;
+    let config = parse_file(path, &file, compat, default_host, told)?;
+    let loaded = "loaded server configuration, other configuration command line flags and \
+                  environment variables will be ignored if provided";
+    told.push(LogLine::new(Level::Info, loaded).with("path", path));
+    Ok(config)
 }
 
-/// Refuses to start if the configuration requests an unsupported feature.
+/// Refuses to start if the configuration requests an unsupported feature, and would use it.
 pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
-    let ciphers = config.flags.list("cipher-suites").join(",");
-    let lacking = lacks_ciphers(&config.flags).then_some(("any of these ciphers", &*ciphers));
-    let Some((part, given)) = lacking.or(config.unsupported_feature()) else { return Ok(()) };
-    let line = LogLine::new(Level::Fatal, "this etcd feature is not supported");
-    Err(line.with("part", part).with("given", given))
+    let refuse = |part, given: &str| {
+        let line = LogLine::new(Level::Fatal, "this etcd feature is not supported");
+        Err(line.with("part", part).with("given", given))
+    };
+    // As in etcd, what a data directory has been decides before the flag does.
+    let has = |name| Path::new(&config.data_dir).join(name).is_dir();
+    if has("proxy") {
+        return refuse("the v2 proxy", &format!("{}/proxy", config.data_dir));
+    }
+    if config.wants_v2_proxy() && !has("member") {
+        return refuse("the v2 proxy", "--proxy");
+    }
+    let uses_tls = [Side::Client, Side::Peer].into_iter().any(|side| side.uses_tls(config));
+    if uses_tls && lacks_ciphers(&config.flags) {
+        return refuse("any of these ciphers", &config.flags.list("cipher-suites").join(","));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use detcd::config::flags::parse;
+
     use super::*;
 
     #[test]

@@ -115,14 +115,7 @@ impl EventSources {
             let text = "rejecting all certificates until the revocation list can be read";
             log.write(&LogLine::new(Level::Warn, text).with("error", error.to_string()));
         }
-        log.write(
-            &info("starting an etcd server")
-                .with("etcd-version", config.compat.server_version())
-                .with("name", &*config.name)
-                .with("data-dir", &*config.data_dir)
-                .with("initial-cluster", &*config.initial_cluster)
-                .with("initial-cluster-token", &*config.initial_cluster_token),
-        );
+        log.write(&config.startup_line());
         let (mailbox, messages) = Mailbox::new(Waker::new(poll.registry(), WAKER)?);
         let workers = Workers::start(config.clone(), &mailbox)?;
         let event_sources = EventSources { listeners, mailbox, messages, workers, tls };

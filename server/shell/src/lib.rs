@@ -27,6 +27,7 @@ mod srv;
 mod tls;
 pub mod utility;
 mod workers;
+mod yaml;
 
 use std::process::ExitCode;
 
@@ -58,11 +59,9 @@ fn refuse(mut told: Vec<LogLine>, error: String) -> ExitCode {
 pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
     exit_on_panic();
     let mut told = Vec::new();
-    let mut config = match parse_arguments(arguments, environment, &mut told) {
-        Ok(Command::Serve(config)) => match arguments::from_file(*config, &mut told) {
-            Ok(config) => config,
-            Err(error) => return refuse(told, error),
-        },
+    let config = match parse_arguments(arguments, environment, socket::default_host, &mut told) {
+        Ok(Command::Serve(config)) => Ok(*config),
+        Ok(Command::File(path, compat)) => arguments::from_file(&path, compat, &mut told),
         Ok(Command::Help) => {
             print!("{}", arguments::help());
             return ExitCode::SUCCESS;
@@ -71,6 +70,10 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
             print!("{}", arguments::version(compat));
             return ExitCode::SUCCESS;
         }
+        Err(error) => Err(error),
+    };
+    let mut config = match config {
+        Ok(config) => config,
         Err(error) => {
             let lines = error.lines();
             if lines.is_empty() {
@@ -97,7 +100,8 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         Ok(signer) => signer,
         Err(error) => {
             let lines = [
-                LogLine::new(Level::Warn, "failed to create token provider"),
+                LogLine::new(Level::Warn, "failed to create token provider")
+                    .with("flag", "auth-token"),
                 LogLine::new(Level::Fatal, "discovery failed"),
             ];
             lines.into_iter().for_each(|line| log.write(&line.with("error", &*error)));

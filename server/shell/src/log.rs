@@ -1,5 +1,6 @@
 //! The process's log: lines of JSON as etcd writes them (contract-cluster.md, section 9.4).
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 
@@ -65,20 +66,25 @@ impl Log {
         let open = |name: &String| match name.as_str() {
             "stdout" => Ok(Output::Stdout),
             "default" | "stderr" | "systemd/journal" => Ok(Output::Stderr),
-            path => Output::file(path, rotation).map_err(|error| {
-                format!("open sink {}: open {path}: {}", quote(path), go_error_text(&error))
-            }),
+            sink => {
+                let url = sink.strip_prefix("file://localhost").or(sink.strip_prefix("file://"));
+                let path = url.unwrap_or(sink);
+                Output::file(path, rotation).map_err(|error| {
+                    format!("open sink {}: open {path}: {}", quote(sink), go_error_text(&error))
+                })
+            }
         };
-        let least = match flags.text("log-level") {
+        let least = match &*flags.text("log-level").to_ascii_lowercase() {
             "debug" => Level::Debug,
-            "warn" => Level::Warn,
+            "warn" | "warning" => Level::Warn,
             "error" => Level::Error,
             "fatal" | "panic" | "dpanic" => Level::Fatal,
             _ => Level::Info,
         };
         let is_console = flags.text("log-format") == "console";
         let form = if is_console { LogFormat::Console } else { LogFormat::Json };
-        let outputs = flags.list("log-outputs").iter().map(open).collect::<Result<_, _>>()?;
+        let sinks: BTreeSet<&String> = flags.list("log-outputs").iter().collect();
+        let outputs = sinks.into_iter().map(open).collect::<Result<_, _>>()?;
         Ok(Log { form, outputs, least })
     }
 

@@ -1,6 +1,7 @@
 //! The event loop: owns the sockets, reports events to the node and performs its actions.
 
 use std::io;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -258,7 +259,7 @@ impl Process {
                     _ if is_unix => {
                         self.call(&call, UnixStream::connect(address).map(Stream::Unix))
                     }
-                    Ok(address) => self.call(&call, Stream::connect(address)),
+                    Ok(address) => self.call(&call, self.dial(address)),
                     Err(_) => self.resolver.resolve(call, &self.event_sources.mailbox),
                 }
             }
@@ -274,6 +275,10 @@ impl Process {
             NodeAction::Ready => self.became_ready(),
             NodeAction::Trace(spans) => workers.trace(spans),
         }
+    }
+
+    fn dial(&self, peer: SocketAddr) -> io::Result<Stream> {
+        Stream::connect(peer, self.config.local_address())
     }
 
     /// Registers the socket of a dial, or reports the failure to the node.
@@ -346,7 +351,7 @@ impl Process {
                 for call in self.resolver.take_waiting(&name) {
                     let choose = |all: Vec<_>| self.sockets.dials.choose(call.connection, &all);
                     let address = found.clone().map(choose).map_err(io::Error::other);
-                    self.call(&call, address.and_then(Stream::connect));
+                    self.call(&call, address.and_then(|address| self.dial(address)));
                 }
             }
             Message::LookedUp(connection, found) => {

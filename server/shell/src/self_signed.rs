@@ -55,6 +55,14 @@ impl Side {
         }
     }
 
+    /// Whether any port of this side has TLS.
+    pub fn uses_tls(self, config: &Config) -> bool {
+        let metrics =
+            config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
+        let mut urls = self.urls(config).into_iter().chain(metrics);
+        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+    }
+
     fn urls(self, config: &Config) -> Vec<&String> {
         match self {
             Side::Client => {
@@ -84,7 +92,7 @@ pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
         let (prefix, callers) = (port.prefix(), port.callers());
         let checks = config.flags.is_on(&format!("{callers}cert-auth"))
             || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
-        if made.is_some() && checks {
+        if made.is_some() && checks && port.uses_tls(config) {
             // etcd would start and silently skip client verification.
             return Err(io::Error::other(format!(
                 "--{prefix}auto-tls generates certificates that cannot be verified: omit \

@@ -89,7 +89,11 @@ pub fn signer(flag: &str, told: &mut Vec<LogLine>) -> Result<Option<Signer>, Str
     let read = |path: &str| {
         std::fs::read(path).map_err(|error| format!("open {path}: {}", go_error_text(&error)))
     };
-    let TokenKind::Signed(options) = parse(flag, read, told)? else { return Ok(None) };
+    let options = match parse(flag, read, told)? {
+        TokenKind::Simple => return Ok(None),
+        TokenKind::Disabled => return Ok(Some(Signer::disabled())),
+        TokenKind::Signed(options) => options,
+    };
     let file = |option: &str, content: &[u8]| {
         let path = flag.split(',').find_map(|part| part.strip_prefix(option)).unwrap_or_default();
         File { path: path.to_owned(), content: content.to_vec() }

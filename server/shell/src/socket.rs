@@ -1,7 +1,8 @@
 //! Non-blocking listeners and sockets.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, Shutdown, SocketAddr, ToSocketAddrs, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,6 +11,7 @@ use detcd_tls::{FIRST_BYTE, Lookup, Session};
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
+use rustix::io::Errno;
 use rustix::net::{self, sockopt};
 
 use crate::admission::Caller;
@@ -72,7 +74,7 @@ impl Listener {
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, security });
         };
-        let address = resolve(host, port)?;
+        let address = resolve(host, if port.is_empty() { "0" } else { port })?;
         let listen = |address| listen(address, shares_port);
         // As in Go, either family's wildcard address binds dual-stack where possible.
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
@@ -108,14 +110,27 @@ impl Listener {
     }
 }
 
-/// Builds the socket by hand, because options must be set before binding.
-fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
+/// A socket that is neither bound nor connected, for an address of this family.
+fn tcp_socket(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = match address {
         SocketAddr::V4(_) => net::AddressFamily::INET,
         SocketAddr::V6(_) => net::AddressFamily::INET6,
     };
     let flags = net::SocketFlags::NONBLOCK | net::SocketFlags::CLOEXEC;
-    let socket = net::socket_with(family, net::SocketType::STREAM, flags, None)?;
+    Ok(net::socket_with(family, net::SocketType::STREAM, flags, None)?)
+}
+
+/// The IPv4 address from which this host would use its default route, if it has one. Connecting a
+/// UDP socket sends nothing, and no network has a route of its own to a documentation address.
+pub fn default_host() -> Option<IpAddr> {
+    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
+    socket.connect("203.0.113.1:9").ok()?;
+    Some(socket.local_addr().ok()?.ip()).filter(|host| !host.is_unspecified())
+}
+
+/// Builds the socket by hand, because options must be set before binding.
+fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
+    let socket = tcp_socket(address)?;
     sockopt::set_socket_reuseaddr(&socket, true)?;
     sockopt::set_socket_reuseport(&socket, shares_port)?;
     if address.is_ipv6() {
@@ -134,7 +149,7 @@ pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
 /// All addresses of a host, IPv4 first; at least one.
 pub fn resolve_all(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let host = if host.is_empty() { "0.0.0.0" } else { host };
+    let host = &*if host.is_empty() { "0.0.0.0" } else { host }.replace("%25", "%");
     let port = port.parse().map_err(|_| io::Error::other(format!("invalid port {port}")))?;
     let mut all: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     if all.is_empty() {
@@ -154,9 +169,17 @@ pub enum Stream {
 }
 
 impl Stream {
-    /// Starts a non-blocking connect.
-    pub fn connect(address: SocketAddr) -> io::Result<Stream> {
-        let stream = TcpStream::connect(address)?;
+    /// Starts a non-blocking connect, from the address `local` if one is given.
+    pub fn connect(address: SocketAddr, local: Option<IpAddr>) -> io::Result<Stream> {
+        let socket = tcp_socket(address)?;
+        if let Some(local) = local {
+            net::bind(&socket, &SocketAddr::new(local, 0))?;
+        }
+        match net::connect(&socket, &address) {
+            Ok(()) | Err(Errno::INPROGRESS) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let stream = TcpStream::from_std(socket.into());
         stream.set_nodelay(true)?;
         Ok(Stream::Tcp(stream))
     }

@@ -87,6 +87,10 @@ pub struct Config {
     pub corrupt_check_time: Duration,
     pub compact_hash_check: bool,
     pub compact_hash_check_time: Duration,
+    /// Whether the gRPC health service reports `NOT_SERVING` during a defragmentation.
+    pub stop_grpc_service_on_defrag: bool,
+    /// Whether peers are dialed from an advertised address: see `local_address`.
+    pub set_member_local_addr: bool,
     pub downgrade_check_time: Duration,
     pub warning_apply_duration: Duration,
     /// Snapshot files to keep, 0 for all.
@@ -163,6 +167,8 @@ impl Default for Config {
             corrupt_check_time: Duration::ZERO,
             compact_hash_check: false,
             compact_hash_check_time: Duration::from_secs(60),
+            stop_grpc_service_on_defrag: false,
+            set_member_local_addr: false,
             downgrade_check_time: Duration::from_secs(5),
             warning_apply_duration: Duration::from_millis(100),
             max_snapshots: 5,
@@ -189,7 +195,7 @@ impl Config {
     }
 
     /// Records the result of discovery: the initial members in `initial_cluster` syntax, or an
-    /// error. With v3 discovery, the shared discovery token becomes the cluster token.
+    /// error. The shared discovery token or URL becomes the cluster token.
     pub fn discovered(&mut self, founders: Result<String, String>) {
         match founders {
             Ok(founders) => self.initial_cluster = founders,
@@ -201,6 +207,9 @@ impl Config {
         if !self.discovery_endpoints.is_empty() {
             self.initial_cluster_token = std::mem::take(&mut self.discovery_token);
             self.discovery_endpoints.clear();
+        }
+        if !self.discovery.is_empty() {
+            self.initial_cluster_token = std::mem::take(&mut self.discovery);
         }
         self.discovery_srv.clear();
     }

@@ -34,7 +34,9 @@ impl Rotation {
         };
         let number = |name| match field(name) {
             None => Ok(0),
-            Some(value) => value.as_u64().ok_or_else(|| invalid(name, "a whole number")),
+            // A negative number counts as zero.
+            Some(value) => (value.as_i64().map(|number| number.max(0).unsigned_abs()))
+                .ok_or_else(|| invalid(name, "a whole number")),
         };
         let truth = |name| match field(name) {
             None => Ok(false),

@@ -37,6 +37,11 @@ pub struct Signer {
 }
 
 impl Signer {
+    /// A signer that issues no token and accepts none.
+    pub fn disabled() -> Signer {
+        Signer { signatures: Arc::new(NoSignatures), lifetime_nanos: 0 }
+    }
+
     /// The expiry of a token issued at `now`.
     pub fn end(&self, now: Wall) -> Wall {
         Wall::from_unix_nanos(now.unix_nanos().saturating_add(self.lifetime_nanos))
@@ -64,6 +69,24 @@ pub enum TokenKind {
     Simple,
     /// JSON web tokens.
     Signed(SigningOptions),
+    /// None, if the flag is empty. Clients can then authenticate only by certificate.
+    Disabled,
+}
+
+struct NoSignatures;
+
+impl Signatures for NoSignatures {
+    fn method(&self) -> &str {
+        ""
+    }
+
+    fn sign(&self, _: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    fn verify(&self, _: &[u8], _: &[u8]) -> bool {
+        false
+    }
 }
 
 /// How tokens are to be signed.
@@ -109,6 +132,7 @@ pub fn parse(
     }
     match kind {
         "simple" => Ok(TokenKind::Simple),
+        "" => Ok(TokenKind::Disabled),
         "jwt" => signing(&options, read, told).map(TokenKind::Signed).map_err(|error| {
             told.push(
                 LogLine::new(Level::Error, "problem loading JWT options").with("error", error),

@@ -250,6 +250,8 @@ fn check_host(host: &str) -> Result<(), String> {
     if !port.is_empty() && !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("invalid port {} after host", quote(port)));
     }
+    // Only the zone of an IPv6 address is escaped.
+    let host = &host.replacen("%25", "", host.starts_with('[').into());
     if let Some(at) = host.find('%') {
         let escape: String = host[at..].chars().take(3).collect();
         return Err(format!("invalid URL escape {}", quote(&escape)));

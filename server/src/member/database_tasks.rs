@@ -44,6 +44,10 @@ impl Server {
     pub(super) fn start_task(&mut self, request: RequestId, task: DatabaseTask, out: &mut Outputs) {
         if task == DatabaseTask::Defragment {
             self.log(Level::Info, "starting defragment", out);
+            if self.config.stop_grpc_service_on_defrag {
+                let line = health_line(Level::Warn, "NOT_SERVING");
+                out.push(Output::LogLine(line.with("reason", "defrag is active")));
+            }
             self.write_before_copy(out);
         } else {
             self.write_changes(out);
@@ -83,8 +87,21 @@ impl Server {
                 Err(CallError::Disk(error))
             }
         };
+        let is_stopping = self.config.stop_grpc_service_on_defrag;
+        if is_stopping && task == DatabaseTask::Defragment && self.is_grpc_serving() {
+            out.push(Output::LogLine(health_line(Level::Info, "SERVING")));
+        }
         if let Some(id) = waiter {
             self.answer(id, result, out);
         }
     }
+
+    /// See `Member::is_grpc_serving`.
+    pub(super) fn is_grpc_serving(&self) -> bool {
+        !self.config.stop_grpc_service_on_defrag || !self.waiting.tasks.is_defragmenting()
+    }
+}
+
+fn health_line(level: Level, status: &str) -> LogLine {
+    LogLine::new(level, "grpc service status changed").with("service", "").with("status", status)
 }

@@ -513,6 +513,13 @@ impl Member {
         self.running().is_some_and(|running| running.publish.is_ready())
     }
 
+    /// What the gRPC health service reports. With the gate `StopGRPCServiceOnDefrag`, a member is
+    /// not serving while it defragments, so that clients with health checks use another one. Calls
+    /// that arrive anyway are answered.
+    pub fn is_grpc_serving(&self) -> bool {
+        self.running().is_none_or(|running| running.is_grpc_serving())
+    }
+
     /// The headers that the member sends with a dial or POST to `to`.
     pub fn peer_header(&self, to: Option<MemberId>) -> Option<io::PeerHeader> {
         self.running().map(|running| running.peer_header(to))

@@ -77,7 +77,9 @@ fn protocols(port: Port) -> &'static [&'static [u8]] {
 pub fn checks_address(flags: &Settings, port: Port) -> bool {
     match port {
         Port::Peers => !flags.is_on(flags.effective_flag("peer-skip-client-san-verification")),
-        Port::Clients(offer) => offer == PortRole::Metrics,
+        Port::Clients(offer) => {
+            offer == PortRole::Metrics && !flags.is_on("client-skip-client-san-verification")
+        }
     }
 }
 

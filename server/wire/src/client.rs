@@ -8,7 +8,7 @@ use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
 
-use crate::grpc::{GrpcConnection, GrpcSettings, Handled, SharedResponses, Traced};
+use crate::grpc::{GrpcConnection, GrpcSettings, Handled, Health, SharedResponses, Traced};
 use crate::h2::PREFACE;
 pub use crate::http::MetricsRequest;
 use crate::http::{Access, Bridge, HttpConnection};
@@ -71,6 +71,7 @@ pub struct ClientConnection {
     speaks: Protocol,
     /// Bytes received but not yet consumed.
     backlog: usize,
+    health: Health,
 }
 
 impl ClientConnection {
@@ -82,7 +83,16 @@ impl ClientConnection {
         is_secure: bool,
     ) -> ClientConnection {
         let (caller, speaks) = (Credentials::None, Protocol::Unknown(Vec::new()));
-        ClientConnection { number, settings, offer, is_secure, caller, speaks, backlog: 0 }
+        let (backlog, health) = (0, Health::Serving);
+        ClientConnection { number, settings, offer, is_secure, caller, speaks, backlog, health }
+    }
+
+    /// Changes what the gRPC health service reports.
+    pub fn set_health(&mut self, health: Health) {
+        self.health = health;
+        if let Protocol::Grpc(grpc) = &mut self.speaks {
+            grpc.set_health(health);
+        }
     }
 
     /// Whether the protocol is still undetected.
@@ -207,6 +217,7 @@ impl ClientConnection {
                 true if self.is_secure || matches!(self.offer, PortRole::All | PortRole::Grpc) => {
                     let caller = std::mem::take(&mut self.caller);
                     let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);
+                    grpc.set_health(self.health);
                     if self.is_secure && self.offer != PortRole::Grpc {
                         let bridge = Bridge::new(self.number, self.settings.clone(), self.offer);
                         grpc.bridge = Some(Box::new(bridge));

@@ -7,11 +7,10 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    // Variables that are not UTF-8 cannot be etcd flags.
-    let text = |(name, value): (OsString, OsString)| {
-        Some((name.into_string().ok()?, value.into_string().ok()?))
-    };
-    let environment: Vec<(String, String)> = std::env::vars_os().filter_map(text).collect();
+    // A flag whose value is not UTF-8 is refused later, by its replacement characters.
+    let text = |raw: OsString| raw.to_string_lossy().into_owned();
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(text).collect();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let environment: Vec<(String, String)> = variables.collect();
     detcd_shell::serve(&arguments, &environment)
 }

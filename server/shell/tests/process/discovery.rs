@@ -73,3 +73,29 @@ fn discovery_forms_a_cluster_and_rejects_extra_members() {
     founders[0] = cluster.start(0, &detcd());
     founders[0].wait_until_ready();
 }
+
+/// Only etcd 3.5 can be the registry.
+#[test]
+fn v2_discovery_forms_a_cluster_and_rejects_extra_members() {
+    if peers::minor() != "3.5" {
+        return;
+    }
+    let name = "v2_discovery_forms_a_cluster_and_rejects_extra_members";
+    let Some(etcd) = peers::etcd(name) else { return };
+    let scratch = Scratch::new("v2-discovery");
+    let mut registry = Cluster::new(&scratch, &["registry"]);
+    registry.flags.push("--enable-v2".to_owned());
+    let mut registry = registry.start(0, &etcd);
+    registry.wait_until_ready();
+    let mut cluster = Cluster::new(&scratch, &["a", "b", "c", "late"]);
+    cluster.is_discovered = true;
+    cluster.flags.push(format!("--discovery={}/v2/keys/founding", registry.client_url()));
+    let said = cluster.start(0, &detcd()).wait_for_its_end();
+    assert!(said.contains("size key not found"), "{said}");
+
+    registry.exchange("PUT /v2/keys/founding/_config/size?value=3 HTTP/1.0\r\n\r\n");
+    let mut founders = cluster.start_all(&[&detcd(), &etcd, &detcd()]);
+    founders.iter_mut().for_each(|member| member.wait_until_ready());
+    let said = cluster.start(3, &detcd()).wait_for_its_end();
+    assert!(said.contains("discovery: cluster is full"), "{said}");
+}

@@ -75,6 +75,45 @@ self-signed-cert-validity: 1
     }
 }
 
+/// No flag restricts the common names of clients; only a file does.
+#[test]
+fn a_configuration_file_admits_only_the_clients_that_it_names() {
+    let name = "a_configuration_file_admits_only_the_clients_that_it_names";
+    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    for program in both_servers(name) {
+        for allowed in ["rcgen self signed cert", "somebody else"] {
+            let scratch = Scratch::new("allowed-cn");
+            let super::Certificates { authority, certificate, key } =
+                super::Certificates::new(&scratch);
+            let (clients, peers) = (free_port(), free_port());
+            let text = format!(
+                "listen-client-urls: https://127.0.0.1:{clients}
+listen-peer-urls: http://127.0.0.1:{peers}
+client-transport-security:
+  cert-file: {certificate}
+  key-file: {key}
+  trusted-ca-file: {authority}
+  allowed-cn: [{allowed}]
+"
+            );
+            let mut cluster = Cluster::new(&scratch, &["n1"]);
+            cluster.flags.push(format!("--config-file={}", scratch.write("etcd.yml", text)));
+            cluster.start(0, &program).wait_until(|member| {
+                let mut get = std::process::Command::new(&ctl);
+                get.args(["--cacert", &authority, "--cert", &certificate, "--key", &key]);
+                get.arg(format!("--endpoints=https://127.0.0.1:{clients}"));
+                let output = get.args(["--command-timeout=1s", "get", "a"]).output();
+                let is_admitted = output.expect("etcdctl runs").status.success();
+                if allowed != "somebody else" {
+                    return is_admitted;
+                }
+                assert!(!is_admitted, "{program:?}");
+                member.log().contains("client certificate authentication failed")
+            });
+        }
+    }
+}
+
 #[test]
 fn a_unix_listener_replaces_a_stale_socket_file() {
     let scratch = Scratch::new("unix");
@@ -107,18 +146,13 @@ fn a_keepalive_timeout_disconnects_the_client() {
 }
 
 #[test]
-fn unsupported_features_are_refused_by_name() {
+fn the_v2_proxy_is_refused_unless_the_directory_is_a_members() {
     let scratch = Scratch::new("missing");
-    for (minor, flag, name) in [
-        ("3.5", "--enable-v2", "--enable-v2"),
-        ("3.5", "--experimental-enable-v2v3=a", "--experimental-enable-v2v3"),
-        ("3.5", "--proxy=readonly", "--proxy"),
-        ("3.5", "--experimental-stop-grpc-service-on-defrag", "StopGRPCServiceOnDefrag"),
-        ("3.7", "--feature-gates=SetMemberLocalAddr=true", "SetMemberLocalAddr"),
-    ] {
-        let log = start(&scratch, &[&format!("--compat-version={minor}"), flag]).wait_for_its_end();
-        assert!(log.contains("not supported") && log.contains(name), "{log}");
-    }
+    let flags = ["--compat-version=3.5", "--proxy=readonly", "--experimental-enable-v2v3=a"];
+    let log = start(&scratch, &flags).wait_for_its_end();
+    assert!(log.contains("not supported") && log.contains("--proxy"), "{log}");
+    start(&scratch, &flags[..1]).wait_until_ready();
+    start(&scratch, &flags).wait_until_ready();
 }
 
 #[test]

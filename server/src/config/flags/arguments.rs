@@ -3,7 +3,7 @@
 //! contract-cluster.md, section 1.1.
 
 use super::environment::adopt;
-use super::{ConfigError, Features, Settings, Stage, compat_version, find, parse, read};
+use super::{ConfigError, DefaultHost, Stage, compat_version, find, parse_on, read_all};
 use crate::config::quote::quote;
 use crate::config::{CompatVersion, Config};
 use crate::report::LogLine;
@@ -13,6 +13,8 @@ use crate::report::LogLine;
 pub enum Command {
     /// Run the server.
     Serve(Box<Config>),
+    /// Run the server with the configuration file at this path, which replaces all other settings.
+    File(String, CompatVersion),
     /// Print the usage to standard output.
     Help,
     /// Print the version, as this etcd version would.
@@ -24,23 +26,25 @@ pub enum Command {
 pub fn parse_arguments(
     arguments: &[String],
     environment: &[(String, String)],
+    default_host: DefaultHost,
     lines: &mut Vec<LogLine>,
 ) -> Result<Command, ConfigError> {
-    let compat = wanted_version(arguments);
+    let compat = wanted_version(arguments, environment);
     let mut words = arguments.iter();
     let mut pairs = Vec::new();
+    // An invalid value takes precedence over errors in later arguments.
     let left_over = loop {
         match next_flag(&mut words, compat) {
             Ok(Next::Flag(name, value)) => pairs.push((name, value)),
             Ok(Next::End(left_over)) => break left_over,
-            Ok(Next::Help) => return first_invalid(&pairs, compat).and(Ok(Command::Help)),
+            Ok(Next::Help) => return read_all(&pairs, compat).and(Ok(Command::Help)),
             Err(text) => {
-                first_invalid(&pairs, compat)?;
+                read_all(&pairs, compat)?;
                 return Err(ConfigError::new(Stage::Parse, text));
             }
         }
     };
-    first_invalid(&pairs, compat)?;
+    read_all(&pairs, compat)?;
     if let Some(word) = left_over {
         let word = if compat == CompatVersion::V3_5 { format!("'{word}'") } else { quote(word) };
         return Err(ConfigError::new(Stage::Verify, format!("{word} is not a valid flag")));
@@ -49,27 +53,21 @@ pub fn parse_arguments(
     if version.is_some_and(|(_, value)| crate::config::value::parse_bool(value) == Some(true)) {
         return Ok(Command::Version(compat));
     }
-    if !pairs.iter().any(|(name, _)| name == "compat-version") {
-        pairs.push(("compat-version".to_owned(), compat.name().to_owned()));
+    let file = last(&pairs, "config-file").or_else(|| last(environment, "ETCD_CONFIG_FILE"));
+    if let Some(file) = file {
+        let variable = environment.iter().filter(|(name, _)| name == "ETCD_COMPAT_VERSION");
+        adopt(&Vec::from_iter(variable.cloned()), compat, &mut pairs, lines)?;
+        return Ok(Command::File(file, compat));
     }
-    match config_file(&pairs, environment) {
-        // The file overrides all other flags, so they need not be consistent.
-        Some(file) => {
-            pairs.retain(|(name, _)| name == "compat-version");
-            pairs.push(("config-file".to_owned(), file));
-        }
-        None => adopt(environment, compat, &mut pairs, lines)?,
-    }
-    parse(&pairs).map(|config| Command::Serve(Box::new(config)))
+    adopt(environment, compat, &mut pairs, lines)?;
+    pairs.push(("compat-version".to_owned(), compat.name().to_owned()));
+    parse_on(&pairs, default_host).map(|config| Command::Serve(Box::new(config)))
 }
 
-/// The configuration file's path. The flag takes precedence over the environment.
-fn config_file(flags: &[(String, String)], environment: &[(String, String)]) -> Option<String> {
-    let named = |pairs: &[(String, String)], wanted: &str| {
-        let last = pairs.iter().rfind(|(name, _)| name == wanted);
-        last.map(|(_, file)| file.clone()).filter(|file| !file.is_empty())
-    };
-    named(flags, "config-file").or_else(|| named(environment, "ETCD_CONFIG_FILE"))
+/// The last value of a flag or variable, unless it is empty.
+fn last(pairs: &[(String, String)], wanted: &str) -> Option<String> {
+    let last = pairs.iter().rfind(|(name, _)| name == wanted);
+    last.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
 }
 
 enum Next<'a> {
@@ -112,9 +110,10 @@ fn next_flag<'a>(
     Ok(Next::Flag(name.to_owned(), value))
 }
 
-/// Scans for `--compat-version`, which determines the set of valid flags.
-fn wanted_version(arguments: &[String]) -> CompatVersion {
-    let mut found = Vec::new();
+/// Scans for `--compat-version` or its variable, which determines the set of valid flags.
+fn wanted_version(arguments: &[String], environment: &[(String, String)]) -> CompatVersion {
+    let variable = last(environment, "ETCD_COMPAT_VERSION");
+    let mut found = Vec::from_iter(variable.map(|value| ("compat-version".to_owned(), value)));
     for (at, word) in arguments.iter().enumerate().filter(|(_, word)| word.starts_with('-')) {
         let name = word.trim_start_matches('-');
         let value = match name.strip_prefix("compat-version") {
@@ -131,23 +130,13 @@ fn wanted_version(arguments: &[String]) -> CompatVersion {
     compat_version(&found).unwrap_or_default()
 }
 
-/// Finds the first invalid value, which takes precedence over errors in later arguments.
-fn first_invalid(pairs: &[(String, String)], compat: CompatVersion) -> Result<(), ConfigError> {
-    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults());
-    for (name, text) in pairs {
-        read(name, text, compat, &mut settings, &mut features)
-            .map_err(|text| ConfigError::new(Stage::Parse, text))?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn with(line: &str) -> Result<Command, ConfigError> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        parse_arguments(&words, &[], &mut Vec::new())
+        parse_arguments(&words, &[], || None, &mut Vec::new())
     }
 
     #[test]

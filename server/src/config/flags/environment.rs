@@ -13,25 +13,32 @@ fn variable(flag: &str) -> String {
     PREFIX.to_owned() + &flag.to_uppercase().replace('-', "_")
 }
 
-/// Adds flags from the environment to those of the command line. Setting a flag in both is an
-/// error. Empty variables count as unset.
+/// Adds flags from the environment to those of the command line. An empty variable sets nothing,
+/// but any variable for a flag that is also on the command line is an error.
 pub(super) fn adopt(
     environment: &[(String, String)],
     compat: CompatVersion,
     pairs: &mut Vec<(String, String)>,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), ConfigError> {
-    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults());
-    let mut known = Vec::new();
-    for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
-        let name = variable(flag.name);
-        let value = environment.iter().find(|(variable, _)| *variable == name);
-        known.push(name);
-        let Some((name, value)) = value.filter(|(_, value)| !value.is_empty()) else { continue };
-        if pairs.iter().any(|(given, _)| given == flag.name) {
+    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults(compat));
+    for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(PREFIX)) {
+        // Container images set it to the release that they contain.
+        if name == "ETCD_VERSION" && !value.is_empty() {
+            let line = LogLine::new(Level::Warn, "cannot set special environment variable");
+            lines.push(line.with("key", name.as_str()).with("value", value.as_str()));
+            continue;
+        }
+        let flag = TABLE.iter().find(|flag| flag.is_in(compat) && variable(flag.name) == *name);
+        if flag.is_some_and(|flag| pairs.iter().any(|(given, _)| given == flag.name)) {
             return Err(ConfigError::new(Stage::Shadowed, name.clone()));
         }
-        super::adopt(flag, value, compat, &mut settings, &mut features).map_err(|cause| {
+        let Some(flag) = flag.filter(|_| !value.is_empty()) else {
+            let line = LogLine::new(Level::Warn, "unrecognized environment variable");
+            lines.push(line.with("environment-variable", format!("{name}={value}")));
+            continue;
+        };
+        super::adopt(flag, value, &mut settings, &mut features).map_err(|cause| {
             let text = format!("invalid value {} for {name}: {cause}", quote(value));
             ConfigError::new(Stage::Verify, text)
         })?;
@@ -39,12 +46,6 @@ pub(super) fn adopt(
         let line = LogLine::new(Level::Info, text).with("variable-name", name.as_str());
         lines.push(line.with("variable-value", value.as_str()));
         pairs.push((flag.name.to_owned(), value.clone()));
-    }
-    for (name, value) in environment {
-        if name.starts_with(PREFIX) && !known.contains(name) {
-            let line = LogLine::new(Level::Warn, "unrecognized environment variable");
-            lines.push(line.with("environment-variable", format!("{name}={value}")));
-        }
     }
     Ok(())
 }
@@ -62,7 +63,7 @@ mod tests {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let environment: Vec<(String, String)> = environment.iter().map(owned).collect();
         let mut lines = Vec::new();
-        let command = parse_arguments(&words, &environment, &mut lines);
+        let command = parse_arguments(&words, &environment, || None, &mut lines);
         (command, lines.into_iter().map(|line| line.message).collect())
     }
 
@@ -72,9 +73,23 @@ mod tests {
         let (command, lines) = with("--max-wals 3", &variables);
         let Ok(Command::Serve(config)) = command else { panic!("it is a good command line") };
         assert_eq!((config.name.as_str(), config.max_wals, config.pre_vote), ("a", 3, true));
-        let expected =
-            ["recognized and used environment variable", "unrecognized environment variable"];
-        assert_eq!(lines, expected);
+        let unknown = "unrecognized environment variable";
+        assert_eq!(lines, ["recognized and used environment variable", unknown, unknown]);
+    }
+
+    #[test]
+    fn the_version_variable_is_ignored() {
+        let (command, lines) = with("", &[("ETCD_VERSION", "3.7.4")]);
+        assert!(matches!(command, Ok(Command::Serve(_))));
+        assert_eq!(lines, ["cannot set special environment variable"]);
+    }
+
+    #[test]
+    fn a_file_replaces_all_other_settings_but_the_compat_version() {
+        let variables =
+            [("ETCD_CONFIG_FILE", "f"), ("ETCD_COMPAT_VERSION", "3.5"), ("ETCD_MAX_WALS", "x")];
+        let (command, _) = with("--max-wals 3 --proxy off --heartbeat-interval 0", &variables);
+        assert_eq!(command, Ok(Command::File("f".to_owned(), CompatVersion::V3_5)));
     }
 
     #[test]
@@ -89,6 +104,8 @@ mod tests {
         let error = command.unwrap_err();
         assert_eq!(error.text, "invalid value \"many\" for ETCD_MAX_WALS: parse error");
         assert_eq!(error.exit_code, 1);
+        let (command, _) = with("", &[("ETCD_DATA_DIR", "caf\u{fffd}")]);
+        assert!(command.unwrap_err().text.ends_with("for ETCD_DATA_DIR: not UTF-8"));
         let (command, _) = with("", &[("ETCD_FEATURE_GATES", "NoSuchGate=true")]);
         let text = command.unwrap_err().text;
         assert!(text.ends_with("for ETCD_FEATURE_GATES: unrecognized feature gate: NoSuchGate"));

@@ -2,9 +2,13 @@
 //! Source: contract-cluster.md, section 1.3.
 
 use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
 
 use super::settings::Settings;
-use crate::config::CompatVersion::{self, V3_6, V3_7};
+use crate::config::CompatVersion::{self, V3_5, V3_6, V3_7};
+use crate::config::Config;
+use crate::config::url::{Url, parse_ip};
 use crate::config::value::parse_bool;
 
 struct Gate {
@@ -41,7 +45,7 @@ pub(super) fn gate_replacing(flag: &str) -> Option<&'static str> {
     GATES.iter().find(|gate| gate.forerunner == flag).map(|gate| gate.name)
 }
 
-impl crate::config::Config {
+impl Config {
     /// The feature gates of the configured version, as (name, stage, enabled).
     pub fn feature_gates(&self) -> impl Iterator<Item = (&str, &str, bool)> {
         GATES.iter().filter(|gate| gate.first <= self.compat).map(|gate| {
@@ -49,25 +53,41 @@ impl crate::config::Config {
             (gate.name, stage, gate.default != self.flags.switched.contains(&gate.name))
         })
     }
+
+    /// The source address of connections to peers. With `SetMemberLocalAddr` it is the first
+    /// advertised peer address that is neither loopback nor a wildcard; names are not resolved.
+    pub fn local_address(&self) -> Option<IpAddr> {
+        let urls = self.initial_advertise_peer_urls.iter().filter(|_| self.set_member_local_addr);
+        let mut addresses = urls.filter_map(|url| parse_ip(Url::parse(url).ok()?.host_port()?.0));
+        addresses.find(|ip| !ip.to_canonical().is_loopback() && !ip.is_unspecified())
+    }
 }
 
-/// Which features are on.
+/// Which features are on. Prints as the gates that were set, in the syntax of the flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Features {
-    enabled: BTreeMap<&'static str, bool>,
+    compat: CompatVersion,
     given: BTreeMap<&'static str, bool>,
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pairs: Vec<String> =
+            self.given.iter().map(|(name, on)| format!("{name}={on}")).collect();
+        f.write_str(&pairs.join(","))
+    }
 }
 
 impl Features {
     /// The defaults.
-    pub fn defaults() -> Features {
-        let enabled = GATES.iter().map(|gate| (gate.name, gate.default)).collect();
-        Features { enabled, given: BTreeMap::new() }
+    pub fn defaults(compat: CompatVersion) -> Features {
+        Features { compat, given: BTreeMap::new() }
     }
 
     /// Whether a feature is on.
     pub fn is_on(&self, name: &str) -> bool {
-        *self.enabled.get(name).expect("a known gate")
+        let gate = GATES.iter().find(|gate| gate.name == name).expect("a known gate");
+        self.given.get(name).copied().unwrap_or(gate.default)
     }
 
     /// The gates that differ from their defaults.
@@ -77,7 +97,7 @@ impl Features {
     }
 
     /// Applies one `--feature-gates` value. Repeated flags accumulate.
-    pub(super) fn set(&mut self, text: &str, compat: CompatVersion) -> Result<(), String> {
+    pub(super) fn set(&mut self, text: &str) -> Result<(), String> {
         let mut wanted = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let Some((name, value)) = item.split_once('=') else {
@@ -90,34 +110,26 @@ impl Features {
             })?;
             wanted.insert(name, on);
         }
+        let known = GATES.iter().filter(|gate| gate.first <= self.compat);
         for (name, on) in wanted {
-            let gate = GATES.iter().find(|gate| gate.name == name && gate.first <= compat);
-            match (gate, name) {
-                (Some(gate), _) => {
-                    self.enabled.insert(gate.name, on);
-                    self.given.insert(gate.name, on);
-                }
-                (None, "AllAlpha" | "AllBeta") => self.set_all(name == "AllAlpha", on),
-                (None, _) => return Err(format!("unrecognized feature gate: {name}")),
+            let mut names = known.clone().map(|gate| gate.name).chain(["AllAlpha", "AllBeta"]);
+            let unknown = || format!("unrecognized feature gate: {name}");
+            self.given.insert(names.find(|known| *known == name).ok_or_else(unknown)?, on);
+            // A whole stage, except the gates that are already set.
+            let stage = |gate: &&Gate| name == if gate.is_alpha { "AllAlpha" } else { "AllBeta" };
+            for gate in known.clone().filter(stage) {
+                self.given.entry(gate.name).or_insert(on);
             }
         }
         Ok(())
-    }
-
-    /// Sets all gates of a stage, except those set by name.
-    fn set_all(&mut self, is_alpha: bool, on: bool) {
-        for gate in GATES.iter().filter(|gate| gate.is_alpha == is_alpha) {
-            if !self.given.contains_key(gate.name) {
-                self.enabled.insert(gate.name, on);
-            }
-        }
     }
 
     /// Applies the `experimental-` flags. Setting both a gate and its flag is an error.
     pub(super) fn adopt(&mut self, settings: &Settings) -> Result<(), String> {
         let gates = settings.text("feature-gates");
         for Gate { name, forerunner, .. } in &GATES {
-            if forerunner.is_empty() || !settings.is_explicit(forerunner) {
+            let is_the_only_way = self.compat == V3_5 && !forerunner.is_empty();
+            if !is_the_only_way && !settings.is_explicit(forerunner) {
                 continue;
             }
             let on = settings.is_on(forerunner);
@@ -128,7 +140,7 @@ impl Features {
                      please just use {gate}"
                 ));
             }
-            self.enabled.insert(name, on);
+            self.given.insert(name, on);
         }
         Ok(())
     }

@@ -1,209 +1,221 @@
-//! Flags from a configuration file. Keys have the flags' names, except for a few that are nested in
-//! sections. If a file is given, other flags are ignored. Source: contract-cluster.md, sections 1.1
-//! and 1.2.
-
-use serde_json::{Map, Value};
-
-use super::{CompatVersion, ConfigError, Stage, TABLE, find};
-use crate::config::value::Kind;
-
-/// The file's sections, each with its (key, flag) pairs.
-const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
-    ("discovery-config", &[("token", "discovery-token")]),
-    (
-        "discovery-config/client",
-        &[
-            ("dial-timeout", "discovery-dial-timeout"),
-            ("endpoints", "discovery-endpoints"),
-            ("keepalive-time", "discovery-keepalive-time"),
-            ("keepalive-timeout", "discovery-keepalive-timeout"),
-            ("request-timeout", "discovery-request-timeout"),
-        ],
-    ),
-    (
-        "discovery-config/client/auth",
-        &[("password", "discovery-password"), ("username", "discovery-user")],
-    ),
-    (
-        "discovery-config/client/secure",
-        &[
-            ("cacert", "discovery-cacert"),
-            ("cert", "discovery-cert"),
-            ("insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
-            ("insecure-transport", "discovery-insecure-transport"),
-            ("key", "discovery-key"),
-        ],
-    ),
-    (
-        "client-transport-security",
-        &[
-            ("allowed-hostname", "client-cert-allowed-hostname"),
-            ("auto-tls", "auto-tls"),
-            ("cert-file", "cert-file"),
-            ("client-cert-auth", "client-cert-auth"),
-            ("client-cert-file", "client-cert-file"),
-            ("client-key-file", "client-key-file"),
-            ("key-file", "key-file"),
-            ("trusted-ca-file", "trusted-ca-file"),
-        ],
-    ),
-    (
-        "peer-transport-security",
-        &[
-            ("allowed-cn", "peer-cert-allowed-cn"),
-            ("allowed-hostname", "peer-cert-allowed-hostname"),
-            ("auto-tls", "peer-auto-tls"),
-            ("cert-file", "peer-cert-file"),
-            ("client-cert-auth", "peer-client-cert-auth"),
-            ("client-cert-file", "peer-client-cert-file"),
-            ("client-key-file", "peer-client-key-file"),
-            ("key-file", "peer-key-file"),
-            ("skip-client-san-verification", "peer-skip-client-san-verification"),
-            ("trusted-ca-file", "peer-trusted-ca-file"),
-        ],
-    ),
-    (
-        "socket-options",
-        &[("reuse-address", "socket-reuse-address"), ("reuse-port", "socket-reuse-port")],
-    ),
-];
-
-/// Whether a flag can be a top-level key of the file.
-fn is_top_level_key(flag: &str) -> bool {
-    let mut in_sections = SECTIONS.iter().flat_map(|(_, keys)| *keys);
-    let others = ["config-file", "version", "client-crl-file", "peer-crl-file"];
-    !others.contains(&flag) && !in_sections.any(|(_, known)| *known == flag)
-}
-
-/// The flags that a file sets. Unknown keys are ignored, as in etcd.
-pub fn file_flags(
-    file: &Value,
-    compat: CompatVersion,
-) -> Result<Vec<(String, String)>, ConfigError> {
-    let empty = Map::new();
-    let all = match file {
-        Value::Null => &empty,
-        Value::Object(all) => all,
-        _ => return Err(unreadable("the file", file, "a map of settings")),
-    };
-    let mut flags = Vec::new();
-    for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_top_level_key(flag.name)) {
-        if let Some(value) = all.get(flag.name) {
-            flags.extend(read(flag.name, flag.name, value, compat)?);
-        }
-    }
-    for (section, keys) in SECTIONS {
-        for (key, flag) in keys {
-            let place = format!("{section}/{key}");
-            if let Some(value) = file.pointer(&format!("/{place}")) {
-                flags.extend(read(&place.replace('/', "."), flag, value, compat)?);
-            }
-        }
-    }
-    // Unlike a command line, a file may set the client listen URLs without the advertised ones.
-    let advertised = "advertise-client-urls";
-    if let Some(flag) = find(advertised, compat)
-        && !flags.iter().any(|(name, _)| name == advertised)
-    {
-        flags.push((advertised.to_owned(), flag.default.to_owned()));
-    }
-    Ok(flags)
-}
-
-/// Converts a value to its command-line form.
-fn read(
-    key: &str,
-    name: &str,
-    value: &Value,
-    compat: CompatVersion,
-) -> Result<Option<(String, String)>, ConfigError> {
-    let Some(flag) = find(name, compat) else { return Ok(None) };
-    let is_listed = matches!(flag.kind, Kind::List | Kind::Set | Kind::Choices(_));
-    let text = match (flag.kind, value) {
-        (_, Value::Null) => return Ok(None),
-        // Durations must be given in nanoseconds.
-        (Kind::Duration, Value::Number(nanos)) => format!("{nanos}ns"),
-        (Kind::Duration, _) => return Err(unreadable(key, value, "nanoseconds")),
-        (_, Value::Array(all)) if is_listed => {
-            let texts: Option<Vec<&str>> = all.iter().map(Value::as_str).collect();
-            let texts = texts.ok_or_else(|| unreadable(key, value, "texts"))?;
-            if texts.is_empty() {
-                return Ok(None);
-            }
-            texts.join(",")
-        }
-        (Kind::Bool, Value::Bool(is_on)) => is_on.to_string(),
-        (Kind::Int | Kind::Uint | Kind::Uint32, Value::Number(number)) => number.to_string(),
-        (Kind::Bool | Kind::Int | Kind::Uint | Kind::Uint32, _) => {
-            return Err(unreadable(key, value, "a number, true or false"));
-        }
-        (_, Value::String(text)) => text.clone(),
-        _ => return Err(unreadable(key, value, "a text")),
-    };
-    Ok(Some((name.to_owned(), text)))
-}
-
-fn unreadable(key: &str, value: &Value, wanted: &str) -> ConfigError {
-    let text = format!("{key} is {value} in the configuration file: expected {wanted}");
-    ConfigError::new(Stage::Verify, text)
-}
+//! Settings from a configuration file, which the driver has read as JSON.
+//!
+//! A file is not a command line in another syntax. etcd decodes it with Go's `encoding/json`: keys
+//! match in any case, null leaves the default, and no value is converted to another type. Checks
+//! that belong to the flags' parsers do not apply, and a few defaults differ.
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
+mod tests;
 
-    use super::*;
-    use crate::config::flags::{Command, parse, parse_arguments};
+use std::collections::BTreeMap;
 
-    #[test]
-    fn file_keys_map_to_flags() {
-        let file = json!({
-            "name": "n1",
-            "data-dir": "/var/lib/etcd",
-            "heartbeat-interval": 50,
-            "election-timeout": 500,
-            "compact-hash-check-time": 5_000_000_000_u64,
-            "pre-vote": false,
-            "log-outputs": ["stderr"],
-            "listen-client-urls": "http://127.0.0.1:1,http://127.0.0.1:2",
-            "advertise-client-urls": "http://127.0.0.1:1",
-            "auto-compaction-retention": "1",
-            "client-transport-security": {"cert-file": "c", "key-file": "k", "nothing": 1},
-            "peer-transport-security": {"allowed-cn": ["a", "b"]},
-            "wal-dir": null,
-            "unknown": {"to": "all"},
-        });
-        let flags = file_flags(&file, CompatVersion::V3_6).unwrap();
-        let config = parse(&flags).unwrap();
-        assert_eq!((config.name.as_str(), config.data_dir.as_str()), ("n1", "/var/lib/etcd"));
-        assert_eq!((config.heartbeat_interval_ms, config.pre_vote), (50, false));
-        assert_eq!(config.compact_hash_check_time.as_secs(), 5);
-        assert_eq!(config.listen_client_urls.len(), 2);
-        assert_eq!(config.flags.text("cert-file"), "c");
-        assert_eq!(config.flags.list("peer-cert-allowed-cn"), ["a", "b"]);
+use serde_json::{Map, Value as Json};
+
+use super::keys::{Effect, Key, Shape, file_keys};
+use super::start::Derived;
+use super::{ConfigError, DefaultHost, Features, Settings, Stage, configure, find};
+use crate::config::quote::quote;
+use crate::config::value::{self, Kind, Value};
+use crate::config::{CompatVersion, Config};
+use crate::report::{Level, LogLine};
+
+/// A key that the file has.
+#[derive(Clone, Copy)]
+struct Entry<'a> {
+    key: &'a Key,
+    value: &'a Json,
+    /// Whether the name's case is etcd's own. Only then does etcd count a key as given.
+    is_exact: bool,
+}
+
+/// Builds the configuration from the content of the file at `path`. Keys that etcd does not know
+/// are ignored, as there, but with a warning in `lines`. An error names the file and the keys.
+pub fn parse_file(
+    path: &str,
+    file: &Json,
+    compat: CompatVersion,
+    default_host: DefaultHost,
+    lines: &mut Vec<LogLine>,
+) -> Result<Config, ConfigError> {
+    let keys = file_keys(compat);
+    let mut reader = Reader { keys: &keys, entries: BTreeMap::new(), unknown: Vec::new() };
+    let read = match file {
+        Json::Null => Ok(()),
+        Json::Object(top) => reader.section("", top),
+        _ => Err(format!("the file contains {file}: expected a map of keys")),
+    };
+    for key in reader.unknown {
+        let line = LogLine::new(Level::Warn, "unrecognized key in the configuration file");
+        lines.push(line.with("key", key).with("path", path));
     }
+    read.map_err(|text| ConfigError::new(Stage::Verify, text).in_file(path, &[]))?;
+    let entries: Vec<Entry<'_>> = reader.entries.into_values().collect();
+    config(&entries, compat, default_host).map_err(|error| {
+        // etcd's messages often name no key. Those are to blame without which the outcome differs.
+        let matters = |entry: &&Entry<'_>| {
+            let others = entries.iter().filter(|other| other.key.path != entry.key.path);
+            let others: Vec<Entry<'_>> = others.copied().collect();
+            config(&others, compat, default_host).err().as_ref() != Some(&error)
+        };
+        let blamed: Vec<&str> = entries.iter().filter(matters).map(|it| &*it.key.path).collect();
+        error.in_file(path, &blamed)
+    })
+}
 
-    #[test]
-    fn a_file_needs_no_advertised_urls_and_overrides_the_command_line() {
-        let file = json!({"listen-client-urls": "http://127.0.0.1:1", "log-outputs": []});
-        let config = parse(&file_flags(&file, CompatVersion::V3_6).unwrap()).unwrap();
-        assert_eq!(config.advertise_client_urls, ["http://localhost:2379"]);
-        let words = ["--listen-client-urls=http://a:1", "--config-file=f", "--compat-version=3.5"];
-        let command = parse_arguments(&words.map(str::to_owned), &[], &mut Vec::new());
-        let Ok(Command::Serve(config)) = command else { panic!("{command:?}") };
-        assert_eq!((config.flags.text("config-file"), config.compat), ("f", CompatVersion::V3_5));
-        let file = json!({"discovery-config": {"client": {"endpoints": ["http://d:1"]}}});
-        let flags = file_flags(&file, CompatVersion::V3_6).unwrap();
-        assert!(flags.contains(&("discovery-endpoints".to_owned(), "http://d:1".to_owned())));
-    }
+/// Matches the names in a file with the known keys.
+struct Reader<'a> {
+    keys: &'a [Key],
+    /// By position in `keys`.
+    entries: BTreeMap<usize, Entry<'a>>,
+    unknown: Vec<String>,
+}
 
-    #[test]
-    fn errors_name_the_offending_key() {
-        let wrong = |file: Value| file_flags(&file, CompatVersion::V3_6).unwrap_err().to_string();
-        let told = wrong(json!({"compact-hash-check-time": "5s"}));
-        assert!(told.starts_with("compact-hash-check-time is \"5s\"") && told.contains("nano"));
-        let told = wrong(json!({"peer-transport-security": {"cert-file": 5}}));
-        assert!(told.starts_with("peer-transport-security.cert-file is 5"), "{told}");
-        assert!(wrong(json!([1])).starts_with("the file is [1]"));
+impl<'a> Reader<'a> {
+    /// Reads the keys whose paths begin with `prefix`, in the order of their bytes: of two
+    /// spellings, the later one wins.
+    fn section(&mut self, prefix: &str, map: &'a Map<String, Json>) -> Result<(), String> {
+        for (name, value) in map.iter().collect::<BTreeMap<_, _>>() {
+            let path = format!("{prefix}{name}");
+            let exact = self.keys.iter().position(|key| key.path == path);
+            let folded = || self.keys.iter().position(|key| key.path.eq_ignore_ascii_case(&path));
+            let Some(at) = exact.or_else(folded).filter(|_| !name.contains('.')) else {
+                self.unknown.push(path);
+                continue;
+            };
+            let key = &self.keys[at];
+            check(key.shape, value)
+                .map_err(|wanted| format!("{path} is {value}: expected {wanted}"))?;
+            if let (Shape::Section, Json::Object(section)) = (key.shape, value) {
+                self.section(&format!("{}.", key.path), section)?;
+            }
+            let entry = self.entries.entry(at).or_insert(Entry { key, value, is_exact: false });
+            entry.is_exact |= exact.is_some();
+            if !value.is_null() {
+                entry.value = value;
+            }
+        }
+        Ok(())
     }
+}
+
+/// Checks the type of a value. The error says what is expected.
+fn check(shape: Shape, value: &Json) -> Result<(), String> {
+    let each = |fits: fn(&Json) -> bool| {
+        value.as_array().is_some_and(|all| all.iter().all(|one| one.is_null() || fits(one)))
+    };
+    let (fits, wanted) = match shape {
+        Shape::Bool => (value.is_boolean(), "true or false, without quotes".into()),
+        Shape::Int => (value.is_i64(), "a whole number, without quotes or unit".into()),
+        Shape::Uint(most) => (
+            value.as_u64().is_some_and(|number| number <= most),
+            format!("a whole number from 0 to {most}, without quotes or unit"),
+        ),
+        Shape::Nanos => (value.is_i64(), "a whole number of nanoseconds, without unit".into()),
+        Shape::Text if value.is_array() => (false, "one string, with commas if needed".into()),
+        Shape::Text => (value.is_string(), "a string, in quotes if needed".into()),
+        Shape::Texts => (each(Json::is_string), "a list of strings".into()),
+        Shape::UrlParts => (each(Json::is_object), "a list of maps with Scheme and Host".into()),
+        Shape::List => (value.is_array(), "a list".into()),
+        Shape::Map | Shape::Section => (value.is_object(), "a map".into()),
+        Shape::Function => (false, "null".into()),
+        Shape::Any => (true, String::new()),
+    };
+    if fits || value.is_null() { Ok(()) } else { Err(wanted) }
+}
+
+fn config(
+    entries: &[Entry<'_>],
+    compat: CompatVersion,
+    default_host: DefaultHost,
+) -> Result<Config, ConfigError> {
+    let mut settings = Settings::defaults(compat);
+    if compat == CompatVersion::V3_5 {
+        // Only the flag has a default mode. Without one, a retention in hours is ignored.
+        settings.store("auto-compaction-mode", Value::Text(String::new()));
+    }
+    let mut features = Features::defaults(compat);
+    for entry in entries {
+        adopt(entry, compat, &mut settings, &mut features).map_err(|cause| {
+            let text = format!("{} is {}: {cause}", entry.key.path, entry.value);
+            ConfigError::new(Stage::Verify, text)
+        })?;
+    }
+    let derived = Derived::of_file(&settings);
+    configure(settings, features, derived, compat, default_host)
+}
+
+/// Stores the value of a key. The error is only the cause.
+fn adopt(
+    entry: &Entry<'_>,
+    compat: CompatVersion,
+    settings: &mut Settings,
+    features: &mut Features,
+) -> Result<(), String> {
+    let Entry { key, value, is_exact } = *entry;
+    let name = match key.effect {
+        Effect::Sets(name) => name,
+        Effect::Unsupported if !is_zero(value) => return Err("this is not supported".to_owned()),
+        _ if key.path == "peer-transport-security"
+            && (value.is_null() && is_exact && compat > CompatVersion::V3_5) =>
+        {
+            return Err("invalid peer-transport-security, expected a map".to_owned());
+        }
+        _ => return Ok(()),
+    };
+    // Settings that have no flag are lists and booleans.
+    let kind = find(name, compat).map_or(Kind::List, |flag| flag.kind);
+    if let Some(value) = setting(name, kind, key.shape, value)? {
+        if let (Kind::Gates, Value::Text(text)) = (kind, &value) {
+            features.set(text)?;
+        }
+        settings.store(name, value);
+    }
+    if is_exact && settings.get(name).is_some() {
+        settings.set(name, None);
+    }
+    Ok(())
+}
+
+/// Converts a value of the right shape. `None` leaves the default.
+fn setting(name: &str, kind: Kind, shape: Shape, value: &Json) -> Result<Option<Value>, String> {
+    let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
+    Ok(match (shape, value) {
+        (Shape::Any, _) | (_, Json::Null) => None,
+        (Shape::Bool, _) => value.as_bool().map(Value::Bool),
+        (Shape::Int, _) => value.as_i64().map(Value::Int),
+        (Shape::Nanos, _) => value.as_i64().map(Value::Duration),
+        (Shape::Uint(_), _) if name == "self-signed-cert-validity" && is_zero(value) => None,
+        (Shape::Uint(_), _) => value.as_u64().map(Value::Uint),
+        (_, Json::String(text)) if kind == Kind::Text => Some(Value::Text(text.clone())),
+        _ if is_zero(value) => None,
+        (Shape::UrlParts, Json::Array(all)) => {
+            value::parse(kind, &all.iter().map(url).collect::<Vec<_>>().join(","))?
+        }
+        (_, Json::Array(all)) => Some(Value::List(all.iter().map(text).collect())),
+        _ => match kind {
+            Kind::List => Some(Value::List(vec![text(value)])),
+            Kind::Choices(_) => Some(Value::Text(text(value))),
+            Kind::Choice(choices) if !choices.contains(&&*text(value)) => {
+                let choices: Vec<String> = choices.iter().map(|choice| quote(choice)).collect();
+                return Err(format!("expected {}", choices.join(" or ")));
+            }
+            _ => value::parse(kind, &text(value))?,
+        },
+    })
+}
+
+/// Prints a URL that is given as the fields of Go's `url.URL`.
+fn url(parts: &Json) -> String {
+    let part = |wanted: &str| {
+        let mut parts = parts.as_object()?.iter();
+        parts.rfind(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1.as_str()
+    };
+    let [host, path] = ["Host", "Path"].map(|name| part(name).unwrap_or_default());
+    format!("{}://{host}{path}", part("Scheme").unwrap_or("http"))
+}
+
+/// Whether a value is the zero value of its Go type.
+fn is_zero(value: &Json) -> bool {
+    let is_empty = value.as_array().is_some_and(Vec::is_empty) || value == "";
+    is_empty || value.is_null() || value == false || value == 0
 }

@@ -1,7 +1,7 @@
 //! The server's command line. Turns flags into a member's configuration, or into the message and
 //! exit code with which etcd would fail.
 //!
-//! Environment variables are another source of the same settings.
+//! Environment variables and the configuration file are other sources of the same settings.
 //! Source: contract-cluster.md, sections 1.1 to 1.4.
 
 mod arguments;
@@ -9,8 +9,10 @@ mod deprecated;
 mod environment;
 mod features;
 mod file;
+mod keys;
 mod settings;
 mod start;
+mod startup;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -18,11 +20,14 @@ mod tracing;
 mod unserved;
 mod verify;
 
+use std::net::IpAddr;
+
 use thiserror::Error;
 
 pub use arguments::{Command, parse_arguments};
 pub use features::Features;
-pub use file::file_flags;
+pub use file::parse_file;
+pub use keys::{Effect, Key, Shape, file_keys};
 pub use settings::{Settings, find};
 pub use table::{Flag, TABLE};
 pub use tracing::Tracing;
@@ -31,8 +36,9 @@ use self::deprecated::deprecation;
 use self::start::Derived;
 use self::verify::{InvalidConfig, NO_ADVERTISED_CLIENT_URLS, verify};
 use super::quote::quote;
-use super::value::{self, Kind};
+use super::value::{self, Kind, Value};
 use super::{CompatVersion, Config};
+use crate::membership::json::list;
 use crate::report::{Level, LogLine};
 
 /// A configuration error that prevents the server from starting.
@@ -44,7 +50,12 @@ pub struct ConfigError {
     /// etcd's error message.
     pub text: String,
     stage: Stage,
+    /// Log fields that name the configuration file and its keys.
+    origin: Vec<(&'static str, String)>,
 }
+
+/// Finds the host's address on its default route. It is called only if the address is needed.
+pub type DefaultHost = fn() -> Option<IpAddr>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -59,13 +70,31 @@ enum Stage {
 impl ConfigError {
     fn new(stage: Stage, text: String) -> ConfigError {
         let exit_code = if matches!(stage, Stage::Parse | Stage::Panic) { 2 } else { 1 };
-        ConfigError { exit_code, text, stage }
+        ConfigError { exit_code, text, stage, origin: Vec::new() }
+    }
+
+    /// A configuration file that cannot be read.
+    pub fn unreadable(path: &str, text: String) -> ConfigError {
+        ConfigError::new(Stage::Verify, text).in_file(path, &[])
+    }
+
+    fn in_file(mut self, path: &str, keys: &[&str]) -> ConfigError {
+        if self.stage == Stage::Panic {
+            self.stage = Stage::Verify;
+        }
+        self.origin.push(("path", path.to_owned()));
+        self.origin.extend((!keys.is_empty()).then(|| ("keys", keys.join(", "))));
+        self
     }
 
     /// The lines to log. Command-line parse errors are not logged: their text goes to standard
     /// error, before the usage.
     pub fn lines(&self) -> Vec<LogLine> {
-        let line = |level, text| LogLine::new(level, text).with("error", self.text.as_str());
+        let line = |level, text| {
+            let mut line = LogLine::new(level, text).with("error", self.text.as_str());
+            line.fields.extend(self.origin.clone());
+            line
+        };
         match self.stage {
             Stage::Parse | Stage::Panic => Vec::new(),
             Stage::Shadowed => {
@@ -89,23 +118,50 @@ impl ConfigError {
 /// Builds the configuration from (name, value) pairs. Names have no leading dashes, and a bare
 /// boolean flag has the value `true`.
 pub fn parse(flags: &[(String, String)]) -> Result<Config, ConfigError> {
-    parse_on(flags, None)
+    parse_on(flags, || None)
 }
 
-/// Like `parse`, with the host's address on its default route, if known.
+/// Like `parse`, on a host that may have a default route.
 pub fn parse_on(
     flags: &[(String, String)],
-    default_host: Option<&str>,
+    default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
     let compat = compat_version(flags)?;
-    let mut settings = Settings::defaults(compat);
-    let mut features = Features::defaults();
+    let (settings, features) = read_all(flags, compat)?;
+    if compat > CompatVersion::V3_5 && settings.text("discovery-fallback") == "proxy" {
+        let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \
+                    \"proxy\"";
+        return Err(ConfigError::new(Stage::Verify, text.to_owned()));
+    }
+    let derived = Derived::of_flags(&settings);
+    configure(settings, features, derived, compat, default_host)
+}
+
+/// Parses the values of flags. The first invalid one is the error.
+fn read_all(
+    flags: &[(String, String)],
+    compat: CompatVersion,
+) -> Result<(Settings, Features), ConfigError> {
+    let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults(compat));
     for (name, text) in flags {
         read(name, text, compat, &mut settings, &mut features)
             .map_err(|text| ConfigError::new(Stage::Parse, text))?;
     }
-    let mut derived = Derived::clear_conflicting_defaults(&settings);
+    Ok((settings, features))
+}
+
+/// Verifies settings of any source and builds the configuration.
+fn configure(
+    mut settings: Settings,
+    mut features: Features,
+    mut derived: Derived,
+    compat: CompatVersion,
+    default_host: DefaultHost,
+) -> Result<Config, ConfigError> {
     features.adopt(&settings).map_err(|text| ConfigError::new(Stage::Verify, text))?;
+    if compat > CompatVersion::V3_5 {
+        settings.store("feature-gates", Value::Text(features.to_string()));
+    }
     let advertised = derived.advertise_client_urls.as_deref();
     verify(&settings, &features, &derived.initial_cluster, advertised, compat).map_err(
         |wrong| match wrong {
@@ -114,6 +170,7 @@ pub fn parse_on(
         },
     )?;
     derived.fill_in(&settings, default_host);
+    start::clear_unused_certificates(&mut settings);
     let compaction =
         start::check(&settings).map_err(|text| ConfigError::new(Stage::Start, text))?;
     Ok(start::config(settings, &features, derived, compaction, compat))
@@ -142,22 +199,26 @@ fn read(
 ) -> Result<(), String> {
     let flag = find(name, compat);
     let flag = flag.ok_or_else(|| format!("flag provided but not defined: -{name}"))?;
-    adopt(flag, text, compat, settings, features)
-        .map_err(|cause| invalid(name, flag.kind, text, &cause))
+    adopt(flag, text, settings, features).map_err(|cause| invalid(name, flag.kind, text, &cause))
 }
 
 /// Parses and stores a flag's value. The error is only the cause, without the flag's name.
 fn adopt(
     flag: &Flag,
     text: &str,
-    compat: CompatVersion,
     settings: &mut Settings,
     features: &mut Features,
 ) -> Result<(), String> {
-    let value = value::parse(flag.kind, text)?;
-    if flag.kind == Kind::Gates {
-        features.set(text, compat)?;
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Err("not UTF-8".to_owned());
     }
+    let is_listed = |name| settings.list(name).iter().any(|url| url == text);
+    let value = match flag.kind {
+        Kind::Gates => features.set(text).map(|()| Some(Value::Text(features.to_string())))?,
+        // Naming one URL of the list again leaves the others in place.
+        Kind::Urls | Kind::UrlsOrAll if is_listed(flag.name) => None,
+        kind => value::parse(kind, text)?,
+    };
     settings.set(flag.name, value);
     Ok(())
 }
@@ -171,7 +232,7 @@ fn invalid(name: &str, kind: Kind, text: &str, cause: &str) -> String {
     format!("invalid value {text} for flag -{name}: {cause}")
 }
 
-/// The warnings that etcd logs at startup for this configuration.
+/// The warnings and notes that etcd logs at startup for this configuration.
 pub fn warnings(config: &Config) -> Vec<LogLine> {
     let warn = |text: &str| LogLine::new(Level::Warn, text);
     let deprecated = config.flags.explicit().filter_map(|flag| deprecation(flag, config.compat));
@@ -199,6 +260,16 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
             )
             .with("name", "default"),
         );
+    }
+    if config.set_member_local_addr {
+        lines.push(match config.local_address() {
+            Some(address) => LogLine::new(Level::Info, "setting member local address")
+                .with("LocalAddr", address.to_string()),
+            None => {
+                warn("unable to set a member local address due to lack of suitable local addresses")
+                    .with("advertise-peer-urls", list(&config.initial_advertise_peer_urls))
+            }
+        });
     }
     if config.flags.text("data-dir").is_empty() {
         let line = warn("'data-dir' was empty; using default");

@@ -47,6 +47,11 @@ impl Settings {
         self.explicit.insert(name);
     }
 
+    /// Stores a value without marking its flag as explicitly set.
+    pub(super) fn store(&mut self, name: &'static str, value: Value) {
+        self.values.insert(name, value);
+    }
+
     /// Whether the flag was given.
     pub fn is_explicit(&self, name: &str) -> bool {
         self.explicit.contains(name)

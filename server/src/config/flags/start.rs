@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use super::DefaultHost;
 use super::features::Features;
 use super::settings::Settings;
 use crate::config::quote::quote;
 use crate::config::url::Url;
-use crate::config::value::parse_duration;
+use crate::config::value::{Value, parse_duration};
 use crate::config::{AutoCompaction, ClusterState, CompatVersion, Config};
 use crate::membership::MembershipError;
 
@@ -15,6 +16,9 @@ const DEFAULT_NAME: &str = "default";
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+
+/// The largest message that gRPC can frame. A higher `--max-request-bytes` means the same.
+const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
 
 /// Names of TLS suites up to 1.2 and of 1.3, and two short forms that etcd knows.
 const SUITES: [&str; 27] = [
@@ -58,29 +62,46 @@ pub(super) struct Derived {
 
 impl Derived {
     /// Clears the defaults that other flags rule out.
-    pub(super) fn clear_conflicting_defaults(settings: &Settings) -> Derived {
-        let advertised = settings.list("advertise-client-urls").to_vec();
-        let is_missing = settings.is_explicit("listen-client-urls")
-            && !settings.is_explicit("advertise-client-urls");
-        let is_discovering = ["discovery", "discovery-srv", "discovery-srv-name"]
-            .iter()
-            .any(|name| !settings.text(name).is_empty())
-            || !settings.list("discovery-endpoints").is_empty();
-        let is_listed = !is_discovering || settings.is_explicit("initial-cluster");
-        let initial_cluster = if is_listed { settings.text("initial-cluster") } else { "" };
+    pub(super) fn of_flags(settings: &Settings) -> Derived {
+        let mut derived = Derived::as_given(settings);
+        let is_set = |name| !settings.text(name).is_empty();
+        let may_be_proxy = matches!(settings.text("proxy"), "on" | "readonly")
+            || is_set("discovery") && settings.text("discovery-fallback") == "proxy";
+        if settings.is_explicit("listen-client-urls")
+            && !settings.is_explicit("advertise-client-urls")
+            && !may_be_proxy
+        {
+            derived.advertise_client_urls = None;
+        }
+        let is_discovering = discovers(settings) || is_set("discovery-srv-name");
+        if is_discovering && !settings.is_explicit("initial-cluster") {
+            derived.initial_cluster.clear();
+        }
+        derived
+    }
+
+    /// Like `of_flags`. A file may set the client listen URLs without the advertised ones, and may
+    /// spell out the default initial cluster next to discovery.
+    pub(super) fn of_file(settings: &Settings) -> Derived {
+        let mut derived = Derived::as_given(settings);
+        if discovers(settings) && derived.initial_cluster == DEFAULT_CLUSTER {
+            derived.initial_cluster.clear();
+        }
+        derived
+    }
+
+    fn as_given(settings: &Settings) -> Derived {
         Derived {
             advertise_peer_urls: settings.list("initial-advertise-peer-urls").to_vec(),
-            advertise_client_urls: (!is_missing).then_some(advertised),
-            initial_cluster: initial_cluster.to_owned(),
+            advertise_client_urls: Some(settings.list("advertise-client-urls").to_vec()),
+            initial_cluster: settings.text("initial-cluster").to_owned(),
         }
     }
 
-    /// Derives defaults from the member's name and, if known, the host's address.
-    pub(super) fn fill_in(&mut self, settings: &Settings, default_host: Option<&str>) {
-        if let Some(host) = default_host {
-            let peers = settings.list("listen-peer-urls");
-            replace_host(&mut self.advertise_peer_urls, DEFAULT_PEER_URL, peers, host);
-        }
+    /// Derives defaults from the member's name and the host's address.
+    pub(super) fn fill_in(&mut self, settings: &Settings, host: DefaultHost) {
+        let peers = settings.list("listen-peer-urls");
+        replace_host(&mut self.advertise_peer_urls, DEFAULT_PEER_URL, peers, host);
         let name = settings.text("name");
         if name != DEFAULT_NAME && self.initial_cluster == DEFAULT_CLUSTER {
             let name = if name.is_empty() { DEFAULT_NAME } else { name };
@@ -88,24 +109,52 @@ impl Derived {
                 self.advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
             self.initial_cluster = pairs.join(",");
         }
-        if let (Some(host), Some(urls)) = (default_host, &mut self.advertise_client_urls) {
+        if let Some(urls) = &mut self.advertise_client_urls {
             let clients = settings.list("listen-client-urls");
             replace_host(urls, DEFAULT_CLIENT_URL, clients, host);
         }
     }
 }
 
-fn replace_host(advertised: &mut [String], default: &str, listened: &[String], host: &str) {
+fn discovers(settings: &Settings) -> bool {
+    ["discovery", "discovery-srv"].iter().any(|name| !settings.text(name).is_empty())
+        || !settings.list("discovery-endpoints").is_empty()
+}
+
+fn replace_host(advertised: &mut [String], default: &str, listened: &[String], host: DefaultHost) {
     let [only] = advertised else { return };
     let first = listened.first().and_then(|url| Url::parse(url).ok());
-    let listened = first.as_ref().and_then(Url::host_port);
-    if let (true, Some(("0.0.0.0", port))) = (only == default, listened) {
+    if only == default
+        && let Some(("0.0.0.0", port)) = first.as_ref().and_then(Url::host_port)
+        && let Some(host) = host()
+    {
         *only = format!("http://{host}:{port}");
+    }
+}
+
+/// For each side, the flag of its certificate, and those of another one for its outbound calls.
+const OWN_CERTIFICATES: [(&str, [&str; 2]); 2] = [
+    ("cert-file", ["client-cert-file", "client-key-file"]),
+    ("peer-cert-file", ["peer-client-cert-file", "peer-client-key-file"]),
+];
+
+/// etcd reads a certificate for outbound calls only if the side has a certificate of its own.
+pub(super) fn clear_unused_certificates(settings: &mut Settings) {
+    for (own, outbound) in OWN_CERTIFICATES {
+        if settings.text(own).is_empty() {
+            outbound.into_iter().for_each(|name| settings.store(name, Value::Text(String::new())));
+        }
     }
 }
 
 /// The checks that etcd runs only when it starts listening.
 pub(super) fn check(settings: &Settings) -> Result<AutoCompaction, String> {
+    for pair in [["peer-cert-file", "peer-key-file"], OWN_CERTIFICATES[1].1] {
+        let [certificate, key] = pair;
+        if settings.text(certificate).is_empty() != settings.text(key).is_empty() {
+            return Err(format!("--{certificate} and --{key} must both be present or both absent"));
+        }
+    }
     let suites = settings.list("cipher-suites");
     if let Some(suite) = suites.iter().find(|suite| !SUITES.contains(&suite.as_str())) {
         return Err(format!("unexpected TLS cipher suite {}", quote(suite)));
@@ -155,7 +204,8 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, String> {
     let text = if text.is_empty() { "0" } else { text };
     let number: Option<i64> = text.parse().ok().filter(|number| *number >= 0);
     let amount = match (number, mode) {
-        (Some(_), "") => return Err("--auto-compaction-mode is undefined".to_owned()),
+        // Only 3.5 gets here without a mode.
+        (Some(_), "") => 0,
         (Some(revisions), "revision") => revisions,
         (Some(hours), _) => hours.wrapping_mul(HOUR),
         (None, _) => parse_duration(text)
@@ -163,6 +213,9 @@ fn retention(mode: &str, text: &str) -> Result<AutoCompaction, String> {
     };
     Ok(match (amount, mode) {
         (..=0, _) => AutoCompaction::Off,
+        (_, "") => {
+            return Err("unsupported compaction mode: auto-compaction-mode is not set".into());
+        }
         (revisions, "revision") => AutoCompaction::Revisions(revisions),
         (nanos, _) => AutoCompaction::Periodic(Duration::from_nanos(nanos.unsigned_abs())),
     })
@@ -184,6 +237,8 @@ pub(super) fn config(
     config.lease_checkpoint_persist = features.is_on("LeaseCheckpointPersist");
     config.initial_corrupt_check = features.is_on("InitialCorruptCheck");
     config.compact_hash_check = features.is_on("CompactHashCheck");
+    config.stop_grpc_service_on_defrag = features.is_on("StopGRPCServiceOnDefrag");
+    config.set_member_local_addr = features.is_on("SetMemberLocalAddr");
     config.flags = settings;
     config.flags.switched = features.switched();
     config
@@ -238,7 +293,7 @@ fn limits(config: &mut Config, s: &Settings) {
         config.max_learners = usize::try_from(s.int("max-learners")).unwrap_or(0);
     }
     config.max_txn_ops = s.uint("max-txn-ops") as usize;
-    config.max_request_bytes = s.uint("max-request-bytes") as usize;
+    config.max_request_bytes = s.uint("max-request-bytes").min(REQUEST_BYTES_MAX) as usize;
     config.quota_backend_bytes = s.int("quota-backend-bytes");
     config.snapshot_count = match (s.uint("snapshot-count"), config.compat) {
         (0, CompatVersion::V3_5) => 100_000,
@@ -246,7 +301,9 @@ fn limits(config: &mut Config, s: &Settings) {
         (count, _) => count,
     };
     let catchup = s.effective_flag("snapshot-catchup-entries");
-    config.snapshot_catchup_entries = s.uint(catchup);
+    if s.uint(catchup) > 0 {
+        config.snapshot_catchup_entries = s.uint(catchup);
+    }
     config.max_snapshots = s.uint("max-snapshots") as usize;
     config.max_wals = s.uint("max-wals") as usize;
     let defrag = s.effective_flag("bootstrap-defrag-threshold-megabytes");

@@ -424,11 +424,11 @@ fn the_default_host_replaces_localhost_in_advertised_urls() {
         "name=n1 listen-peer-urls=http://0.0.0.0:12380 listen-client-urls=http://0.0.0.0:12379 \
          advertise-client-urls=http://localhost:2379",
     );
-    let config = parse_on(&flags, Some("10.1.2.3")).unwrap();
+    let config = parse_on(&flags, || "10.1.2.3".parse().ok()).unwrap();
     assert_eq!(config.initial_advertise_peer_urls, ["http://10.1.2.3:12380"]);
     assert_eq!(config.initial_cluster, "n1=http://10.1.2.3:12380");
     assert_eq!(config.advertise_client_urls, ["http://10.1.2.3:12379"]);
-    let config = parse_on(&pairs("name=n1"), Some("10.1.2.3")).unwrap();
+    let config = parse_on(&pairs("name=n1"), || panic!("it is not needed")).unwrap();
     assert_eq!(config.initial_advertise_peer_urls, ["http://localhost:2380"]);
 }
 
@@ -493,8 +493,9 @@ fn retention_counts_hours_or_revisions() {
     }
     let (_, text) = refused("auto-compaction-retention=-1");
     assert_eq!(text, "error parsing CompactionRetention: time: missing unit in duration \"-1\"");
-    let (_, text) = refused("compat-version=3.5 auto-compaction-mode=");
-    assert_eq!(text, "--auto-compaction-mode is undefined");
+    let modeless = "compat-version=3.5 auto-compaction-mode= auto-compaction-retention=1";
+    assert_eq!(good(modeless).auto_compaction, AutoCompaction::Off);
+    assert!(refused(&format!("{modeless}h")).1.starts_with("unsupported compaction mode"));
 }
 
 #[test]
@@ -513,6 +514,21 @@ fn questionable_settings_cause_warnings() {
 }
 
 #[test]
-fn a_zero_token_ttl_means_the_default() {
+fn zero_means_the_default_for_some_flags() {
+    assert_eq!(good("snapshot-catchup-entries=0").snapshot_catchup_entries, 5000);
     assert_eq!(good("auth-token-ttl=0").auth_token_ttl, Duration::from_secs(300));
+}
+
+#[test]
+fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
+    let local = |gate: bool, urls: &str| {
+        let gates = format!("feature-gates=SetMemberLocalAddr={gate}");
+        let config = good(&format!("{gates} initial-advertise-peer-urls={urls}"));
+        config.local_address().map(|address| address.to_string())
+    };
+    let unfit = "http://0.0.0.0:1,http://127.0.0.2:1,http://[::1]:1,http://localhost:1";
+    assert_eq!(local(true, unfit), None);
+    let urls = format!("http://192.0.2.2:1,http://192.0.2.1:1,{unfit}");
+    assert_eq!(local(true, &urls).as_deref(), Some("192.0.2.1"));
+    assert_eq!(local(false, &urls), None);
 }

@@ -12,6 +12,7 @@ const IGNORED: &[&str] = &[
     "discovery-keepalive-time",
     "discovery-keepalive-timeout",
     "discovery-proxy",
+    "enable-v2v3",
     "memory-mlock",
     "proxy-dial-timeout",
     "proxy-failure-wait",
@@ -30,9 +31,6 @@ const IGNORED: &[&str] = &[
 /// Feature gates that are accepted but have no effect.
 const IGNORED_GATES: [&str; 2] = ["PriorityRequest", "TxnModeWriteWithSharedBuffer"];
 
-/// Unimplemented gates that firewalls and load balancers would rely on.
-const MISSING_GATES: [&str; 2] = ["SetMemberLocalAddr", "StopGRPCServiceOnDefrag"];
-
 impl Config {
     /// The flags and gates that were set but have no effect.
     pub fn ignored_flags(&self) -> impl Iterator<Item = &'static str> {
@@ -45,19 +43,8 @@ impl Config {
         self.flags.explicit().filter(is_idle).chain(gates)
     }
 
-    /// An unimplemented etcd feature that was requested, and the flag or gate that requested it.
-    pub fn unsupported_feature(&self) -> Option<(&'static str, &'static str)> {
-        let flags = &self.flags;
-        if flags.is_on("enable-v2") {
-            return Some(("the v2 API", "--enable-v2"));
-        }
-        if !flags.text("experimental-enable-v2v3").is_empty() {
-            return Some(("the v2 API", "--experimental-enable-v2v3"));
-        }
-        if matches!(flags.text("proxy"), "on" | "readonly") {
-            return Some(("the v2 proxy", "--proxy"));
-        }
-        let gate = MISSING_GATES.into_iter().find(|gate| flags.switched.contains(gate));
-        gate.map(|gate| ("this feature gate", gate))
+    /// Whether the flags ask for the v2 proxy of etcd 3.5, which is not implemented.
+    pub fn wants_v2_proxy(&self) -> bool {
+        matches!(self.flags.text("proxy"), "on" | "readonly")
     }
 }

@@ -57,11 +57,6 @@ pub(super) fn verify(
     advertise_client_urls: Option<&[String]>,
     compat: CompatVersion,
 ) -> Result<(), InvalidConfig> {
-    if compat > V3_5 && settings.text("discovery-fallback") == "proxy" {
-        return Err("v2 proxy is deprecated, and --discovery-fallback can't be configured as \
-                    \"proxy\""
-            .into());
-    }
     let slow = ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
     if compat == V3_6 && slow.iter().all(|name| settings.nanos(name) != 0) {
         return Err("both --experimental-warning-unary-request-duration and \
@@ -125,6 +120,9 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConf
     if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
         return Err("multi logoutput for \"default\" is not supported yet".into());
     }
+    if outputs.len() > 1 && outputs.iter().any(|output| output == "systemd/journal") {
+        return Err("--log-outputs cannot combine systemd/journal with other outputs".into());
+    }
     if settings.is_on("enable-log-rotation") {
         let named = ["default", "stderr", "stdout"];
         let files = outputs.iter().filter(|output| !named.contains(&output.as_str())).count();
@@ -137,7 +135,8 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConf
     }
     let level = settings.text("log-level");
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
-    if !levels.contains(&level.to_ascii_lowercase().as_str()) {
+    let lower = level.to_ascii_lowercase();
+    if !levels.contains(&&*lower) && (lower != "warning" || compat < V3_7) {
         return Err(InvalidConfig::Panic(format!("unrecognized level: {}", quote(level))));
     }
     let format = settings.text("log-format");

@@ -102,9 +102,9 @@ struct Joining {
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The error for unsupported discovery settings.
-const NO_DISCOVERY: &str = "discovery by URL is not supported by this server: \
-                            use --discovery-endpoints, or list the members with --initial-cluster";
+/// The error for discovery settings that the driver has not resolved.
+const NO_DISCOVERY: &str = "no discovery service can be asked here: \
+                            list the members with --initial-cluster";
 
 impl Bootstrap {
     /// Starts a bootstrap. `metadata` is the head of the member's log, if it has one.

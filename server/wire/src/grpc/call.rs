@@ -7,9 +7,10 @@ use bytes::Bytes;
 use detcd::api::Code;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
-use prost::{DecodeError, Message as _};
+use prost::DecodeError;
 
-use super::message::{Messages, frame};
+use super::health;
+use super::message::Messages;
 use super::methods::Method;
 use super::opening::{answer_type, first_fields};
 use super::status::Status;
@@ -27,7 +28,7 @@ pub(super) enum Taken {
     /// The call is complete.
     All,
     /// The client called health `Check` (`is_last`) or `Watch`.
-    Health { answer: Bytes, is_last: bool },
+    Health { is_last: bool },
 }
 
 /// An open call.
@@ -148,7 +149,7 @@ impl Call {
                     continue;
                 }
                 let is_last = matches!(self.method, Method::HealthCheck);
-                return Ok(Taken::Health { answer: health(message, self.compresses)?, is_last });
+                return health::check_request(message).map(|()| Taken::Health { is_last });
             }
             self.message(message, id, inputs)?;
         }
@@ -250,29 +251,6 @@ pub(crate) fn bearer(field: &Bytes) -> Credentials {
     Credentials::Token(token.unwrap_or_else(|| field.clone()))
 }
 
-fn unreadable(error: DecodeError) -> Status {
+pub(super) fn unreadable(error: DecodeError) -> Status {
     Status::new(Code::Internal, format!("grpc: error unmarshalling request: {error}"))
-}
-
-/// `grpc.health.v1.HealthCheckRequest`.
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthRequest {
-    #[prost(string, tag = "1")]
-    service: String,
-}
-
-/// `grpc.health.v1.HealthCheckResponse`.
-#[derive(Clone, PartialEq, prost::Message)]
-struct HealthResponse {
-    #[prost(int32, tag = "1")]
-    status: i32,
-}
-
-/// Reports the server as serving; named services are unknown (contract-api.md, section 1.2).
-fn health(message: Bytes, compresses: bool) -> Result<Bytes, Status> {
-    const SERVING: i32 = 1;
-    match HealthRequest::decode(message).map_err(unreadable)?.service.is_empty() {
-        true => Ok(frame(&HealthResponse { status: SERVING }, compresses)),
-        false => Err(Status::new(Code::NotFound, "unknown service")),
-    }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::Call;
+use super::methods::Method;
 
 /// Open calls by stream id. Deadlines are indexed separately, so calls without one add no cost and
 /// only the earliest is ever checked.
@@ -38,6 +39,12 @@ impl Calls {
             self.deadlines.remove(&(at_ns, stream));
         }
         Some(call)
+    }
+
+    /// The streams of the health watches that have had their first response.
+    pub fn health_watches(&self) -> Vec<u32> {
+        let is_watch = |call: &Call| matches!(call.method, Method::HealthWatch) && call.has_begun;
+        self.calls.iter().filter(|(_, call)| is_watch(call)).map(|(stream, _)| *stream).collect()
     }
 
     /// Removes any one call.

@@ -5,6 +5,7 @@ mod broadcast;
 mod call;
 mod calls;
 mod channel;
+mod health;
 mod keepalive;
 mod message;
 mod methods;
@@ -28,6 +29,7 @@ pub(crate) use self::call::bearer;
 use self::call::{Call, Taken};
 use self::calls::Calls;
 pub use self::channel::{Channel, ChannelEvent, Ending};
+pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
 use self::message::Framed;
@@ -62,6 +64,9 @@ const KEPT_MESSAGES_MAX: usize = 512;
 /// The minimum ping interval for a client without open calls (contract-api.md, section 9.4).
 const IDLE_PINGS_APART_NS: u64 = 2 * 3600 * 1_000_000_000;
 
+/// gRPC's own minimum ping interval, which applies if the flag sets none.
+const DEFAULT_PINGS_APART_NS: u64 = 5 * 60 * 1_000_000_000;
+
 /// Early pings tolerated before the connection is closed.
 const PING_STRIKES: u32 = 2;
 
@@ -89,8 +94,14 @@ impl GrpcSettings {
         GrpcSettings {
             compat: config.compat,
             message_bytes: config.max_request_bytes + OVERHEAD_BYTES,
-            streams: flags.uint("max-concurrent-streams").min(STREAMS_MAX.into()) as u32,
-            pings_apart_ns: flags.nanos("grpc-keepalive-min-time").unsigned_abs(),
+            streams: match flags.uint("max-concurrent-streams") {
+                0 => STREAMS_MAX,
+                streams => streams.min(STREAMS_MAX.into()) as u32,
+            },
+            pings_apart_ns: match flags.nanos("grpc-keepalive-min-time") {
+                ..=0 => DEFAULT_PINGS_APART_NS,
+                nanos => nanos.unsigned_abs(),
+            },
             keep_alive: KeepAlive::of(flags),
             has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",
         }
@@ -117,6 +128,7 @@ pub struct GrpcConnection {
     pinged_ns: Option<u64>,
     strikes: u32,
     silence: KeepAliveState,
+    health: Health,
     /// Calls started and calls finished that the metrics have not collected yet.
     pub started: Vec<&'static str>,
     pub handled: Vec<Handled>,
@@ -141,6 +153,7 @@ impl GrpcConnection {
             pinged_ns: None,
             strikes: 0,
             silence: KeepAliveState::New,
+            health: Health::Serving,
             started: Vec::new(),
             handled: Vec::new(),
             tally: Tally::default(),
@@ -352,13 +365,10 @@ impl GrpcConnection {
         match taken {
             Ok(Taken::More) => {}
             Ok(Taken::All) => self.finish_stream(stream, inputs),
-            Ok(Taken::Health { answer, is_last }) => {
-                let Some(mut call) = self.calls.remove(stream) else { return };
-                self.tally.of(call.method.path()).sent += 1;
-                self.send(stream, call.begin_answer(), answer.into());
-                match is_last {
-                    true => self.end(stream, &call, Status::OK),
-                    false => self.calls.insert(stream, call),
+            Ok(Taken::Health { is_last }) => {
+                self.send_health(stream);
+                if is_last {
+                    self.finish_stream(stream, inputs);
                 }
             }
             Err(status) => {
@@ -368,6 +378,20 @@ impl GrpcConnection {
                 self.end(stream, &call, status);
             }
         }
+    }
+
+    /// Changes what the health service reports, and tells its watchers.
+    pub fn set_health(&mut self, health: Health) {
+        if std::mem::replace(&mut self.health, health) != health {
+            self.calls.health_watches().into_iter().for_each(|stream| self.send_health(stream));
+        }
+    }
+
+    fn send_health(&mut self, stream: u32) {
+        let Some(call) = self.calls.get_mut(stream) else { return };
+        self.tally.of(call.method.path()).sent += 1;
+        let (fields, response) = (call.begin_answer(), self.health.response(call.compresses));
+        self.send(stream, fields, response.into());
     }
 
     fn kept_max(&self) -> usize {

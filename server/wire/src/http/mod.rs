@@ -200,6 +200,7 @@ impl HttpConnection {
             let host = head.field("Host").unwrap_or_default();
             let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
             if let Some(text) = refusal {
+                self.origin = None;
                 return self.answer(421, &[TEXT, NO_SNIFF], &text);
             }
             if method == "OPTIONS" {

@@ -13,7 +13,7 @@ use super::metrics::Metrics;
 use super::timers::Timers;
 use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
 use crate::grpc::Broadcasts;
-use crate::grpc::{Handled, Traced};
+use crate::grpc::{Handled, Health, Traced};
 use crate::ids;
 
 /// All client connections.
@@ -22,6 +22,7 @@ pub struct Clients {
     settings: ClientSettings,
     /// Clients authenticate by the name in their certificate (`--client-cert-auth`).
     by_name: bool,
+    health: Health,
     clients: BTreeMap<u32, ClientConnection>,
     /// Connections that may have output.
     pub touched: BTreeSet<u32>,
@@ -49,6 +50,7 @@ impl Clients {
         Clients {
             settings: client::settings(config),
             by_name: config.flags.is_on("client-cert-auth"),
+            health: Health::Serving,
             clients: BTreeMap::new(),
             touched: BTreeSet::new(),
             timers: Timers::default(),
@@ -59,8 +61,20 @@ impl Clients {
 
     /// Adds an accepted connection.
     pub fn accept(&mut self, number: u32, offer: PortRole, is_secure: bool) {
-        let wire = ClientConnection::new(number, self.settings.clone(), offer, is_secure);
+        let mut wire = ClientConnection::new(number, self.settings.clone(), offer, is_secure);
+        wire.set_health(self.health);
         self.clients.insert(number, wire);
+    }
+
+    /// Sets what the gRPC health service reports on all connections.
+    pub fn set_health(&mut self, health: Health) {
+        if std::mem::replace(&mut self.health, health) == health {
+            return;
+        }
+        for (number, client) in &mut self.clients {
+            client.set_health(health);
+            self.touched.insert(*number);
+        }
     }
 
     /// Records a client's address.

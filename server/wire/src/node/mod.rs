@@ -35,7 +35,7 @@ use self::clients::Clients;
 use self::metrics::Metrics;
 use self::traces::Traces;
 use crate::client::{MetricsRequest, PortRole};
-use crate::grpc::Broadcasts;
+use crate::grpc::{Broadcasts, Health};
 use crate::ids;
 
 /// An action that the host must perform for the node.
@@ -441,6 +441,8 @@ impl Node {
     }
 
     fn take_all(&mut self, mut outputs: Outputs, now: Now) {
+        let is_serving = self.member.as_ref().is_none_or(Member::is_grpc_serving);
+        self.clients.set_health(if is_serving { Health::Serving } else { Health::NotServing });
         for output in outputs.drain() {
             let must_follow = match &output {
                 Output::Broadcast(next) => !self.broadcasts.accepts(next),

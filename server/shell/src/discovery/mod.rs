@@ -1,9 +1,11 @@
 //! Discovers the initial cluster through a registry in another etcd: `--discovery-endpoints` and
-//! `--discovery-token` (contract-cluster.md, section 2.6).
+//! `--discovery-token` (contract-cluster.md, section 2.6), or the older `--discovery`.
 //!
 //! etcd watches the registry over gRPC. This module polls its JSON gateway instead while members
 //! are missing, so there is no connection to keep alive.
 #![allow(clippy::disallowed_methods, reason = "it waits for others, before there is a member")]
+
+mod v2;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -27,6 +29,8 @@ use crate::tls::{BlockingStream, Tls};
 const PAUSE: Duration = Duration::from_millis(500);
 /// The largest backoff exponent: an unreachable registry is retried after 2 s, 4 s and so on.
 const TIMEOUT_MAX: u32 = 8;
+/// How long connecting and a request may take with `--discovery`, which has no flags for them.
+const V2_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a registry response.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
@@ -34,7 +38,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// asks the existing ones.
 pub fn is_wanted(config: &Config, has_log: bool) -> bool {
     let is_new = !has_log && config.initial_cluster_state == ClusterState::New;
-    is_new && !config.discovery_endpoints.is_empty()
+    is_new && config.discovers()
 }
 
 /// Registers this member and waits for all initial members. Returns them in the format of
@@ -65,6 +69,12 @@ struct Registry<'a> {
     config: &'a Config,
     log: &'a dyn Fn(LogLine),
     tls: Tls,
+    /// Whether the registry is that of `--discovery`.
+    is_v2: bool,
+    /// The addresses of the registry.
+    endpoints: &'a [String],
+    /// The name of this cluster in the registry, which goes into its member IDs.
+    cluster: &'a str,
     prefix: String,
     /// The auth token, if the registry requires one.
     token: Option<String>,
@@ -75,14 +85,20 @@ type Entry = (String, String);
 
 impl<'a> Registry<'a> {
     fn new(config: &'a Config, log: &'a dyn Fn(LogLine)) -> Registry<'a> {
-        let prefix = format!("/_etcd/registry/{}", config.discovery_token);
-        Registry { config, log, tls: Tls::of_registry(config), prefix, token: None }
+        let is_v2 = !config.discovery.is_empty();
+        let (endpoints, cluster) = if is_v2 {
+            (std::slice::from_ref(&config.discovery), &config.discovery)
+        } else {
+            (&config.discovery_endpoints[..], &config.discovery_token)
+        };
+        let (prefix, tls) = (format!("/_etcd/registry/{cluster}"), Tls::of_registry(config));
+        Registry { config, log, tls, is_v2, endpoints, cluster, prefix, token: None }
     }
 
     /// Adds the discovery token and endpoints to a log line.
     fn named(&self, line: LogLine) -> LogLine {
-        line.with("discovery-token", self.config.discovery_token.as_str())
-            .with("discovery-endpoints", self.config.discovery_endpoints.join(","))
+        line.with("discovery-token", self.cluster)
+            .with("discovery-endpoints", self.endpoints.join(","))
     }
 
     fn line(&self, level: Level, text: &str, cluster: &str) -> LogLine {
@@ -93,14 +109,19 @@ impl<'a> Registry<'a> {
     fn join(&mut self) -> Result<String, String> {
         let urls = self.config.initial_advertise_peer_urls.iter().map(String::as_str);
         let urls = url::print(&url::parse_list(urls).map_err(|error| error.to_string())?);
-        let id = bootstrap_member_id(&urls, &self.config.discovery_token);
-        let own = format!("{}/members/{id}", self.prefix);
+        if self.is_v2 && !self.config.flags.text("discovery-proxy").is_empty() {
+            return Err("--discovery-proxy is not supported".to_owned());
+        }
+        let id = bootstrap_member_id(&urls, self.cluster);
+        let members = if self.is_v2 { "/".to_owned() } else { format!("{}/members/", self.prefix) };
+        let own = format!("{members}{id}");
         let pairs: Vec<String> =
             urls.iter().map(|url| format!("{}={url}", self.config.name)).collect();
         let size = self.size()?;
         let mut seen = 0;
         loop {
-            let mut founders = self.range(&format!("{}/members/", self.prefix), true);
+            let mut founders =
+                if self.is_v2 { self.read_v2("") } else { self.range(&members, true) };
             founders.truncate(size);
             let is_founder = founders.iter().any(|(key, _)| *key == own);
             match (is_founder, founders.len() == size) {
@@ -125,14 +146,22 @@ impl<'a> Registry<'a> {
 
     /// Reads the size of the initial cluster.
     fn size(&mut self) -> Result<usize, String> {
-        let found = self.range(&format!("{}/_config/size", self.prefix), false);
+        let found = if self.is_v2 {
+            self.read_v2("/_config/size")
+        } else {
+            self.range(&format!("{}/_config/size", self.prefix), false)
+        };
         let (_, size) = found.first().ok_or("size key not found")?;
         size.parse().ok().filter(|size| *size > 0).ok_or_else(|| "size key is bad".to_owned())
     }
 
     fn register(&mut self, key: &str, urls: &str) {
-        let put = json!({ "key": BASE64.encode(key), "value": BASE64.encode(urls) });
-        self.ask("/v3/kv/put", &put);
+        if self.is_v2 {
+            self.create_v2(key, urls);
+        } else {
+            let put = json!({ "key": BASE64.encode(key), "value": BASE64.encode(urls) });
+            self.ask("/v3/kv/put", &put);
+        }
         let line = LogLine::new(Level::Info, "register member itself successfully");
         (self.log)(self.named(line).with("memberKey", key).with("memberInfo", urls));
     }
@@ -155,13 +184,19 @@ impl<'a> Registry<'a> {
         found.map(|entry| (text(entry, "key"), text(entry, "value"))).collect()
     }
 
-    /// Retries until an endpoint responds, as etcd does: members may start before the registry.
     fn ask(&mut self, path: &str, request: &Value) -> Value {
+        self.retry(|registry, endpoint| {
+            registry.log_in(endpoint)?;
+            registry.call(endpoint, path, request)
+        })
+    }
+
+    /// Retries until an endpoint responds, as etcd does: members may start before the registry.
+    fn retry(&mut self, attempt: impl Fn(&mut Self, &str) -> io::Result<Value>) -> Value {
         let mut tries = 0;
         loop {
-            for endpoint in &self.config.discovery_endpoints {
-                let known = self.log_in(endpoint);
-                match known.and_then(|()| self.call(endpoint, path, request)) {
+            for endpoint in self.endpoints {
+                match attempt(self, endpoint) {
                     Ok(answer) => return answer,
                     Err(error) => {
                         // The token may have expired. It is cached because logins are expensive.
@@ -205,13 +240,11 @@ impl<'a> Registry<'a> {
         let whole = format!("{scheme}://{endpoint}");
         let url = Url::parse(if endpoint.contains("://") { endpoint } else { &whole });
         let url = url.map_err(io::Error::other)?;
-        let mut stream = self.connect(&url)?;
         let mut bytes = Vec::new();
         let mut fields = vec![("Content-Type", "application/json"), ("Connection", "close")];
         fields.extend(self.token.as_deref().map(|token| ("Authorization", token)));
         h1::request(&mut bytes, ("POST", path, &url.host), &fields, request.to_string().as_bytes());
-        stream.write_all(&bytes)?;
-        let answer = answer(&mut *stream)?;
+        let answer = self.exchange(&url, &bytes)?;
         let said: Value = serde_json::from_slice(&answer.body)?;
         match answer.head.start {
             h1::Start::Response { status: 200 } => Ok(said),
@@ -219,9 +252,18 @@ impl<'a> Registry<'a> {
         }
     }
 
+    /// Sends one request on a connection of its own.
+    fn exchange(&self, url: &Url, request: &[u8]) -> io::Result<h1::Message> {
+        let mut stream = self.connect(url)?;
+        stream.write_all(request)?;
+        answer(&mut *stream)
+    }
+
     fn connect(&self, url: &Url) -> io::Result<Box<dyn Connection>> {
-        let waits =
-            |flag| Duration::from_nanos(self.config.flags.nanos(flag).max(1).unsigned_abs());
+        let waits = |flag| {
+            let nanos = (!self.is_v2).then(|| self.config.flags.nanos(flag).max(1).unsigned_abs());
+            nanos.map_or(V2_TIMEOUT, Duration::from_nanos)
+        };
         let (host, port) =
             url.host_port().ok_or_else(|| io::Error::other("missing port in address"))?;
         let address = resolve(host, port)?;

@@ -1,0 +1,55 @@
+//! The registry of `--discovery`, which etcd 3.5 and 3.6 have: a directory of the v2 keys API. It
+//! holds `_config/size` and a key for each member, as the prefix of v3 discovery does.
+
+use std::io;
+
+use detcd::config::url::Url;
+use detcd_wire::h1;
+use serde_json::Value;
+
+use super::{Entry, Registry};
+
+impl Registry<'_> {
+    /// The value of a key, or the keys of a directory in order of creation. `path` is relative to
+    /// the discovery URL, and so are the names returned.
+    pub(super) fn read_v2(&mut self, path: &str) -> Vec<Entry> {
+        let answer = self.retry(|registry, url| registry.call_v2(url, "GET", path, ""));
+        let node = &answer["node"];
+        let mut nodes: Vec<&Value> = match node["nodes"].as_array() {
+            Some(nodes) => nodes.iter().collect(),
+            None => vec![node],
+        };
+        nodes.sort_by_key(|node| node["modifiedIndex"].as_u64());
+        let entry = |node: &Value| {
+            let name = node["key"].as_str()?.rsplit('/').next()?;
+            Some((format!("/{name}"), node["value"].as_str()?.to_owned()))
+        };
+        nodes.into_iter().filter_map(entry).collect()
+    }
+
+    /// Creates a key, unless it exists.
+    pub(super) fn create_v2(&mut self, path: &str, value: &str) {
+        let escaped: String = value.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let (path, form) = (format!("{path}?prevExist=false"), format!("value={escaped}"));
+        self.retry(|registry, url| registry.call_v2(url, "PUT", &path, &form));
+    }
+
+    /// An error of the keys API, such as that of a missing key, is an answer without a node.
+    fn call_v2(&self, url: &str, method: &str, path: &str, form: &str) -> io::Result<Value> {
+        let url = Url::parse(url).map_err(io::Error::other)?;
+        let target = format!("{}{path}", url.path.trim_end_matches('/'));
+        let fields =
+            [("Content-Type", "application/x-www-form-urlencoded"), ("Connection", "close")];
+        let mut bytes = Vec::new();
+        h1::request(&mut bytes, (method, &target, &url.host), &fields, form.as_bytes());
+        let port = if url.scheme == "https" { 443 } else { 80 };
+        let with_port = url.with_host(format!("{}:{port}", url.host));
+        let answer = self.exchange(url.host_port().map_or(&with_port, |_| &url), &bytes)?;
+        match answer.head.start {
+            h1::Start::Response { status: ..300 | 404 | 412 } => {
+                Ok(serde_json::from_slice(&answer.body).unwrap_or_default())
+            }
+            _ => Err(io::Error::other(String::from_utf8_lossy(&answer.body))),
+        }
+    }
+}

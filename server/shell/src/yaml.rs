@@ -1,0 +1,256 @@
+//! Reads the configuration file's YAML, or JSON, into the JSON that etcd makes of it.
+//!
+//! A library parses the syntax. The meaning is that of etcd's reader, which follows YAML 1.1 and is
+//! lenient: `yes` and `off` are booleans, `010` is octal, a repeated key overrides the earlier one,
+//! a whole float is an integer, and nothing after the first document is read.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use detcd::config::value::{parse_int, parse_uint};
+use serde_json::{Map, Value};
+use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, Span};
+
+/// Aliases can multiply a small file. It may expand to this many bytes of JSON.
+const ALIASED_BYTES_MAX: usize = 4 << 20;
+
+/// Converts the content of a file. An error names the line.
+pub fn to_json(bytes: &[u8]) -> Result<Value, String> {
+    let text = space_comments(decode(bytes)?);
+    let events = Parser::new_from_str(&text).map(|event| event.map_err(|error| error.to_string()));
+    let is_open = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
+    let open_end = is_open.then(|| text.chars().count());
+    let mut reader = Reader { events, open_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
+    Ok(reader.node()?.unwrap_or_default())
+}
+
+/// Inserts the space that YAML requires, and etcd does not, between a quote or bracket and `#`.
+fn space_comments(mut text: String) -> String {
+    loop {
+        let error = Parser::new_from_str(&text).find_map(Result::err);
+        let place = error.and_then(|error| text.char_indices().nth(error.marker().index()));
+        match place {
+            Some((at, '#')) if text[..at].ends_with(['"', '\'', ']', '}', ',']) => {
+                text.insert(at, ' ')
+            }
+            _ => return text,
+        }
+    }
+}
+
+/// Decodes UTF-8, or UTF-16 after a byte order mark.
+fn decode(bytes: &[u8]) -> Result<String, String> {
+    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = rest.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16(&units).map_err(|error| error.to_string())
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).map_err(|error| {
+            let valid = &rest[..error.utf8_error().valid_up_to()];
+            format!("line {}: invalid UTF-8", valid.split(|byte| *byte == b'\n').count())
+        }),
+    }
+}
+
+struct Reader<I> {
+    events: I,
+    /// The number of characters, if the last line has no line break.
+    open_end: Option<usize>,
+    anchors: BTreeMap<usize, Value>,
+    aliased_bytes: usize,
+}
+
+impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
+    /// The next value, or `None` at the end of the enclosing collection or of the file.
+    fn node(&mut self) -> Result<Option<Value>, String> {
+        self.next()?.map(|(event, span)| self.value(event, span)).transpose()
+    }
+
+    /// The event with which the next value begins.
+    fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, String> {
+        while let Some((event, span)) = self.events.next().transpose()? {
+            match event {
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
+                _ if event.is_node() => return Ok(Some((event, span))),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    fn value(&mut self, event: Event<'a>, span: Span) -> Result<Value, String> {
+        let at = |error: String| format!("line {}: {error}", span.start.line());
+        let value = match &event {
+            Event::Scalar { value, style, .. } => {
+                let tag = event.tag().map(|tag| tag.suffix_in_namespace("tag:yaml.org,2002:"));
+                match tag {
+                    Some(name) => tagged(&name.unwrap_or_default(), value).map_err(at)?,
+                    None if matches!(style, ScalarStyle::Plain { .. }) => {
+                        plain(value).map_err(at)?
+                    }
+                    None => {
+                        // The parser adds a final line break even if the file has none.
+                        let is_block = matches!(
+                            style,
+                            ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
+                        );
+                        let is_open = is_block && self.open_end == Some(span.end.index());
+                        value.strip_suffix('\n').filter(|_| is_open).unwrap_or(value).into()
+                    }
+                }
+            }
+            Event::SequenceStart { .. } => {
+                std::iter::from_fn(|| self.node().transpose()).collect::<Result<_, _>>()?
+            }
+            Event::MappingStart { .. } => Value::Object(self.mapping()?),
+            _ => self.alias(event.alias_id()).map_err(at)?,
+        };
+        if let Some(anchor) = event.anchor_id() {
+            self.anchors.insert(anchor, value.clone());
+        }
+        Ok(value)
+    }
+
+    fn alias(&mut self, anchor: Option<usize>) -> Result<Value, String> {
+        let value = anchor.and_then(|anchor| self.anchors.get(&anchor));
+        let value = value.ok_or("an anchor's value contains itself")?;
+        self.aliased_bytes += value.to_string().len();
+        if self.aliased_bytes > ALIASED_BYTES_MAX {
+            return Err("document contains excessive aliasing".to_owned());
+        }
+        Ok(value.clone())
+    }
+
+    /// Reads pairs in order. Even merged keys override earlier ones.
+    fn mapping(&mut self) -> Result<Map<String, Value>, String> {
+        let mut map = Map::new();
+        while let Some((event, span)) = self.next()? {
+            let at = |error| format!("line {}: {error}", span.start.line());
+            let is_merge = matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. })));
+            let (key, value) = (self.value(event, span)?, self.node()?.unwrap_or_default());
+            if is_merge {
+                let sources = if let Value::Array(all) = value { all } else { vec![value] };
+                for source in sources.into_iter().rev() {
+                    let Value::Object(source) = source else {
+                        return Err(at("only maps can be merged"));
+                    };
+                    map.extend(source);
+                }
+                continue;
+            }
+            let name = match key {
+                Value::String(name) => name,
+                Value::Bool(_) | Value::Number(_) => key.to_string(),
+                _ => return Err(at("a key must be a string, a number or a boolean")),
+            };
+            map.insert(name, value);
+        }
+        Ok(map)
+    }
+}
+
+/// A scalar with a tag. `name` is empty for a tag that is not one of YAML's own.
+fn tagged(name: &str, text: &str) -> Result<Value, String> {
+    let wrong = || format!("cannot decode `{text}` as a !!{name}");
+    let fits: fn(&Value) -> bool = match name {
+        "bool" => Value::is_boolean,
+        "int" | "float" => Value::is_number,
+        "null" => Value::is_null,
+        "binary" => {
+            let bytes = BASE64.decode(text.replace(['\r', '\n'], "")).map_err(|_| wrong())?;
+            return Ok(String::from_utf8_lossy(&bytes).into());
+        }
+        _ => return Ok(text.into()),
+    };
+    Some(plain(text)?).filter(fits).ok_or_else(wrong)
+}
+
+/// A scalar without quotes or tag.
+fn plain(text: &str) -> Result<Value, String> {
+    let is_any = |words: &[&str]| {
+        let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
+        words
+            .iter()
+            .any(|it| [it.to_string(), capitalized(it), it.to_uppercase()].contains(&text.into()))
+    };
+    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    if [".inf", ".Inf", ".INF"].contains(&unsigned) || [".nan", ".NaN", ".NAN"].contains(&text) {
+        return Err(format!("{text} is not a number that JSON has"));
+    }
+    Ok(match text {
+        "" | "~" | "null" | "Null" | "NULL" => Value::Null,
+        _ if is_any(&["y", "yes", "true", "on"]) => true.into(),
+        _ if is_any(&["n", "no", "false", "off"]) => false.into(),
+        _ => number(text).unwrap_or_else(|| text.into()),
+    })
+}
+
+fn number(text: &str) -> Option<Value> {
+    if !text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) {
+        return None;
+    }
+    let digits = text.replace('_', "");
+    let whole = |digits: &str| {
+        parse_int(digits).map(Value::from).or_else(|_| parse_uint(digits).map(Value::from)).ok()
+    };
+    whole(&digits).or_else(|| {
+        let float = digits.parse::<f64>().ok().filter(|float| float.is_finite())?;
+        whole(&float.to_string()).or(Some(float.into()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn scalars_have_the_types_of_yaml_1_1() {
+        let text =
+            "[yes, Off, oN, 'no', ~, 010, 0x1_0, 08, 8.0e+09, 1.5, 1e30, 1:30, -inf, !!str 1]";
+        let expected = json!([
+            true,
+            false,
+            "oN",
+            "no",
+            null,
+            8,
+            16,
+            8,
+            8_000_000_000_u64,
+            1.5,
+            1e30,
+            "1:30",
+            "-inf",
+            "1"
+        ]);
+        assert_eq!(to_json(text.as_bytes()), Ok(expected));
+    }
+
+    #[test]
+    fn later_keys_win_and_later_documents_are_not_read() {
+        let text = "x: &x {a: 1, b: 1}\na: 2\n<<: *x\nb: 3\nc:\n---\nb: 4\n";
+        let expected = json!({"x": {"a": 1, "b": 1}, "a": 1, "b": 3, "c": null});
+        assert_eq!(to_json(text.as_bytes()), Ok(expected));
+        assert_eq!(to_json(b"# nothing\n"), Ok(Value::Null));
+        assert_eq!(to_json(b"\xff\xfea\0:\0 \0b\0"), Ok(json!({"a": "b"})));
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for text in [&b"a: 1\nb: \xe9\n"[..], b"a: 1\nb: .inf", b"a: 1\n<<: 2", b"a: 1\nb: c: d"] {
+            let error = to_json(text).unwrap_err();
+            assert!(error.contains("line 2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn aliases_expand_only_so_far() {
+        let text = format!("a: &a {}\nb: [{}]", "x".repeat(1 << 16), "*a, ".repeat(100));
+        assert!(to_json(text.as_bytes()).unwrap_err().ends_with("excessive aliasing"));
+    }
+}

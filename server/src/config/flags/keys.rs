@@ -1,0 +1,250 @@
+//! The keys of the configuration file. etcd decodes the file into its Go structures, so a key is a
+//! field's JSON tag or, if it has none, its name. Most tags are the names of flags.
+//!
+//! Source: `embed.Config` of each version. The process tests compare this list with the binaries.
+
+use super::table::TABLE;
+use crate::config::CompatVersion::{self, V3_5, V3_6};
+use crate::config::value::Kind;
+
+/// A key of the file.
+#[derive(Clone, Debug)]
+pub struct Key {
+    /// The name, after those of its sections: `peer-transport-security.cert-file`.
+    pub path: String,
+    /// What the value must be, unless it is null.
+    pub shape: Shape,
+    /// What the value does.
+    pub effect: Effect,
+}
+
+/// The type of a key's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// `true` or `false`.
+    Bool,
+    /// A signed 64-bit number.
+    Int,
+    /// A number from zero to this one.
+    Uint(u64),
+    /// A duration, as a signed number of nanoseconds.
+    Nanos,
+    /// A string.
+    Text,
+    /// A list of strings.
+    Texts,
+    /// A list of maps with the fields of Go's `url.URL`.
+    UrlParts,
+    /// A list of anything.
+    List,
+    /// A map of anything.
+    Map,
+    /// A map of further keys.
+    Section,
+    /// A Go function, which a file can only set to null.
+    Function,
+    /// Anything.
+    Any,
+}
+
+/// What a key's value does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// It becomes the value of this setting. Of two keys for one setting, the later one wins.
+    Sets(&'static str),
+    /// Nothing, as in etcd, which overwrites it or does not use it.
+    Unused,
+    /// It changes how etcd uses TLS, in a way that no flag does. Only its zero value is accepted.
+    Unsupported,
+}
+
+use Effect::{Sets, Unsupported, Unused};
+use Shape::{Any, Bool, Function, Int, List, Map, Nanos, Section, Text, Texts, Uint, UrlParts};
+
+/// Flags that are not keys at the top of the file, besides those that sections set.
+const NOT_AT_THE_TOP: [&str; 6] = [
+    "compat-version",
+    "config-file",
+    "experimental-snapshot-catchup-entries",
+    "raft-read-timeout",
+    "raft-write-timeout",
+    "version",
+];
+
+type Row = (&'static str, Shape, Effect);
+
+/// Fields without a tag. A file that a Go program has marshalled contains them all.
+const UNTAGGED: [Row; 11] = [
+    ("ListenPeerUrls", UrlParts, Sets("listen-peer-urls")),
+    ("ListenClientUrls", UrlParts, Sets("listen-client-urls")),
+    ("ListenClientHttpUrls", UrlParts, Sets("listen-client-http-urls")),
+    ("AdvertisePeerUrls", UrlParts, Sets("initial-advertise-peer-urls")),
+    ("AdvertiseClientUrls", UrlParts, Sets("advertise-client-urls")),
+    ("ListenMetricsUrls", UrlParts, Sets("listen-metrics-urls")),
+    ("ClientAutoTLS", Bool, Unused),
+    ("PeerAutoTLS", Bool, Unused),
+    // These two add to a default that allows everything.
+    ("CORS", Map, Unused),
+    ("HostWhitelist", Map, Unused),
+    ("ZapLoggerBuilder", Function, Unused),
+];
+
+const SOCKET_OPTIONS: [Row; 2] = [
+    ("reuse-address", Bool, Sets("socket-reuse-address")),
+    ("reuse-port", Bool, Sets("socket-reuse-port")),
+];
+
+const DISCOVERY: [Row; 19] = [
+    ("token", Text, Sets("discovery-token")),
+    ("client", Section, Unused),
+    ("client.dial-timeout", Nanos, Sets("discovery-dial-timeout")),
+    ("client.endpoints", Texts, Sets("discovery-endpoints")),
+    ("client.keepalive-time", Nanos, Sets("discovery-keepalive-time")),
+    ("client.keepalive-timeout", Nanos, Sets("discovery-keepalive-timeout")),
+    ("client.max-recv-bytes", Int, Unused),
+    ("client.max-request-bytes", Int, Unused),
+    ("client.request-timeout", Nanos, Sets("discovery-request-timeout")),
+    ("client.auth", Section, Unused),
+    ("client.auth.password", Text, Sets("discovery-password")),
+    ("client.auth.username", Text, Sets("discovery-user")),
+    ("client.secure", Section, Unused),
+    ("client.secure.cacert", Text, Sets("discovery-cacert")),
+    ("client.secure.cert", Text, Sets("discovery-cert")),
+    ("client.secure.insecure-skip-tls-verify", Bool, Sets("discovery-insecure-skip-tls-verify")),
+    ("client.secure.insecure-transport", Bool, Sets("discovery-insecure-transport")),
+    ("client.secure.key", Text, Sets("discovery-key")),
+    ("client.secure.server-name", Text, Unsupported),
+];
+
+/// The keys of `client-transport-security` and `peer-transport-security`, with the setting of each.
+/// The client port's common names and its address check have no flags.
+const SECURITY: [(&str, Shape, [&str; 2]); 10] = [
+    ("allowed-cn", Texts, ["client-cert-allowed-cn", "peer-cert-allowed-cn"]),
+    ("allowed-hostname", Texts, ["client-cert-allowed-hostname", "peer-cert-allowed-hostname"]),
+    ("auto-tls", Bool, ["auto-tls", "peer-auto-tls"]),
+    ("cert-file", Text, ["cert-file", "peer-cert-file"]),
+    ("client-cert-auth", Bool, ["client-cert-auth", "peer-client-cert-auth"]),
+    ("client-cert-file", Text, ["client-cert-file", "peer-client-cert-file"]),
+    ("client-key-file", Text, ["client-key-file", "peer-client-key-file"]),
+    ("key-file", Text, ["key-file", "peer-key-file"]),
+    ("trusted-ca-file", Text, ["trusted-ca-file", "peer-trusted-ca-file"]),
+    (SKIP_SAN, Bool, ["client-skip-client-san-verification", "peer-skip-client-san-verification"]),
+];
+
+const SKIP_SAN: &str = "skip-client-san-verification";
+
+/// The fields of `ClientTLSInfo` and `PeerTLSInfo` that are alike for both.
+const TLS_INFO: [Row; 16] = [
+    ("AllowedCNs", Texts, Unused),
+    ("AllowedHostnames", Texts, Unused),
+    ("CertFile", Text, Unused),
+    ("CipherSuites", List, Unsupported),
+    ("ClientCertAuth", Bool, Unused),
+    ("ClientCertFile", Text, Unused),
+    ("ClientKeyFile", Text, Unused),
+    ("EmptyCN", Bool, Unsupported),
+    ("HandshakeFailure", Function, Unused),
+    ("InsecureSkipVerify", Bool, Unsupported),
+    ("KeyFile", Text, Unused),
+    ("Logger", Map, Unused),
+    ("MaxVersion", Uint(u16::MAX as u64), Unused),
+    ("MinVersion", Uint(u16::MAX as u64), Unused),
+    ("ServerName", Text, Unsupported),
+    ("TrustedCAFile", Text, Unused),
+];
+
+/// All keys of an etcd version. Where names differ only in case, etcd prefers the first.
+pub fn file_keys(compat: CompatVersion) -> Vec<Key> {
+    let mut keys = Vec::new();
+    let mut add = |section: &str, rows: &[Row]| {
+        if !section.is_empty() {
+            keys.push(Key { path: section.to_owned(), shape: Section, effect: Unused });
+        }
+        for &(name, shape, effect) in rows {
+            let path = if section.is_empty() { name.into() } else { format!("{section}.{name}") };
+            keys.push(Key { path, shape, effect });
+        }
+    };
+    add("", &UNTAGGED);
+    add("", &top_of_version(compat));
+    add("socket-options", &SOCKET_OPTIONS);
+    add("ClientTLSInfo", &tls_info(0, compat));
+    add("PeerTLSInfo", &tls_info(1, compat));
+    add("client-transport-security", &security(0, compat));
+    add("peer-transport-security", &security(1, compat));
+    if compat > V3_5 {
+        let token = (compat > V3_6).then_some(("client.auth.token", Text, Unsupported));
+        add("discovery-config", &Vec::from_iter(DISCOVERY.into_iter().chain(token)));
+    }
+    let is_nested =
+        |name| keys.iter().any(|key| key.effect == Sets(name) && key.path.contains('.'));
+    let flags = TABLE.iter().filter(|flag| flag.is_in(compat) && !is_nested(flag.name));
+    let flags = flags.filter(|flag| !NOT_AT_THE_TOP.contains(&flag.name));
+    let flags = flags.filter(|flag| flag.name != "discovery-fallback" || compat == V3_5);
+    let top = flags.filter_map(|flag| {
+        let shape = shape_of(flag.name, flag.kind)?;
+        Some(Key { path: flag.name.to_owned(), shape, effect: Sets(flag.name) })
+    });
+    let top: Vec<Key> = top.collect();
+    [keys, top].concat()
+}
+
+fn top_of_version(compat: CompatVersion) -> Vec<Row> {
+    let catchup = Sets("experimental-snapshot-catchup-entries");
+    let mut rows = Vec::new();
+    if compat == V3_5 {
+        rows.extend([("Fallback", Any, Unused), ("Proxy", Any, Unused)]);
+    } else {
+        rows.extend([
+            ("FlagsExplicitlySet", Map, Unused),
+            ("ServerFeatureGate", Map, Unused),
+            ("grpc-additional-server-options", List, Unused),
+        ]);
+    }
+    if compat <= V3_6 {
+        rows.push(("experimental-snapshot-catch-up-entries", Uint(u64::MAX), catchup));
+    }
+    if compat == V3_6 {
+        // Spelled like the flag, it counts as given, but its value is not read.
+        rows.push(("experimental-snapshot-catchup-entries", Any, catchup));
+    }
+    rows
+}
+
+/// The keys of a transport security section; `side` is 0 for clients and 1 for peers.
+fn security(side: usize, compat: CompatVersion) -> Vec<Row> {
+    let rows = SECURITY.iter().filter(|(name, ..)| *name != SKIP_SAN || compat > V3_5);
+    rows.map(|&(name, shape, settings)| (name, shape, Sets(settings[side]))).collect()
+}
+
+/// The fields of a `TLSInfo`. A file has no other way to name a revocation list.
+fn tls_info(side: usize, compat: CompatVersion) -> Vec<Row> {
+    let sets = |settings: [&'static str; 2]| Sets(settings[side]);
+    let mut rows = TLS_INFO.to_vec();
+    rows.extend([
+        ("CRLFile", Text, sets(["client-crl-file", "peer-crl-file"])),
+        ("AllowedCN", Text, sets(SECURITY[0].2)),
+        ("AllowedHostname", Text, sets(SECURITY[1].2)),
+    ]);
+    if compat == V3_5 {
+        let peer = "experimental-peer-skip-client-san-verification";
+        rows.push(("SkipClientSANVerify", Bool, sets([SECURITY[9].2[0], peer])));
+    } else {
+        rows.extend([("SkipClientSANVerify", Bool, Unused), ("LocalAddr", Text, Unused)]);
+    }
+    rows
+}
+
+/// The type that a flag has as a key. Flags that etcd ignores are no keys.
+fn shape_of(name: &str, kind: Kind) -> Option<Shape> {
+    Some(match kind {
+        Kind::Ignored => return None,
+        Kind::Bool => Bool,
+        Kind::Int => Int,
+        Kind::Uint => Uint(u64::MAX),
+        Kind::Uint32 => Uint(u32::MAX.into()),
+        Kind::Duration => Nanos,
+        Kind::List | Kind::Set if name != "host-whitelist" => Texts,
+        _ => Text,
+    })
+}

@@ -1,0 +1,118 @@
+//! The line `starting an etcd server`, which lists the settings in force under etcd's field names.
+
+use crate::config::CompatVersion::{V3_5, V3_6, V3_7};
+use crate::config::quote::duration;
+use crate::config::value::Value;
+use crate::config::{AutoCompaction, Config};
+use crate::membership::json::list;
+use crate::report::{Level, LogLine};
+
+/// Flags that are shown as given, if the version has them.
+const AS_GIVEN: [&str; 31] = [
+    "name",
+    "wal-dir",
+    "force-new-cluster",
+    "initial-election-tick-advance",
+    "snapshot-count",
+    "max-wals",
+    "max-snapshots",
+    "listen-peer-urls",
+    "listen-client-urls",
+    "listen-metrics-urls",
+    "cors",
+    "host-whitelist",
+    "initial-cluster-state",
+    "max-request-bytes",
+    "max-concurrent-streams",
+    "max-learners",
+    "pre-vote",
+    "feature-gates",
+    "auto-compaction-mode",
+    "discovery-proxy",
+    "discovery-token",
+    "discovery-dial-timeout",
+    "discovery-request-timeout",
+    "discovery-keepalive-time",
+    "discovery-keepalive-timeout",
+    "discovery-insecure-transport",
+    "discovery-insecure-skip-tls-verify",
+    "discovery-cert",
+    "discovery-key",
+    "discovery-cacert",
+    "discovery-user",
+];
+
+impl Config {
+    /// The line that etcd logs once it listens.
+    pub fn startup_line(&self) -> LogLine {
+        let mut line = LogLine::new(Level::Info, "starting an etcd server")
+            .with("etcd-version", self.compat.server_version());
+        let given = AS_GIVEN.into_iter();
+        line.fields.extend(given.filter_map(|name| Some((name, shown(self.flags.get(name)?)))));
+        line.fields.extend(self.identity_fields());
+        line.fields.extend(self.tuning_fields());
+        line
+    }
+
+    fn identity_fields(&self) -> Vec<(&'static str, String)> {
+        let token = [&self.discovery, &self.discovery_token, &self.initial_cluster_token];
+        let token = token.into_iter().find(|token| !token.is_empty());
+        let mut members: Vec<&str> = self.initial_cluster.split(',').collect();
+        members.retain(|member| !member.is_empty());
+        members.sort_unstable();
+        let mut fields = vec![
+            ("data-dir", self.data_dir.clone()),
+            ("initial-advertise-peer-urls", list(&self.initial_advertise_peer_urls)),
+            ("advertise-client-urls", list(&self.advertise_client_urls)),
+            ("initial-cluster", members.join(",")),
+            ("initial-cluster-token", token.cloned().unwrap_or_default()),
+        ];
+        let local = self.local_address().map(|address| address.to_string()).unwrap_or_default();
+        let url = ("discovery-url", self.discovery.clone());
+        let endpoints = ("discovery-endpoints", self.discovery_endpoints.join(","));
+        fields.extend(match self.compat {
+            V3_5 => vec![url],
+            V3_6 => vec![url, endpoints, ("experimental-local-address", local)],
+            V3_7 => vec![endpoints, ("local-address", local)],
+        });
+        fields
+    }
+
+    fn tuning_fields(&self) -> Vec<(&'static str, String)> {
+        let flags = &self.flags;
+        let span = |name| duration(flags.nanos(flags.effective_flag(name)));
+        let millis = |ms: u64| duration(ms as i64 * 1_000_000);
+        let ticks = self.election_timeout_ms / self.heartbeat_interval_ms;
+        let retention = duration(match self.auto_compaction {
+            AutoCompaction::Off => 0,
+            AutoCompaction::Periodic(time) => time.as_nanos() as i64,
+            AutoCompaction::Revisions(count) => count,
+        });
+        let quota = if self.quota_backend_bytes == 0 { 2 << 30 } else { self.quota_backend_bytes };
+        let catchup = flags.uint(flags.effective_flag("snapshot-catchup-entries"));
+        vec![
+            ("heartbeat-interval", millis(self.heartbeat_interval_ms)),
+            ("election-timeout", millis(ticks * self.heartbeat_interval_ms)),
+            ("snapshot-catchup-entries", catchup.to_string()),
+            ("quota-backend-bytes", quota.to_string()),
+            ("initial-corrupt-check", self.initial_corrupt_check.to_string()),
+            ("corrupt-check-time-interval", span("corrupt-check-time")),
+            ("compact-check-time-enabled", self.compact_hash_check.to_string()),
+            ("compact-check-time-interval", span("compact-hash-check-time")),
+            ("auto-compaction-retention", retention.clone()),
+            ("auto-compaction-interval", retention),
+            ("downgrade-check-interval", span("downgrade-check-time")),
+        ]
+    }
+}
+
+fn shown(value: &Value) -> String {
+    match value {
+        Value::Text(text) => text.clone(),
+        Value::Bool(is_on) => is_on.to_string(),
+        Value::Int(number) => number.to_string(),
+        Value::Uint(number) => number.to_string(),
+        Value::Duration(nanos) => duration(*nanos),
+        Value::List(texts) => list(texts),
+    }
+}

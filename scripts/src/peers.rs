@@ -12,6 +12,9 @@ pub const REQUIRE: &str = "DETCD_REQUIRE_PEERS";
 /// Environment variable: the minor version to compare with, instead of 3.6.
 pub const MINOR: &str = "DETCD_PEER_MINOR";
 
+/// Environment variable: space-separated releases whose clusters the replacement tests take over.
+pub const REPLACE: &str = "DETCD_REPLACE";
+
 /// The default minor version to compare with. Our Go programs use its packages.
 const DEFAULT_MINOR: &str = "3.6";
 

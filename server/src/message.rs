@@ -126,6 +126,11 @@ impl RaftMessage {
         self.0.mut_snapshot().data = image;
     }
 
+    /// The JSON of the v2 store in the message's snapshot, if it has one.
+    pub(crate) fn v2_store(&self) -> Option<&[u8]> {
+        Some(&self.0.snapshot.as_ref()?.data[..]).filter(|data| !data.is_empty())
+    }
+
     pub(crate) fn mark_of(snapshot: &eraftpb::Snapshot) -> SnapshotMark {
         let metadata = snapshot.get_metadata();
         SnapshotMark {

@@ -26,6 +26,9 @@ mod histories;
 mod mapped;
 
 #[cfg(test)]
+mod pins;
+
+#[cfg(test)]
 mod process_world;
 
 #[cfg(test)]

@@ -43,6 +43,12 @@ pub enum Peers {
 /// The only stage that needs more than a package registry: RustSec's database, from GitHub.
 pub const ADVISORIES: &str = "advisories";
 
+/// The releases of the replacement tests, some with another `--compat-version`.
+const REPLACED: &str = "3.5.0 3.5.16 3.5 3.6 3.7 3.5.16/3.6";
+
+/// What these tests need besides the pinned releases.
+const OLD_RELEASES: [&str; 3] = ["3.4", "3.5.0", "3.5.16"];
+
 /// Which parts of a run to skip.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options<'a> {
@@ -65,7 +71,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
         stages.command("peers", &mut find_peers(root, scope));
         if scope == Scope::Full {
             let mut patch = Command::new(root.join("scripts/peers.sh"));
-            stages.command("older peer", patch.arg(scenarios::REVERSING));
+            stages.command("older peers", patch.arg(scenarios::REVERSING).args(OLD_RELEASES));
         }
         for name in ["walcheck", "boltcheck", "porcheck"] {
             let script = root.join("scripts").join(name).join("build.sh");
@@ -112,6 +118,11 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
             test.env("DETCD_PEER_MINOR", minor).env("DETCD_REQUIRE_PEERS", minor);
             test.env("DETCD_EVERY_SETTING", "1");
             stages.command(&format!("processes {minor}"), &mut test);
+        }
+        if scope == Scope::Full {
+            let mut test = process_tests(root);
+            test.args(["replacement::", "--test-threads=8"]).env(crate::peers::REPLACE, REPLACED);
+            stages.command("replacement", &mut test);
         }
         let mut h2spec = Command::new(root.join("scripts/h2spec.sh"));
         stages.command("h2spec", h2spec.arg(scenarios::built("examples/h2spec")));

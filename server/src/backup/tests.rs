@@ -248,7 +248,7 @@ fn a_restored_directory_has_new_members_and_the_old_keys() {
     let name = format!("new/member/snap/{}", snap::file_name(&snapshot));
     assert_eq!(name, "new/member/snap/0000000000000001-0000000000000002.snap");
     let snap_file = memory.read(&name).unwrap();
-    assert_eq!(snap::decode(&snap_file).unwrap(), snapshot);
+    assert_eq!(snap::decode(&snap_file).unwrap().0, snapshot);
     assert_eq!(snapshot.conf_state.unwrap().voters, [lowest, 0xb7ca_6574_1f8c_e57d]);
 }
 

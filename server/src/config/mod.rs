@@ -6,12 +6,14 @@ pub mod quote;
 pub mod rotation;
 pub mod tokens;
 pub mod url;
+mod v2;
 pub mod value;
 
 use std::time::Duration;
 
 use self::flags::Settings;
 use self::tokens::Signer;
+pub use self::v2::V2DataPolicy;
 use crate::planted::Planted;
 pub use crate::version::CompatVersion;
 

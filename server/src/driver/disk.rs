@@ -122,8 +122,8 @@ pub enum DatabaseJob {
     Receive {
         /// As in `Incoming`.
         id: CallId,
-        /// The snapshot's index.
-        index: u64,
+        /// The raft snapshot message.
+        message: RaftMessage,
         /// The chunk.
         piece: Piece,
     },
@@ -337,8 +337,8 @@ impl DiskQueue {
     pub fn receive_piece(&mut self, id: CallId, piece: Piece) {
         // After an error, the remaining chunks are dropped.
         if let Some(incoming) = self.arriving.get(&id) {
-            let index = incoming.message.snapshot_index();
-            self.database.push_back(DatabaseJob::Receive { id, index, piece });
+            let message = incoming.message.clone();
+            self.database.push_back(DatabaseJob::Receive { id, message, piece });
         }
     }
 

@@ -8,6 +8,7 @@ use super::workers::DatabaseWorker;
 use crate::config::Config;
 use crate::member::DiskImage;
 use crate::report::{Level, LogLine, Stop};
+use crate::state::{RaftRecord, Repair};
 use crate::storage::backend::{self, Engine, Failure, Layout, LogStore};
 use crate::storage::directory;
 use crate::storage::disk::Disk;
@@ -61,6 +62,7 @@ pub fn layout(config: &Config, locate: fn(&str) -> String) -> Layout {
         max_snapshots: config.max_snapshots,
         defragment_from_bytes: config.bootstrap_defrag_bytes,
         compat: config.compat,
+        v2_data: config.v2_data_policy(),
     }
 }
 
@@ -87,7 +89,16 @@ pub fn open(
         let image = DiskImage { log, ..DiskImage::default() };
         return Ok(Opened { image, log: log_store, database: None });
     };
-    let opened = backend::open(disk, engine, layout, wal, lines)?;
+    let mut opened = backend::open(disk, engine, layout, wal, lines)?;
+    if let Some(log) = &opened.log {
+        let v2_members = opened.v2_members.as_ref();
+        let record = RaftRecord { snapshot: &log.snapshot, v2_members, entries: &log.entries };
+        if let Some(repair) = Repair::of(&opened.database, record, config) {
+            opened.database.apply(&repair.rows);
+            opened.backend.repair(repair.rows)?;
+            lines.extend(repair.lines);
+        }
+    }
     let database = DatabaseWorker::new(opened.backend, config.clone());
     let image = DiskImage {
         log: opened.log,

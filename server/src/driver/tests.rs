@@ -80,7 +80,8 @@ fn with_arrived(index: u64) -> DiskQueue {
     queue.receive(super::disk::Incoming { id, from, message });
     queue.receive_piece(id, Piece { bytes: bytes::Bytes::new(), is_last: true });
     let next = queue.next_database();
-    assert!(matches!(next, Some(DatabaseJob::Receive { index: at, .. }) if at == index));
+    let Some(DatabaseJob::Receive { message, .. }) = next else { panic!("{next:?}") };
+    assert_eq!(message.snapshot_index(), index);
     let state =
         Recovered::load(&DatabaseImage::initial(), &Config::default()).expect("rows of ours");
     let mut events = Vec::new();

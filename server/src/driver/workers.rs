@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use super::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
 use crate::backup::SnapshotStream;
 use crate::config::Config;
+use crate::id::CallId;
+use crate::membership::Membership;
+use crate::message::RaftMessage;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
-use crate::state::Recovered;
-use crate::storage::backend::{Backend, Failure, LogStore};
+use crate::state::{RaftRecord, Recovered, Repair};
+use crate::storage::backend::{Backend, Cause, Failure, LogStore, Piece};
 use crate::storage::database::{DatabaseSize, PinId};
 use crate::storage::log::Staged;
+use crate::storage::snap::V2Store;
 
 impl LogStore {
     /// Runs a log job.
@@ -40,12 +44,14 @@ pub struct DatabaseWorker {
     /// The number of bytes read so far from each state being sent to a peer.
     sent: BTreeMap<PinId, u64>,
     config: Config,
+    lines: Vec<LogLine>,
 }
 
 impl DatabaseWorker {
     /// Wraps an open database.
     pub fn new(backend: Backend, config: Config) -> DatabaseWorker {
-        DatabaseWorker { backend, exports: BTreeMap::new(), sent: BTreeMap::new(), config }
+        let (exports, sent, lines) = Default::default();
+        DatabaseWorker { backend, exports, sent, config, lines }
     }
 
     /// How large the database is.
@@ -55,7 +61,9 @@ impl DatabaseWorker {
 
     /// Takes the lines logged since the last call.
     pub fn take_lines(&mut self) -> Vec<LogLine> {
-        self.backend.take_lines()
+        let mut lines = self.backend.take_lines();
+        lines.append(&mut self.lines);
+        lines
     }
 
     /// Runs a database job.
@@ -81,14 +89,10 @@ impl DatabaseWorker {
                 DatabaseDone::CleanedUp
             }
             DatabaseJob::Whole(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
-            DatabaseJob::Receive { id, index, piece } => {
-                // Load the database here, so that it does not stall a step of the member.
-                let load = |image| Ok(Box::new(Recovered::load(&image, &self.config)?));
-                let state =
-                    backend.receive(id, index, &piece).and_then(|it| it.map(load).transpose());
-                match state.map_err(|error| error.to_string()).transpose() {
+            DatabaseJob::Receive { id, message, piece } => {
+                match self.receive(id, &message, &piece).transpose() {
                     None => DatabaseDone::Taken(id),
-                    Some(state) => DatabaseDone::Received(id, state),
+                    Some(state) => DatabaseDone::Received(id, state.map_err(|it| it.to_string())),
                 }
             }
             DatabaseJob::Abandon(id) => {
@@ -109,6 +113,39 @@ impl DatabaseWorker {
                 DatabaseDone::Purged
             }
         })
+    }
+
+    /// Writes a chunk of a snapshot's database. After the last one, repairs the database and loads
+    /// it here, so that this does not stall a step of the member.
+    fn receive(
+        &mut self,
+        id: CallId,
+        message: &RaftMessage,
+        piece: &Piece,
+    ) -> Result<Option<Box<Recovered>>, Cause> {
+        let index = message.snapshot_index();
+        let v2_members = if piece.is_last {
+            self.v2_members(message).inspect_err(|_| drop(self.backend.abandon(id)))?
+        } else {
+            None
+        };
+        let Some(mut image) = self.backend.receive(id, index, piece)? else { return Ok(None) };
+        let snapshot = &message.snapshot().unwrap_or_default();
+        let record = RaftRecord { snapshot, v2_members: v2_members.as_ref(), entries: &[] };
+        if let Some(repair) = Repair::of(&image, record, &self.config) {
+            image.apply(&repair.rows);
+            self.backend.repair_received(index, repair.rows)?;
+            self.lines.extend(repair.lines);
+        }
+        Ok(Some(Box::new(Recovered::load(&image, &self.config)?)))
+    }
+
+    /// The membership in a snapshot message's v2 store, if it has one. Fails if that has v2 data.
+    fn v2_members(&mut self, message: &RaftMessage) -> Result<Option<Membership>, Cause> {
+        let Some(json) = message.v2_store() else { return Ok(None) };
+        let store = V2Store::parse(json)?;
+        self.lines.extend(store.data.check("the leader's snapshot", self.config.v2_data_policy())?);
+        Ok(Some(store.membership))
     }
 
     /// Reads the next message of a client's snapshot stream.

@@ -18,8 +18,9 @@ use crate::config::CompatVersion;
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
-use crate::report::Level;
+use crate::report::{Level, LogLine};
 use crate::state::{Applied, Applier, Command, Consequence, Proposal};
+use crate::storage::snap::V2Data;
 use crate::time::{Monotonic, Now};
 
 /// The result of applying an entry, for its waiter.
@@ -144,6 +145,9 @@ impl Server {
                 return;
             }
         };
+        if matches!(command, Command::NoOp) {
+            self.check_v2_request(entry, out);
+        }
         // etcd 3.5 never answers a downgrade request, so the client times out.
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
@@ -160,6 +164,24 @@ impl Server {
             self.quota_exceeded(waiter, now, out);
         } else if let Some(waiter) = waiter {
             self.finish(waiter, answer, now, out);
+        }
+    }
+
+    /// Stops at a write that an etcd member took through its v2 API, before a snapshot loses it.
+    /// Replayed entries were checked, with the deletions after them, when the log was opened.
+    fn check_v2_request(&mut self, entry: &Entry, out: &mut Outputs) {
+        if self.applied.is_replayed(entry.index) {
+            return;
+        }
+        let mut data = V2Data::default();
+        data.apply(&entry.data);
+        match data.check("a new raft entry", self.config.v2_data_policy()) {
+            Ok(line) => out.extend_lines(line),
+            Err(error) => {
+                let line = LogLine::new(Level::Fatal, "illegal v2store content");
+                out.push(Output::LogLine(line.with("error", error.to_string())));
+                self.ending.stop(1, "illegal v2store content");
+            }
         }
     }
 

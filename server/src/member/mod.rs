@@ -172,6 +172,10 @@ impl Member {
             let line = LogLine::new(Level::Warn, "this flag has no effect yet").with("flag", flag);
             out.push(Output::LogLine(line));
         }
+        if config.asks_for_v2_api() {
+            let text = "--enable-v2 has no effect: detcd does not serve the v2 API";
+            out.push(Output::LogLine(LogLine::new(Level::Warn, text)));
+        }
         let mut member = Member { config, seed, phase: Phase::Stopped, database };
         let metadata = disk.log.as_ref().map(|log| &log.metadata[..]);
         let (bootstrap, actions) = Bootstrap::start(&member.config, metadata, now.monotonic);

@@ -40,6 +40,8 @@ struct Pin {
     to: MemberId,
     is_sent: bool,
     until: Monotonic,
+    /// The membership in the pinned state. A receiver may prefer it to the database's.
+    membership: Membership,
 }
 
 /// A snapshot being saved.
@@ -232,7 +234,8 @@ impl Server {
             pin.is_sent = true;
             pin.until = now.monotonic.after(SEND_LIMIT);
             if let Some(mark) = message.snapshot() {
-                let members = self.snapshots.members_at(&mark, &self.state.membership);
+                let membership = pin.membership.clone();
+                let members = self.snapshots.members_at(&mark, &membership);
                 message.add_members(members.to_json());
             }
             out.push(Output::Snapshot(SnapshotTask::Send { to, message, pin: id }));
@@ -242,7 +245,8 @@ impl Server {
     fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
         let id = self.pin_applied(out);
         let until = now.monotonic.after(OFFER_LIMIT);
-        self.snapshots.pins.insert(id, Pin { to, is_sent: false, until });
+        let membership = self.state.membership.clone();
+        self.snapshots.pins.insert(id, Pin { to, is_sent: false, until, membership });
     }
 
     /// Pins the database with everything applied so far.

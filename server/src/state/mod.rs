@@ -8,11 +8,13 @@ mod alarms;
 mod command;
 mod load;
 mod nested;
+mod repair;
 mod rights;
 
 pub(crate) use alarms::Alarms;
 pub use command::{Command, Proposal, Unreadable};
 pub use load::Recovered;
+pub use repair::{RaftRecord, Repair};
 
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
 use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};

@@ -2,6 +2,8 @@
 //! The snapshot's database is a separate file.
 
 mod members;
+mod store;
+mod v2_data;
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,6 +13,8 @@ use crate::message::SnapshotMark;
 use crate::proto::{raftpb, walpb};
 
 pub use members::MembersImage;
+pub use store::{V2Store, V2StoreError};
+pub use v2_data::{V2Data, V2DataError};
 
 /// Why a `.snap` file cannot be read. The messages match etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -44,8 +48,8 @@ pub fn encode(mark: &SnapshotMark, members: &MembersImage) -> Vec<u8> {
     walpb::SnapFile { crc: Some(crc32c::crc32c(&data)), data: Some(data) }.encode_to_vec()
 }
 
-/// Reads the content of a `.snap` file.
-pub fn decode(bytes: &[u8]) -> Result<SnapshotMark, SnapError> {
+/// Reads a `.snap` file: the snapshot's position, and the JSON of its v2 store.
+pub fn decode(bytes: &[u8]) -> Result<(SnapshotMark, Bytes), SnapError> {
     let file = match walpb::SnapFile::decode(bytes) {
         Ok(_) if bytes.is_empty() => return Err(SnapError::Empty),
         file => file?,
@@ -57,9 +61,11 @@ pub fn decode(bytes: &[u8]) -> Result<SnapshotMark, SnapError> {
         Some(crc) if crc != crc32c::crc32c(&data) => return Err(SnapError::Checksum),
         Some(_) => {}
     }
-    let metadata = raftpb::Snapshot::decode(data)?.metadata.unwrap_or_default();
+    let snapshot = raftpb::Snapshot::decode(data)?;
+    let metadata = snapshot.metadata.unwrap_or_default();
     let (index, term) = (metadata.index(), metadata.term());
-    Ok(SnapshotMark { index, term, conf_state: metadata.conf_state })
+    let mark = SnapshotMark { index, term, conf_state: metadata.conf_state };
+    Ok((mark, snapshot.data.unwrap_or_default()))
 }
 
 #[cfg(test)]
@@ -76,7 +82,8 @@ mod tests {
     #[test]
     fn a_snap_file_round_trips() {
         assert_eq!(file_name(&mark()), "0000000000000002-000000000000007e.snap");
-        assert_eq!(decode(&encode(&mark(), &MembersImage::default())), Ok(mark()));
+        let members = MembersImage::default();
+        assert_eq!(decode(&encode(&mark(), &members)), Ok((mark(), members.to_json())));
     }
 
     #[test]

@@ -129,7 +129,7 @@ fn snap_files_have_the_log_position_and_voters() {
         let mut names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let name = names.find(|name| name.ends_with(".snap")).unwrap();
         let bytes = std::fs::read(folder(minor).join(&name)).unwrap();
-        let mark = snap::decode(&bytes).unwrap();
+        let (mark, _) = snap::decode(&bytes).unwrap();
         assert_eq!(snap::file_name(&mark), name, "{minor}");
         let voters = mark.conf_state.unwrap().voters;
         let membership = Membership::restore(&image(minor)).unwrap();

@@ -102,7 +102,8 @@ fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags:
         assert_eq!(ours, theirs, "{minor}: the .snap files");
     } else {
         // Since 3.6, etcdutl adds the members in Go's random map order.
-        assert_eq!(snap::decode(&ours), snap::decode(&theirs), "{minor}: the .snap files");
+        let mark = |bytes| snap::decode(bytes).unwrap().0;
+        assert_eq!(mark(&ours), mark(&theirs), "{minor}: the .snap files");
     }
     assert_eq!(log(work, "ours"), log(work, "theirs"), "{minor}: the logs");
     let (ours, theirs) = (image(work, "ours"), image(work, "theirs"));

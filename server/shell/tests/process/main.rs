@@ -18,6 +18,7 @@ mod namespace;
 mod peer_port;
 mod ports;
 mod recovery;
+mod replacement;
 mod settings;
 mod startup;
 mod tokens;

@@ -181,6 +181,11 @@ impl Cluster {
         format!("{}://127.0.0.1:{}", self.scheme, self.ports[place].1)
     }
 
+    /// Gives a member another peer port for its next start.
+    pub fn change_peer_port(&mut self, place: usize) {
+        self.ports[place].1 = free_port();
+    }
+
     fn identity(&self, place: usize) -> Vec<String> {
         let member = |place| format!("{}={}", self.names[place], self.peer_url(place));
         let all: Vec<String> = (0..self.names.len()).map(member).collect();

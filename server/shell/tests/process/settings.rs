@@ -156,6 +156,28 @@ fn the_v2_proxy_is_refused_unless_the_directory_is_a_members() {
 }
 
 #[test]
+fn a_leftover_enable_v2_is_a_warning_wherever_it_is_set() {
+    for source in ["flag", "environment", "file"] {
+        let scratch = Scratch::new("enable-v2");
+        let mut cluster = Cluster::new(&scratch, &["n1"]);
+        cluster.flags.push("--compat-version=3.5".to_owned());
+        let (peer, client) = (cluster.peer_url(0), format!("http://127.0.0.1:{}", free_port()));
+        let file = format!(
+            "enable-v2: true\nlisten-peer-urls: {peer}\nlisten-client-urls: {client}\n\
+             advertise-client-urls: {client}\n"
+        );
+        match source {
+            "flag" => cluster.flags.push("--enable-v2".to_owned()),
+            "environment" => cluster.environment.push(("ETCD_ENABLE_V2", "true".into())),
+            _ => cluster.flags.push(format!("--config-file={}", scratch.write("c.yml", file))),
+        }
+        let mut member = cluster.start(0, &detcd());
+        member.wait_until_it_says("ready to serve client requests");
+        assert!(member.log().contains("--enable-v2 has no effect"), "{source}");
+    }
+}
+
+#[test]
 fn flags_without_an_effect_are_logged() {
     let scratch = Scratch::new("idle");
     let gates = "--feature-gates=PriorityRequest=true,SetMemberLocalAddr=false";

@@ -23,7 +23,6 @@ const IGNORED: &[&str] = &[
     "raft-write-timeout",
     "socket-reuse-address",
     "unsafe-no-fsync",
-    "v2-deprecation",
     "warning-apply-duration",
     "warning-unary-request-duration",
 ];

@@ -9,6 +9,7 @@ use crate::config::CompatVersion;
 use crate::report::{Level, LogLine};
 use crate::storage::disk::go_error_text;
 use crate::storage::schema::SchemaError;
+use crate::storage::snap::{V2DataError, V2StoreError};
 use crate::storage::wal::WalError;
 
 /// The cause of a failure. `Display` gives the `error` field of etcd's log line.
@@ -23,6 +24,12 @@ pub enum Cause {
     /// A database row cannot be decoded.
     #[error(transparent)]
     Schema(#[from] SchemaError),
+    /// A raft snapshot's v2 store cannot be decoded.
+    #[error(transparent)]
+    V2Store(#[from] V2StoreError),
+    /// There is data of the v2 API.
+    #[error(transparent)]
+    V2Data(#[from] V2DataError),
     /// An I/O error in the snapshot directory.
     #[error("{operation} {path}: {}", go_error_text(source))]
     Io {

@@ -1,6 +1,8 @@
 //! The files in a member's `snap` directory other than the database: `.snap` files, received
 //! `.snap.db` files, and leftover temporary files (contract-cluster.md, sections 6.1 and 6.4).
 
+use bytes::Bytes;
+
 use super::error::Cause;
 use crate::message::SnapshotMark;
 use crate::report::{Level, LogLine};
@@ -119,39 +121,66 @@ pub(super) fn write_snapshot(
     file.sync()
 }
 
-/// The newest of `marks` (sorted oldest first) that has a readable `.snap` file. Unreadable files
-/// are renamed to `.broken`.
+/// A snapshot to start from.
+#[derive(Debug, Default)]
+pub(super) struct Chosen {
+    /// Its position; index 0 for none.
+    pub(super) mark: SnapshotMark,
+    /// The JSON of its v2 store, if its `.snap` file was read.
+    pub(super) v2_store: Option<Bytes>,
+    /// The paths of newer `.snap` files that are unreadable, with their errors.
+    pub(super) broken: Vec<(String, String)>,
+}
+
+/// The newest of `marks` (sorted oldest first) that has a readable `.snap` file.
 pub(super) fn newest_snapshot(
     disk: &dyn Disk,
     dir: &Path,
     marks: &[SnapshotMark],
-    lines: &mut Vec<LogLine>,
-) -> Result<Option<SnapshotMark>, Cause> {
-    let names = list(disk, dir)?;
-    for name in names.iter().rev().filter(|name| name.ends_with(SNAPSHOT)) {
+) -> Result<Chosen, Cause> {
+    let mut chosen = Chosen::default();
+    if !disk.exists(dir).map_err(Cause::io("stat", dir))? {
+        return Ok(chosen);
+    }
+    for name in list(disk, dir)?.iter().rev().filter(|name| name.ends_with(SNAPSHOT)) {
         let path = join(dir, name);
-        let known = match read_snapshot(disk, &path) {
-            Ok(known) => known,
+        let (known, v2_store) = match read_snapshot(disk, &path) {
+            Ok(content) => content,
             Err(error) => {
-                let broken = format!("{path}.broken");
-                let line = LogLine::new(Level::Warn, "failed to read a snap file");
-                lines.push(line.with("path", &*path).with("error", error));
-                disk.rename(&path, &broken).map_err(Cause::io("rename", &*path))?;
-                let line = LogLine::new(Level::Warn, "renamed to a broken snap file");
-                lines.push(line.with("path", &*path).with("broken-path", broken));
+                chosen.broken.push((path, error));
                 continue;
             }
         };
         let is_known = |mark: &&SnapshotMark| (mark.index, mark.term) == (known.index, known.term);
         if let Some(mark) = marks.iter().rev().find(is_known) {
-            return Ok(Some(mark.clone()));
+            // Before 3.5, only the file has the configuration.
+            let conf_state = mark.conf_state.clone().or(known.conf_state);
+            chosen.mark = SnapshotMark { conf_state, ..known };
+            chosen.v2_store = Some(v2_store);
+            break;
         }
     }
-    Ok(None)
+    Ok(chosen)
 }
 
-/// Reads the mark from a `.snap` file.
-fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<SnapshotMark, String> {
+/// Renames unreadable `.snap` files to `.broken`.
+pub(super) fn set_aside(
+    disk: &dyn Disk,
+    broken: &[(String, String)],
+    lines: &mut Vec<LogLine>,
+) -> Result<(), Cause> {
+    for (path, error) in broken {
+        let broken = format!("{path}.broken");
+        let line = LogLine::new(Level::Warn, "failed to read a snap file");
+        lines.push(line.with("path", path).with("error", error));
+        disk.rename(path, &broken).map_err(Cause::io("rename", path))?;
+        let line = LogLine::new(Level::Warn, "renamed to a broken snap file");
+        lines.push(line.with("path", path).with("broken-path", broken));
+    }
+    Ok(())
+}
+
+fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(SnapshotMark, Bytes), String> {
     let bytes = read(disk, path).map_err(|error| error.to_string())?;
     snap::decode(&bytes).map_err(|error| error.to_string())
 }

@@ -31,11 +31,11 @@ pub use start::{Opened, open};
 
 use super::bolt::ReadTx;
 use super::database::{
-    DatabaseAnswer, DatabaseReceipt, DatabaseSize, DatabaseTask, DatabaseWrite, PinId,
+    BucketChange, DatabaseAnswer, DatabaseReceipt, DatabaseSize, DatabaseTask, DatabaseWrite, PinId,
 };
 use super::disk::{Disk, Path, join};
 use super::schema::{DatabaseImage, HashScope};
-use crate::config::CompatVersion;
+use crate::config::{CompatVersion, V2DataPolicy};
 use crate::id::CallId;
 use crate::message::SnapshotMark;
 use crate::planted::{Defect, Planted};
@@ -59,6 +59,8 @@ pub struct Layout {
     pub defragment_from_bytes: u64,
     /// The etcd version whose messages and behaviour to match.
     pub compat: CompatVersion,
+    /// What to do with data of the v2 API.
+    pub v2_data: V2DataPolicy,
 }
 
 /// A running member's database, and the databases it receives with snapshots.
@@ -95,6 +97,17 @@ impl Backend {
         }
         let size = self.database.commit(changes);
         Ok(last.committed(size.map_err(Failure::fatal("failed to commit tx"))?))
+    }
+
+    /// Commits rows that no entry wrote, before the member starts.
+    pub fn repair(&mut self, rows: Vec<BucketChange>) -> Result<(), Failure> {
+        self.database.commit(rows).map(drop).map_err(Failure::fatal("failed to commit tx"))
+    }
+
+    /// Like `repair`, for the database received for `index`, before it is installed.
+    pub fn repair_received(&mut self, index: u64, rows: Vec<BucketChange>) -> Result<(), Cause> {
+        self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?;
+        Ok(())
     }
 
     /// The current size of the database.

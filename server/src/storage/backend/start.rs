@@ -6,19 +6,22 @@ use std::sync::Arc;
 
 use super::engine::{Database, Engine};
 use super::error::{Cause, Failure};
-use super::files::{self, DATABASE};
+use super::files::{self, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
-use crate::message::SnapshotMark;
+use crate::membership::Membership;
 use crate::planted::{Defect, Planted};
 use crate::report::{Level, LogLine};
 use crate::storage::disk::{Disk, Path, join};
-use crate::storage::log::LogImage;
+use crate::storage::log::{EntryKind, LogImage};
 use crate::storage::schema::DatabaseImage;
+use crate::storage::snap::V2Store;
 use crate::storage::wal::{self, LogWriter, WalError, WalSettings};
 
 /// etcd's log message when startup fails.
 pub(super) const REFUSED: &str = "discovery failed";
+/// etcd's log message when its database is unreadable.
+const UNOPENED: &str = "failed to open database";
 
 /// A member's opened storage and its recovered content.
 #[derive(Debug)]
@@ -31,6 +34,8 @@ pub struct Opened {
     pub backend: Backend,
     /// The database's content.
     pub database: DatabaseImage,
+    /// The membership in the snapshot's v2 store, if the database is of 3.5 or older.
+    pub v2_members: Option<Membership>,
 }
 
 /// Opens a member's log, snapshots and database, creating an empty database if there is none. Log
@@ -56,17 +61,17 @@ fn begin(
 ) -> Result<Opened, Failure> {
     let (dir, wal_dir) = (&*layout.snap_dir, &*layout.wal_dir);
     let defect = settings.planted;
-    prepare(&**disk, dir, defect, lines).map_err(Failure::fatal(REFUSED))?;
-    let path = join(dir, DATABASE);
-    let existed = disk.exists(&path).map_err(Cause::io("stat", &*path));
-    let existed = existed.map_err(Failure::fatal(REFUSED))?;
-    let opened = open_database(disk, engine, dir, existed)?;
-    let mut database = defragment::at_start(disk, engine, &layout, opened, lines)?;
-    let has_log = wal::exists(&**disk, wal_dir)?;
-    let mark = match has_log {
-        true => choose(&**disk, &layout, defect, lines)?,
-        false => SnapshotMark::default(),
-    };
+    if defect.is(Defect::SnapTmpUsed) {
+        let taken =
+            files::make_dir(&**disk, dir).and_then(|()| files::take_temporary(&**disk, dir));
+        taken.map_err(Failure::fatal(REFUSED))?;
+    }
+    let Survey { database, has_log, chosen, v2_members } =
+        survey(disk, engine, &layout, defect, lines)?;
+    let (path, existed, mark) = (join(dir, DATABASE), database.is_some(), chosen.mark);
+    prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(REFUSED))?;
+    let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
+    let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
     let mut image = read(&*database)?;
     if mark.index > 0 {
         let index = mark.index;
@@ -83,7 +88,10 @@ fn begin(
         let path = named(&layout);
         return Err(Failure::fatal(REFUSED)(Cause::Missing { path }));
     }
-    let (writer, log, notes) = LogWriter::open_at(Arc::clone(disk), wal_dir, settings, &mark)?;
+    let (writer, mut log, notes) = LogWriter::open_at(Arc::clone(disk), wal_dir, settings, &mark)?;
+    if let Some(log) = &mut log {
+        log.snapshot.conf_state.clone_from(&mark.conf_state);
+    }
     // Without a log, the member either gets its state from peers or refuses to bootstrap again.
     let last = log.as_ref().map(LogImage::last_index);
     let consistent = consistent_index(&image)?;
@@ -107,7 +115,7 @@ fn begin(
         copied: None,
         lines: Vec::new(),
     };
-    Ok(Opened { store, log, backend, database: image })
+    Ok(Opened { store, log, backend, database: image, v2_members })
 }
 
 /// The database's path as etcd prints it.
@@ -115,41 +123,96 @@ pub(super) fn named(layout: &Layout) -> String {
     format!("{}/{DATABASE}", layout.snap_dir_named)
 }
 
-/// Creates the directory if needed, and removes leftover temporary files.
+/// What a data directory holds, before anything in it is changed.
+struct Survey {
+    database: Option<Box<dyn Database>>,
+    has_log: bool,
+    chosen: Chosen,
+    v2_members: Option<Membership>,
+}
+
+/// Chooses the snapshot, and refuses a directory with v2 data. It only reads, so that etcd finds a
+/// refused directory as it left it.
+fn survey(
+    disk: &Arc<dyn Disk>,
+    engine: &Rc<dyn Engine>,
+    layout: &Layout,
+    defect: Planted,
+    lines: &mut Vec<LogLine>,
+) -> Result<Survey, Failure> {
+    let path = join(&layout.snap_dir, DATABASE);
+    let exists = disk.exists(&path).map_err(Cause::io("stat", &*path));
+    let database = exists.map_err(Failure::fatal(REFUSED))?.then(|| engine.open(disk, &path));
+    let mut database = database.transpose().map_err(Failure::panic(UNOPENED))?;
+    let has_log = wal::exists(&**disk, &layout.wal_dir)?;
+    if !has_log {
+        return Ok(Survey { database, has_log, chosen: Chosen::default(), v2_members: None });
+    }
+    let meta = database.as_mut().map(|database| database.pin()?.meta()).transpose();
+    let meta = meta.map_err(Failure::panic(UNOPENED))?.unwrap_or_default();
+    let chosen = choose(&**disk, layout, &meta, defect)?;
+    let v2_members = if meta.has_storage_version() {
+        None
+    } else {
+        read_v2_store(&**disk, layout, &chosen, consistent_index(&meta)?, lines)?
+    };
+    Ok(Survey { database, has_log, chosen, v2_members })
+}
+
+/// Checks the snapshot's v2 store and the entries after it for v2 data. Returns the membership at
+/// the snapshot, unless its file is missing.
+fn read_v2_store(
+    disk: &dyn Disk,
+    layout: &Layout,
+    chosen: &Chosen,
+    consistent_index: u64,
+    lines: &mut Vec<LogLine>,
+) -> Result<Option<Membership>, Failure> {
+    let store = chosen.v2_store.as_deref().map(V2Store::parse).transpose();
+    let store = store.map_err(Failure::panic("failed to recover from snapshot"))?;
+    let is_known = store.is_some() || chosen.mark.index == 0;
+    let V2Store { membership, mut data } = store.unwrap_or_default();
+    let (entries, state) = wal::entries(disk, &layout.wal_dir, &chosen.mark)?;
+    for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+        if entry.index <= state.commit.max(consistent_index) {
+            data.apply(&entry.data);
+        } else {
+            data.apply_uncommitted(&entry.data);
+        }
+    }
+    let checked = data.check("the data directory", layout.v2_data);
+    lines.extend(checked.map_err(Failure::fatal("illegal v2store content"))?);
+    Ok(is_known.then_some(membership))
+}
+
+/// Creates the directory if needed, and clears it of temporary and broken files.
 fn prepare(
     disk: &dyn Disk,
     dir: &Path,
-    defect: Planted,
+    broken: &[(String, String)],
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
     files::make_dir(disk, dir)?;
-    if defect.is(Defect::SnapTmpUsed) {
-        files::take_temporary(disk, dir)?;
-    }
     files::remove_temporary(disk, dir, lines)?;
+    files::set_aside(disk, broken, lines)?;
     // The previous process may have been killed before it synced the directory.
     disk.sync_dir(dir).map_err(Cause::io("fsync", dir))
 }
 
-/// Opens the database, first creating it atomically if it did not exist.
-fn open_database(
+/// Creates an empty database atomically, and opens it.
+fn create_database(
     disk: &Arc<dyn Disk>,
     engine: &Rc<dyn Engine>,
     dir: &Path,
-    existed: bool,
 ) -> Result<Box<dyn Database>, Failure> {
-    let failed = "failed to open database";
-    let path = join(dir, DATABASE);
-    if !existed {
-        let building = join(dir, &format!("{}0", files::BUILDING));
-        engine.create(disk, &building).map_err(Failure::panic(failed))?;
-        replace(&**disk, dir, &building, &path).map_err(Failure::panic(failed))?;
-    }
-    engine.open(disk, &path).map_err(Failure::panic(failed))
+    let (building, path) = (join(dir, &format!("{}0", files::BUILDING)), join(dir, DATABASE));
+    engine.create(disk, &building).map_err(Failure::panic(UNOPENED))?;
+    replace(&**disk, dir, &building, &path).map_err(Failure::panic(UNOPENED))?;
+    engine.open(disk, &path).map_err(Failure::panic(UNOPENED))
 }
 
 fn read(database: &dyn Database) -> Result<DatabaseImage, Failure> {
-    database.image().map_err(Failure::panic("failed to open database"))
+    database.image().map_err(Failure::panic(UNOPENED))
 }
 
 /// The consistent index stored in a database, or 0.
@@ -158,30 +221,34 @@ fn consistent_index(image: &DatabaseImage) -> Result<u64, Failure> {
     Ok(index.unwrap_or(0))
 }
 
-/// The snapshot to start from; {0, 0} for none.
+/// The snapshot to start from. `meta` has the database's metadata.
 fn choose(
     disk: &dyn Disk,
     layout: &Layout,
+    meta: &DatabaseImage,
     defect: Planted,
-    lines: &mut Vec<LogLine>,
-) -> Result<SnapshotMark, Failure> {
+) -> Result<Chosen, Failure> {
     let mut marks =
         wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal::<WalError>(REFUSED))?;
-    let last = marks.last().map_or(0, |mark| mark.index);
+    let last = marks.last().cloned().unwrap_or_default();
     if defect.is(Defect::SnapOrder) {
-        marks.retain(|mark| mark.index == last);
+        marks.retain(|mark| mark.index == last.index);
     }
-    let newest = match layout.compat {
-        CompatVersion::V3_5 | CompatVersion::V3_6 => {
-            let newest = files::newest_snapshot(disk, &layout.snap_dir, &marks, lines);
-            newest.map_err(Failure::fatal(REFUSED))?
+    let newest_file =
+        || files::newest_snapshot(disk, &layout.snap_dir, &marks).map_err(Failure::fatal(REFUSED));
+    let recorded = Chosen { mark: last.clone(), ..Chosen::default() };
+    let chosen = match layout.compat {
+        CompatVersion::V3_5 | CompatVersion::V3_6 => newest_file()?,
+        CompatVersion::V3_7 if meta.has_storage_version() => recorded,
+        // 3.7 needs no file, but an older database needs the v2 store in it.
+        CompatVersion::V3_7 => {
+            Some(newest_file()?).filter(|file| file.mark.index == last.index).unwrap_or(recorded)
         }
-        CompatVersion::V3_7 => marks.last().cloned(),
     };
-    if newest.is_none() && last > 0 && defect.is(Defect::SnapOrder) {
-        return Err(Failure::fatal(REFUSED)(Cause::NoSnapshotDatabase { index: last }));
+    if chosen.mark.index < last.index && defect.is(Defect::SnapOrder) {
+        return Err(Failure::fatal(REFUSED)(Cause::NoSnapshotDatabase { index: last.index }));
     }
-    Ok(newest.unwrap_or_default())
+    Ok(chosen)
 }
 
 /// Recovery from a snapshot.

@@ -134,6 +134,7 @@ fn layout() -> Layout {
         max_snapshots: 2,
         defragment_from_bytes: 0,
         compat: CompatVersion::V3_6,
+        v2_data: Default::default(),
     }
 }
 

@@ -15,10 +15,17 @@ pub fn member_saved(member: &MemberInfo) -> BucketChange {
 
 /// A member was permanently removed.
 pub fn member_removed(id: MemberId) -> [BucketChange; 2] {
-    [
-        BucketChange::delete(MEMBERS, id.to_string()),
-        BucketChange::put(MEMBERS_REMOVED, id.to_string(), "removed"),
-    ]
+    [member_deleted(id), BucketChange::put(MEMBERS_REMOVED, id.to_string(), "removed")]
+}
+
+/// Deletes a member's row without banning its ID.
+pub fn member_deleted(id: MemberId) -> BucketChange {
+    BucketChange::delete(MEMBERS, id.to_string())
+}
+
+/// Deletes the record that an ID was removed.
+pub fn removal_deleted(id: MemberId) -> BucketChange {
+    BucketChange::delete(MEMBERS_REMOVED, id.to_string())
 }
 
 impl DatabaseImage {

@@ -121,6 +121,11 @@ impl DatabaseImage {
         value.map(|value| version(META, STORAGE_VERSION, value)).transpose()
     }
 
+    /// Whether the database is in the format of 3.6 or later, which does not rely on a v2 store.
+    pub fn has_storage_version(&self) -> bool {
+        self.get(META, STORAGE_VERSION).is_some()
+    }
+
     /// The revision of the last scheduled compaction.
     pub fn scheduled_compact_revision(&self) -> Result<Option<i64>, SchemaError> {
         self.meta_revision(SCHEDULED_COMPACT)

@@ -28,7 +28,7 @@ pub use hash::{DatabaseHasher, HashScope};
 pub use image::{DatabaseImage, Rows};
 pub use key::{change_recorded, revision_removed};
 pub use lease::{lease_granted, lease_revoked};
-pub use members::{member_removed, member_saved};
+pub use members::{member_deleted, member_removed, member_saved, removal_deleted};
 pub use meta::{
     conf_state, consistent, finished_compact_revision, scheduled_compact_revision, storage_version,
 };

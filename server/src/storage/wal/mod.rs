@@ -20,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use error::WalError;
-pub use open::{exists, records, snapshots};
+pub use open::{entries, exists, records, snapshots};
 pub use replay::LogRecord;
 pub use writer::LogWriter;
 

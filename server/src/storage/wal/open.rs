@@ -11,9 +11,13 @@ use super::{Wal, WalSettings};
 use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::storage::disk::{Disk, File, Path, join};
-use crate::storage::log::{LogImage, LogNumber};
+use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber};
 
 const COPY_BYTES: usize = 64 * 1024;
+
+/// etcd's log messages when it cannot start from a log.
+const UNOPENED: &str = "failed to open WAL";
+const UNREADABLE: &str = "failed to read WAL, cannot be repaired";
 
 /// Whether a directory holds a log.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
@@ -45,6 +49,19 @@ pub fn records(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogRecord>, WalError> 
     replay::records(&open_all(disk, dir, &names)?)
 }
 
+/// The entries after one of a log's `snapshots`, and its hard state. Unlike opening the log, this
+/// changes no file.
+pub fn entries(
+    disk: &dyn Disk,
+    dir: &Path,
+    snapshot: &SnapshotMark,
+) -> Result<(Vec<LogEntry>, HardState), WalError> {
+    let (names, _) = segment::list(disk, dir)?;
+    let sources = following(&names, snapshot.index).and_then(|names| open_all(disk, dir, names));
+    let sources = sources.map_err(WalError::refused(UNOPENED))?;
+    replay::entries(&sources, snapshot).map_err(WalError::refused(UNREADABLE))
+}
+
 impl Wal {
     /// Opens a log at its newest usable snapshot. Also returns its content, and warnings about
     /// ignored files and repairs.
@@ -69,12 +86,10 @@ impl Wal {
             .iter()
             .map(|name| format!("ignored file in WAL directory: {}", join(dir, name)))
             .collect();
-        let names =
-            following(&names, snapshot.index).map_err(WalError::refused("failed to open WAL"))?;
+        let names = following(&names, snapshot.index).map_err(WalError::refused(UNOPENED))?;
         let mut has_repaired = settings.planted.is(Defect::WalFatalOnHole);
         loop {
-            let sources =
-                open_locked(&*disk, dir, names).map_err(WalError::refused("failed to open WAL"))?;
+            let sources = open_locked(&*disk, dir, names).map_err(WalError::refused(UNOPENED))?;
             match replay(&sources, snapshot) {
                 Ok((image, end)) => {
                     let wal = Wal::resume(disk, dir, settings, names, sources, &image, &end)?;
@@ -86,10 +101,7 @@ impl Wal {
                         .map_err(WalError::refused("failed to repair WAL"))?;
                     has_repaired = true;
                 }
-                Err(error) => {
-                    let message = "failed to read WAL, cannot be repaired";
-                    return Err(WalError::refused(message)(error));
-                }
+                Err(error) => return Err(WalError::refused(UNREADABLE)(error)),
             }
         }
     }

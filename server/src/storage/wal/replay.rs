@@ -24,17 +24,18 @@ pub(super) struct SnapshotScan {
 impl SnapshotScan {
     /// Reads all segments; a torn tail is tolerated.
     pub(super) fn read(sources: &[Source]) -> Result<SnapshotScan, WalError> {
-        let mut reader = Reader::new(sources)?;
-        let mut replay = Replay::new(None);
-        loop {
-            match reader.next() {
-                Ok(Some(record)) => replay.take(&record)?,
-                Ok(None) | Err(WalError::UnexpectedEof { .. }) => break,
-                Err(error) => return Err(error),
-            }
-        }
+        let replay = Replay::new(None).until_torn(sources)?;
         Ok(SnapshotScan { snapshots: replay.snapshots, state: replay.state })
     }
+}
+
+/// The entries after a snapshot and the last hard state; a torn tail is tolerated.
+pub(super) fn entries(
+    sources: &[Source],
+    start: &SnapshotMark,
+) -> Result<(Vec<LogEntry>, HardState), WalError> {
+    let replay = Replay::new(Some(start.clone())).until_torn(sources)?;
+    Ok((replay.entries, replay.state))
 }
 
 /// The position at which appending resumes after a replay.
@@ -128,6 +129,17 @@ impl Replay {
             entries: Vec::new(),
             last_index: 0,
             snapshots: Vec::new(),
+        }
+    }
+
+    fn until_torn(mut self, sources: &[Source]) -> Result<Replay, WalError> {
+        let mut reader = Reader::new(sources)?;
+        loop {
+            match reader.next() {
+                Ok(Some(record)) => self.take(&record)?,
+                Ok(None) | Err(WalError::UnexpectedEof { .. }) => return Ok(self),
+                Err(error) => return Err(error),
+            }
         }
     }
 

@@ -239,9 +239,10 @@ impl Trial {
             others.flat_map(|(member, _)| member).for_each(|member| member.signal(signal));
         };
         signal(self, "-STOP");
-        assert!(!put(self.member(place), "zzzz"), "{} wrote alone", NAMES[place]);
+        // A signal takes effect some time after it is sent. The only voter would stay its leader.
         let has_no_leader = |it: &Member| it.get("/metrics").contains("\netcd_server_has_leader 0");
         self.member(place).wait_until(has_no_leader);
+        assert!(!put(self.member(place), "zzzz"), "{} wrote alone", NAMES[place]);
         signal(self, "-CONT");
     }
 

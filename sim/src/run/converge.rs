@@ -26,6 +26,8 @@ impl Runner<'_> {
         let within = within.unwrap_or(self.options.recovery()) + self.joining_takes;
         let until = self.world.now().after(self.time_limit(within));
         self.pass_until(until, &mut |runner| runner.asked.is_empty())?;
+        // A membership change that was lost waits for its client's timeout, which may be later.
+        let until = until.max(self.world.now().after(self.time_limit(BEYOND)));
         self.history.survivors.clear();
         let clusters = self.clusters();
         for cluster in &clusters {

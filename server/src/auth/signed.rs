@@ -1,8 +1,8 @@
 //! JSON Web Tokens (RFC 7519): a token carries its user and expiry, and is signed. Every member
 //! with the same keys accepts it, even after a restart (contract-api.md, section 6.4).
 //!
-//! Tokens are never revoked. Instead, each carries the auth revision at which it was issued, and a
-//! client that reads or writes with an outdated revision must authenticate again.
+//! Each token carries the auth revision at which it was issued, and a client that reads or writes
+//! with an outdated revision must authenticate again. No token is older than its user's password.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +26,8 @@ pub struct SignedTokens {
     checked: BTreeMap<Vec<u8>, Claims>,
     /// The cache size that triggers the next sweep of expired tokens.
     limit: usize,
+    /// The oldest auth revision that a user's tokens may carry.
+    revision_min: BTreeMap<String, u64>,
 }
 
 /// A token's claims.
@@ -53,7 +55,8 @@ impl Claims {
 impl SignedTokens {
     /// Starts with an empty cache.
     pub fn new(signer: Signer) -> SignedTokens {
-        SignedTokens { signer, checked: BTreeMap::new(), limit: KEPT_MIN }
+        let (checked, revision_min) = Default::default();
+        SignedTokens { signer, checked, limit: KEPT_MIN, revision_min }
     }
 
     /// Issues a token to an authenticated user.
@@ -90,9 +93,18 @@ impl SignedTokens {
         Ok(())
     }
 
-    /// The token's owner, if the token was valid at the last `touch`.
-    pub fn caller(&self, token: &[u8]) -> Option<Caller> {
-        self.checked.get(token).map(|claims| claims.caller.clone())
+    /// The token's owner. Fails if the token was invalid at the last `touch`, or is revoked.
+    pub fn caller(&self, token: &[u8]) -> Result<Caller, ApiError> {
+        let caller = &self.checked.get(token).ok_or(ApiError::InvalidAuthToken)?.caller;
+        if self.revision_min.get(&caller.user).is_some_and(|min| caller.revision < *min) {
+            return Err(ApiError::AuthRevisionOld);
+        }
+        Ok(caller.clone())
+    }
+
+    /// Revokes the tokens that a user was issued before this auth revision.
+    pub fn revoke(&mut self, user: &str, revision: u64) {
+        self.revision_min.insert(user.to_owned(), revision);
     }
 
     fn read(&self, token: &[u8]) -> Result<Claims, &'static str> {
@@ -184,13 +196,13 @@ pub(crate) mod tests {
         let token = tokens("a", true).issue(&anna(), at(100)).unwrap();
         let token = token.as_bytes();
         for mut other in [tokens("a", true), tokens("a", false)] {
-            assert_eq!(other.caller(token), None, "nobody has brought it");
+            assert_eq!(other.caller(token).ok(), None, "nobody has brought it");
             assert_eq!(other.touch(token, at(159)), Ok(()));
-            assert_eq!(other.caller(token), Some(anna()));
+            assert_eq!(other.caller(token).ok(), Some(anna()));
             let expired = Err("token has invalid claims: token is expired");
             assert_eq!(other.touch(token, at(160)), expired, "use does not make it last longer");
             assert_eq!(other.touch(token, at(161)), expired);
-            assert_eq!(other.caller(token), None);
+            assert_eq!(other.caller(token).ok(), None);
         }
         let mut stranger = tokens("b", true);
         assert_eq!(stranger.touch(token, at(100)), Err("token signature is invalid"));
@@ -205,7 +217,7 @@ pub(crate) mod tests {
             let signature = BASE64.encode(Secret("a", true).sign(message.as_bytes()).unwrap());
             let token = format!("{message}.{signature}");
             assert_eq!(tokens.touch(token.as_bytes(), at(100)), expected, "{header}{claims}");
-            tokens.caller(token.as_bytes())
+            tokens.caller(token.as_bytes()).ok()
         };
         let header = r#"{"alg":"HS256"}"#;
         let whole = r#"{"username":"anna","revision":7}"#;

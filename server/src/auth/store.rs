@@ -1,6 +1,6 @@
 //! The replicated auth state: users, roles and permissions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -151,6 +151,13 @@ impl AuthStore {
             true => Ok(&user.password),
             false => Err(ApiError::NoPasswordUser),
         }
+    }
+
+    /// The users that were added, deleted or given another password since an earlier state.
+    pub fn passwords_changed_since(&self, before: &AuthStore) -> BTreeSet<String> {
+        let password = |store: &AuthStore, name| store.user(name).map(|user| user.password.clone());
+        let names = self.users.keys().chain(before.users.keys());
+        names.filter(|name| password(self, name) != password(before, name)).map(shown).collect()
     }
 
     /// Checks that a user whose password was just verified may still log in.
@@ -345,8 +352,10 @@ impl AuthStore {
             true => Bytes::new(),
             false => decoded(&hashed_password)?,
         };
+        // A new user starts without tokens.
+        let logged_out = Some(LoggedOut::User(name.clone()));
         let user = User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
-        Ok(self.user_changed(user, "added a user"))
+        Ok(Changed { logged_out, ..self.user_changed(user, "added a user") })
     }
 
     fn delete_user(&mut self, name: &str) -> Result<Changed, ApiError> {

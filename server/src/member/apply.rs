@@ -77,6 +77,7 @@ impl Server {
         }
         self.persistence.begin_entry();
         let users_before = self.state.auth.revision();
+        let had_auth = self.state.auth.is_enabled();
         match entry.entry_type {
             EntryType::EntryConfChange => self.apply_conf_change(entry, now, out),
             EntryType::EntryNormal if entry.data.is_empty() => self.apply_new_term(now, out),
@@ -87,8 +88,8 @@ impl Server {
         }
         self.applied.advance(entry);
         self.record_rows();
-        let is_uncounted =
-            self.config.defect().is(Defect::AuthNoCi) && self.state.auth.revision() != users_before;
+        let have_users_changed = self.state.auth.revision() != users_before;
+        let is_uncounted = self.config.defect().is(Defect::AuthNoCi) && have_users_changed;
         if !is_uncounted {
             self.persistence.advance(entry.index, entry.term);
         }
@@ -97,6 +98,9 @@ impl Server {
             revision: self.state.store.revision(),
             digest: self.state.digest(),
         }));
+        if have_users_changed || !had_auth && self.state.auth.is_enabled() {
+            self.reauthorize_streams(out);
+        }
         self.hub.notify(&self.state.store, now.monotonic, out);
         self.contenders_advance(now, out);
         self.observers_advance(now, out);
@@ -252,7 +256,7 @@ impl Server {
             Consequence::LoggedOut(LoggedOut::User(_))
                 if self.config.defect().is(Defect::AuthTokensKept) => {}
             Consequence::LoggedOut(LoggedOut::User(user)) => {
-                self.logins.tokens.forget(Some(&user));
+                self.logins.log_out(&user, self.state.auth.revision());
             }
         }
     }

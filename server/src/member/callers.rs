@@ -1,7 +1,8 @@
 //! Authentication and authorization of callers (contract-api.md, section 6.5).
 //!
 //! Permissions for an entry are checked when it is applied (`state/rights`), for a read when it is
-//! served, and for other requests here, on arrival.
+//! served, and for other requests here, on arrival. A call that stays open acts for its `Owner`,
+//! with the permissions that this user has at the time.
 
 use super::Server;
 use super::concurrency::keys_of;
@@ -9,24 +10,46 @@ use super::io::Credentials;
 use super::reconfigure::parse_urls;
 use super::server::ReadWaiter;
 use crate::api::{ApiError, Request};
-use crate::auth::{Caller, ROOT};
+use crate::auth::{AuthStore, Caller, ROOT};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 
+/// The user for whom an open call acts; anonymous by default. It outlives the call's token.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Owner(String);
+
+impl Owner {
+    /// The owner as a caller who has just authenticated.
+    pub(super) fn caller(&self, auth: &AuthStore) -> Caller {
+        if self.0.is_empty() || !auth.is_enabled() {
+            return Caller::default();
+        }
+        Caller { user: self.0.clone(), revision: auth.revision() }
+    }
+}
+
 impl Server {
+    /// The user that the credentials identify, even while auth is disabled.
+    pub(super) fn owner_of(&self, credentials: &Credentials) -> Option<Owner> {
+        let caller = self.identify(credentials).ok()?;
+        Some(Owner(caller.user))
+    }
+
     /// The user that the credentials currently identify; anonymous if auth is disabled.
     pub(super) fn caller_of(&self, credentials: &Credentials) -> Result<Caller, ApiError> {
-        let auth = &self.state.auth;
-        if !auth.is_enabled() {
-            return Ok(Caller::default());
+        if self.state.auth.is_enabled() {
+            self.identify(credentials)
+        } else {
+            Ok(Caller::default())
         }
+    }
+
+    fn identify(&self, credentials: &Credentials) -> Result<Caller, ApiError> {
+        let auth = &self.state.auth;
         let user = match credentials {
             Credentials::None => return Ok(Caller::default()),
-            Credentials::Token(token) => {
-                let caller = self.logins.caller(token, auth.revision());
-                return caller.ok_or(ApiError::InvalidAuthToken);
-            }
+            Credentials::Token(token) => return self.logins.caller(token, auth.revision()),
             Credentials::Certificate(name) => name,
             Credentials::Process => ROOT,
         };
@@ -108,7 +131,11 @@ impl Server {
                 self.may_read_keys(credentials, &range.key, &range.range_end)
             }
             ReadWaiter::Txn(_, credentials, txn) => {
-                self.state.allows_txn(txn, &self.caller_of(credentials)?)
+                let caller = self.caller_of(credentials)?;
+                self.state.allows_txn(txn, &caller)?;
+                // An outdated token is refused even if the transaction names no key.
+                let is_outdated = (1..auth.revision()).contains(&caller.revision);
+                if is_outdated { Err(ApiError::AuthRevisionOld) } else { Ok(()) }
             }
             ReadWaiter::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
             _ => Ok(()),
@@ -134,7 +161,7 @@ impl Server {
         self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
     }
 
-    /// Checks the permissions for a new watcher. They are not checked again later.
+    /// Checks the permissions for a new watcher.
     pub(super) fn may_watch(
         &self,
         credentials: &Credentials,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::Server;
 use super::apply::Answer;
+use super::callers::Owner;
 use super::io::{Credentials, Outputs};
 use super::observers::Observers;
 use super::server::{ProposalWaiter, ReadWaiter};
@@ -21,7 +22,8 @@ use crate::lease::LeaseId;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::{v3electionpb, v3lockpb};
-use crate::state::Command;
+use crate::state::{Command, Proposal};
+use crate::storage::log::EntryKind;
 use crate::time::Now;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request as Op;
@@ -42,6 +44,7 @@ pub(super) enum Primitive {
 #[derive(Debug)]
 struct Contender {
     credentials: Credentials,
+    owner: Owner,
     primitive: Primitive,
     name: Bytes,
     lease: LeaseId,
@@ -183,6 +186,7 @@ impl Server {
         let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
         let contender = Contender {
             credentials: credentials.clone(),
+            owner: self.owner_of(credentials).unwrap_or_default(),
             primitive,
             name,
             lease,
@@ -404,7 +408,9 @@ impl Server {
         }
         if has_waited || !contender.is_shared {
             let command = leave(contender.key, contender.created);
-            self.submit(command, ProposalWaiter::Unawaited, now, out);
+            let (id, caller) = (self.ids.next_id(), contender.owner.caller(&self.state.auth));
+            let data = Proposal { id, caller, command }.encode().into();
+            self.propose(id, EntryKind::Normal, data, ProposalWaiter::Unawaited, now, out);
         }
     }
 

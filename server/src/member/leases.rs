@@ -11,7 +11,7 @@ use std::time::Duration;
 use prost::Message as _;
 
 use super::Server;
-use super::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
+use super::io::{Credentials, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
 use super::peers::refuse;
 use super::pending_requests::WaitReason;
 use super::server::ReadWaiter;
@@ -171,6 +171,10 @@ impl Server {
             && let Some(lease) = renewals.queue.pop_front()
         {
             (renewals.is_busy, renewals.is_beginning) = (true, true);
+            let credentials = self.streams.credentials(stream).unwrap_or(&Credentials::None);
+            if let Err(error) = self.may_keep_alive(credentials, lease) {
+                return self.keep_alive_fail(stream, error, out);
+            }
             self.lease_task(Requester::Stream(stream), LeaseRequest::Renew, lease, now, out);
             if let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) {
                 renewals.is_beginning = false;
@@ -178,7 +182,7 @@ impl Server {
         }
     }
 
-    pub(super) fn keep_alive_fail(&mut self, stream: StreamId, error: ApiError, out: &mut Outputs) {
+    fn keep_alive_fail(&mut self, stream: StreamId, error: ApiError, out: &mut Outputs) {
         self.stream_close(stream, out);
         out.push(Output::StreamEnd { id: stream, result: Err(error.into()) });
     }

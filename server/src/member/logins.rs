@@ -74,10 +74,19 @@ impl Logins {
     }
 
     /// The caller that a token identifies. Only a signed token carries its own auth revision.
-    pub(super) fn caller(&self, token: &[u8], revision: u64) -> Option<Caller> {
-        match &self.signed {
-            Some(signed) => signed.caller(token),
-            None => self.tokens.user(token).map(|user| Caller { user: user.to_owned(), revision }),
+    pub(super) fn caller(&self, token: &[u8], revision: u64) -> Result<Caller, ApiError> {
+        if let Some(signed) = &self.signed {
+            return signed.caller(token);
+        }
+        let user = self.tokens.user(token).ok_or(ApiError::InvalidAuthToken)?;
+        Ok(Caller { user: user.to_owned(), revision })
+    }
+
+    /// Invalidates the tokens that a user was issued before this auth revision.
+    pub(super) fn log_out(&mut self, user: &str, revision: u64) {
+        self.tokens.forget(Some(user));
+        if let Some(signed) = &mut self.signed {
+            signed.revoke(user, revision);
         }
     }
 

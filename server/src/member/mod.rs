@@ -540,6 +540,11 @@ impl Member {
         self.running().map(|running| running.consensus.status())
     }
 
+    /// Whether authentication is enabled, as of the last applied entry.
+    pub fn is_auth_enabled(&self) -> bool {
+        self.running().is_some_and(|running| running.state.auth.is_enabled())
+    }
+
     /// White box: the store's revision.
     pub fn revision(&self) -> Option<i64> {
         self.running().map(|running| running.state.store.revision())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::Server;
-use super::concurrency::is_key_of;
+use super::concurrency::{is_key_of, keys_of};
 use super::io::{Output, Outputs, StreamItem};
 use super::server::ReadWaiter;
 use crate::api::{ApiError, CallError};
@@ -18,7 +18,8 @@ use crate::time::Now;
 /// A client that observes an election.
 #[derive(Debug)]
 struct Observer {
-    name: Bytes,
+    /// The election; `None` until the request arrives.
+    name: Option<Bytes>,
     /// Whether the observer's read index has been applied.
     is_served: bool,
     /// The create and mod revisions of the leader key last sent.
@@ -35,16 +36,23 @@ pub(super) struct Observers(BTreeMap<StreamId, Observer>);
 impl Server {
     pub(super) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
         let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let observer = Observer { name: Bytes::new(), is_served: false, told: None, room };
+        let observer = Observer { name: None, is_served: false, told: None, room };
         self.concurrency.observers.0.insert(id, observer);
     }
 
     /// Handles the request that names the election to observe.
     pub(super) fn observe(&mut self, id: StreamId, name: Bytes, now: Now, out: &mut Outputs) {
-        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
-            observer.name = name;
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id)
+            && observer.name.is_none()
+        {
+            observer.name = Some(name);
             self.register_read(ReadWaiter::Observer(id), now, out);
         }
+    }
+
+    /// The key and range end of the election that a stream observes.
+    pub(super) fn observed_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
+        self.concurrency.observers.0.get(&id)?.name.as_deref().map(keys_of)
     }
 
     pub(super) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
@@ -78,17 +86,18 @@ impl Server {
         if !observer.is_served || observer.room <= 0 {
             return;
         }
-        let Some(kv) = self.leader_of(&observer.name) else { return };
+        let Some(name) = &observer.name else { return };
+        let Some(kv) = self.leader_of(name) else { return };
         let known = Some((kv.create_revision, kv.mod_revision));
         if observer.told == known {
             return;
         }
-        // As in etcd, permissions are checked for each new leader, not for each proclamation.
+        // The token must be valid for each new leader.
         if observer.told.is_none_or(|(created, _)| created != kv.create_revision)
             && let Some(credentials) = self.streams.credentials(id)
         {
             self.logins.touch(credentials, &self.state.auth, now, out);
-            if let Err(error) = self.may_observe(credentials, &observer.name) {
+            if let Err(error) = self.may_observe(credentials, name) {
                 return self.observe_fail(id, error, out);
             }
         }
@@ -110,7 +119,9 @@ impl Server {
         }
         let changes = self.state.store.last_changes();
         let concerns = |observer: &Observer| {
-            changes.iter().any(|change| is_key_of(&observer.name, change.key()))
+            let is_changed =
+                |name: &[u8]| changes.iter().any(|change| is_key_of(name, change.key()));
+            observer.name.as_deref().is_some_and(is_changed)
         };
         let concerned =
             self.concurrency.observers.0.iter().filter(|(_, observer)| concerns(observer));

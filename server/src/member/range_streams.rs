@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use prost::Message as _;
 
 use super::Server;
@@ -43,6 +44,12 @@ impl Server {
         self.waiting.range_streams.0.insert(id, stream);
     }
 
+    /// The key and range end of what a stream has yet to send, once it is authorized.
+    pub(super) fn unsent_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
+        let stream = self.waiting.range_streams.0.get(&id)?;
+        stream.header.map(|_| (stream.rest.key.clone(), stream.rest.range_end.clone()))
+    }
+
     /// Handles the request that names the range.
     pub(super) fn range_ask(
         &mut self,
@@ -55,6 +62,10 @@ impl Server {
             return self.range_fail(id, error, out);
         }
         let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
+        // The method takes one request.
+        if !stream.rest.key.is_empty() {
+            return;
+        }
         let is_serializable = request.serializable;
         // Even without a sort order, a sort target would sort each chunk separately.
         stream.rest = pb::RangeRequest { sort_target: 0, ..request };

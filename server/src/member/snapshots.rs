@@ -440,6 +440,10 @@ impl Server {
             out.push(Output::Note(note));
         }
         self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
+        for user in self.state.auth.passwords_changed_since(&before.auth) {
+            self.logins.log_out(&user, self.state.auth.revision());
+        }
+        self.reauthorize_streams(out);
         self.contenders_recheck(now, out);
         self.observers_resync(now, out);
         if let Some(revision) = self.state.store.compacting() {

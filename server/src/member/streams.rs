@@ -1,9 +1,13 @@
-//! Client streams: opening them, routing their messages, and ending those that require a leader.
+//! Client streams: opening them, routing their messages, and ending those that require a leader or
+//! have lost their permissions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::Server;
+use super::callers::Owner;
 use super::io::{CallOptions, Credentials, Output, Outputs, StreamKind, StreamMessage};
 use crate::api::ApiError;
 use crate::config::CompatVersion;
@@ -18,6 +22,7 @@ struct OpenStream {
     kind: StreamKind,
     require_leader: bool,
     credentials: Credentials,
+    owner: Owner,
 }
 
 /// The open streams of clients, of all kinds.
@@ -77,7 +82,46 @@ impl Server {
             StreamKind::KeepAlive => self.keep_alive_open(id, window_bytes),
         }
         let (require_leader, credentials) = (options.require_leader, options.credentials.clone());
-        self.streams.open.insert(id, OpenStream { kind, require_leader, credentials });
+        let owner = self.owner_of(&credentials).unwrap_or_default();
+        self.streams.open.insert(id, OpenStream { kind, require_leader, credentials, owner });
+    }
+
+    /// Ends whatever a stream's owner may not read. Call it when users or roles have changed,
+    /// before anything else is sent.
+    pub(super) fn reauthorize_streams(&mut self, out: &mut Outputs) {
+        if !self.state.auth.is_enabled() {
+            return;
+        }
+        let open = self.streams.open.iter();
+        let open =
+            open.map(|(id, stream)| (*id, stream.kind, stream.owner.caller(&self.state.auth)));
+        for (id, kind, caller) in open.collect::<Vec<_>>() {
+            let auth = &self.state.auth;
+            let may_read = |key: &[u8], range_end: &[u8]| auth.may_read(&caller, key, range_end);
+            let may_read_all = |keys: Option<(Bytes, Bytes)>| {
+                keys.map_or(Ok(()), |(key, range_end)| may_read(&key, &range_end))
+            };
+            let allowed = match kind {
+                StreamKind::Watch => {
+                    let refusal = |key: &[u8], end: &[u8]| may_read(key, end).err().map(as_status);
+                    self.hub.cancel_refused(id, refusal, &self.state.store, out);
+                    Ok(())
+                }
+                // Each renewal is checked when it begins.
+                StreamKind::KeepAlive => Ok(()),
+                StreamKind::Snapshot => auth.require_root(&caller),
+                StreamKind::Range => may_read_all(self.unsent_range(id)),
+                StreamKind::Observe => may_read_all(self.observed_range(id)),
+            };
+            match allowed {
+                Ok(()) => {}
+                Err(error) if kind == StreamKind::Observe => self.observe_fail(id, error, out),
+                Err(error) => {
+                    self.stream_close(id, out);
+                    out.push(Output::StreamEnd { id, result: Err(error.into()) });
+                }
+            }
+        }
     }
 
     /// A snapshot stream requires root. Other streams are authorized per message.
@@ -113,6 +157,13 @@ impl Server {
     ) {
         let Some(stream) = self.streams.open.get(&id) else { return };
         self.logins.touch(&stream.credentials, &self.state.auth, now, out);
+        // This member may have learned of the token only after the stream was opened.
+        let owner = self.owner_of(&stream.credentials);
+        let Some(stream) = self.streams.open.get_mut(&id) else { return };
+        if let Some(owner) = owner {
+            stream.owner = owner;
+        }
+        let stream = &self.streams.open[&id];
         match (stream.kind, message) {
             (StreamKind::Watch, StreamMessage::Watch(request)) => {
                 let allowed = match &request.request_union {
@@ -128,10 +179,7 @@ impl Server {
                 }
             }
             (StreamKind::KeepAlive, StreamMessage::KeepAlive(request)) => {
-                match self.may_keep_alive(&stream.credentials, request.id) {
-                    Ok(()) => self.keep_alive(id, request.id, now, out),
-                    Err(error) => self.keep_alive_fail(id, error, out),
-                }
+                self.keep_alive(id, request.id, now, out);
             }
             (StreamKind::Observe, StreamMessage::Observe(request)) => {
                 match self.may_observe(&stream.credentials, &request.name) {

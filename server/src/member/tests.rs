@@ -8,6 +8,7 @@ mod gathered;
 mod hostile;
 mod maintenance;
 mod nested;
+mod permissions;
 mod persistence;
 mod promotions;
 mod quota;

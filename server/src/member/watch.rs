@@ -9,8 +9,8 @@
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
 //! only after all events up to it. Sources: contract-api.md, section 3; catalogue.md, D2.
 //!
-//! Not here: authorisation, which comes before `message` (see `refuse`), and whether a stream needs
-//! a leader.
+//! Not here: authorization, which the member decides (see `refuse` and `cancel_refused`), and
+//! whether a stream needs a leader.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
@@ -312,6 +312,34 @@ impl WatchHub {
             ..WatchResponse::default()
         };
         self.control(stream, response, out);
+    }
+
+    /// Cancels the watchers of a stream for whose key and range end `refusal` gives a reason.
+    pub fn cancel_refused(
+        &mut self,
+        stream: StreamId,
+        refusal: impl Fn(&[u8], &[u8]) -> Option<String>,
+        history: &impl History,
+        out: &mut Outputs,
+    ) {
+        let Some(open) = self.streams.get(&stream) else { return };
+        let refused = open.watchers.values().filter_map(|&slot| {
+            let (key, range_end) = self.watchers.get(slot).range.fields();
+            Some((slot, refusal(key, range_end)?))
+        });
+        let refused: Vec<(Slot, String)> = refused.collect();
+        // A response may overflow the stream, which then removes its watchers.
+        let removed = refused.into_iter().map(|(slot, reason)| (self.remove(slot).id, reason));
+        for (watch_id, cancel_reason) in removed.collect::<Vec<_>>() {
+            let canceled = WatchResponse {
+                header: revision_header(history.revision()),
+                watch_id,
+                canceled: true,
+                cancel_reason,
+                ..WatchResponse::default()
+            };
+            self.control(stream, canceled, out);
+        }
     }
 
     /// Resyncs all watchers after a newer store has replaced the old one.

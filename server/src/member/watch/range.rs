@@ -48,6 +48,15 @@ impl KeyRange {
         }
     }
 
+    /// The key and the range end that request this range.
+    pub fn fields(&self) -> (&[u8], &[u8]) {
+        match self {
+            KeyRange::Key(key) => (key, b""),
+            KeyRange::Span { start, end: End::Before(end) } => (start, end),
+            KeyRange::Span { start, end: End::Open } => (start, b"\0"),
+        }
+    }
+
     /// Whether the range contains a key; the reference for testing `Matcher`.
     #[cfg(test)]
     pub fn contains(&self, key: &[u8]) -> bool {

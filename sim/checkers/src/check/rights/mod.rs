@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use detsim_reports::record::{
     AuthCall, Blob, Body, Call, CheckReport, DeleteRange, History, Mark, Operation, Outcome, Put,
-    Time, Txn, TxnOp,
+    Time, Txn, TxnOp, Watched,
 };
 
 use self::phases::{Phase, State};
@@ -52,6 +52,9 @@ pub(super) fn check(history: &History, health: &Health<'_>) -> CheckReport {
     }
     let rights = Rights::of(history, health);
     history.operations.iter().for_each(|operation| rights.judge(operation, &mut report));
+    for watched in &history.watched {
+        rights.judge_cancellation(&history.operations[watched.op.0 as usize], watched, &mut report);
+    }
     report.summarize("not-allowed", "served operations checked against their users' permissions");
     report.summarize("denied", "denials checked against their users' permissions");
     if rights.until() != Time::NEVER {
@@ -232,6 +235,31 @@ impl<'a> Rights<'a> {
             if self.is_logged_out(operation, ended) {
                 find(report, "logged-out", "was served although its password changed after login");
             }
+        }
+    }
+
+    /// Checks that a watch which was canceled for lack of permission may have lacked it.
+    fn judge_cancellation(&self, operation: &Operation, watched: &Watched, report: &mut Report) {
+        let Watched { at, message, .. } = watched;
+        if message.created || message.cancel_reason.is_empty() || *at >= self.until() {
+            return;
+        }
+        let from = self.known_by(operation).min(operation.invoked);
+        let (needs, callers) = (needs(operation), self.callers(operation, *at));
+        let phases = self.phases.iter().filter(|phase| phase.from <= *at && phase.to > from);
+        let states = phases.flat_map(|phase| &phase.states);
+        let may = |state: &State, caller: Option<&str>| {
+            needs.iter().all(|need| state.users.may(caller, *need))
+        };
+        // A watch that began without auth may be anonymous, whatever token it was sent with.
+        let fits = |state: &&State| may(state, None) || !callers.iter().all(|it| may(state, *it));
+        let fitting: Vec<&State> = states.filter(fits).collect();
+        let is_certain = fitting.iter().any(|state| !state.is_doubtful);
+        let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
+        if report.is_owed("denied", exemption) && !is_certain {
+            let what = describe::operation(operation);
+            let text = format!("{what}: it was canceled despite having permission");
+            report.safety("denied", Evidence { at: *at, ..Evidence::of(&[operation]) }, text);
         }
     }
 

@@ -138,6 +138,22 @@ fn a_member_may_use_stale_permissions_until_it_must_be_current() {
 }
 
 #[test]
+fn a_watch_is_canceled_only_without_permission() {
+    let mut script = with_anna();
+    script.ok(55, 56, get("a"), 1, found_one(None));
+    let watch = script.invoke(60, Call::Watch(Watch { key: Blob::text("a"), ..Watch::default() }));
+    script.watched(watch, 61, WatchMessage { created: true, ..WatchMessage::default() });
+    let mut revoked = script.clone();
+    let cancel_reason = format!("rpc error: code = PermissionDenied desc = {DENIED}");
+    let canceled = WatchMessage { canceled: true, cancel_reason, ..WatchMessage::default() };
+    script.watched(watch, 70, canceled.clone());
+    assert_eq!(rules(&script), ["denied"]);
+    revoked.ok(62, 63, auth(AuthCall::RoleDelete { role: "r".to_owned() }), 1, Body::Auth);
+    revoked.watched(watch, 70, canceled);
+    assert_eq!(rules(&revoked), ["not-allowed"], "only the change: anna is not root");
+}
+
+#[test]
 fn a_change_of_unknown_outcome_excuses_only_what_it_would_allow() {
     let mut script = with_anna();
     let change = script.invoke(44, grant(Right::Read, "x", ""));

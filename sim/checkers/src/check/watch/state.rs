@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use detsim_reports::record::{
-    Blob, Event, History, KeyValue, Operation, Outcome, Time, Watch, WatchMessage, Watched,
+    Blob, Call, Event, History, KeyValue, Operation, Outcome, Time, Watch, WatchMessage, Watched,
 };
 
 use crate::check::describe;
@@ -15,7 +15,7 @@ use crate::model::{Change, Span};
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 /// `cancel_reason` of a watch from a negative revision.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// `cancel_reason` of a watch that the user may not open begins with this.
+/// `cancel_reason` of a watch that the user may not open or keep begins with this.
 const REFUSED: &str = "rpc error: code = ";
 
 /// The lifecycle stage of a watch.
@@ -477,12 +477,18 @@ impl<'a, 'r> WatchState<'a, 'r> {
             "" => !message.created,
             EMPTY_RANGE => message.created && is_empty,
             COMPACTED => message.created && self.watch.start_revision < 0,
-            reason => message.created && reason.starts_with(REFUSED),
+            reason => reason.starts_with(REFUSED) && (message.created || self.may_have_auth()),
         };
         if !fits {
             let text = format!("it was cancelled without reason: {}", show(message));
             self.violate("cancel-reason", watched.at, &text);
         }
+    }
+
+    /// Whether the watch can lose its permission. The `rights` checker decides whether it did.
+    fn may_have_auth(&self) -> bool {
+        let is_auth = |operation: &Operation| matches!(operation.call, Call::Auth(_));
+        self.history.imported > 0 || self.history.operations.iter().any(is_auth)
     }
 
     /// Checks that the compaction happened, and that the watch needed a compacted revision.

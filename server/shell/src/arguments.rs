@@ -64,6 +64,16 @@ pub fn hint(error: &str) -> String {
     })
 }
 
+/// The answer to the subcommands that make etcd's binary a proxy, which needs no server code.
+pub fn proxy_refusal(arguments: &[String]) -> Option<String> {
+    let command = arguments.first()?.as_str();
+    matches!(command, "grpc-proxy" | "gateway").then(|| {
+        format!(
+            "detcd has no {command}: run etcd's own `etcd {command}`, which works in front of detcd"
+        )
+    })
+}
+
 /// What `--version` prints, in etcd's form.
 pub fn version(compat: CompatVersion) -> String {
     format!(

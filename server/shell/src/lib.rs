@@ -58,6 +58,10 @@ fn refuse(mut told: Vec<LogLine>, error: String) -> ExitCode {
 /// Runs `detcd` with these arguments and environment variables.
 pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode {
     exit_on_panic();
+    if let Some(line) = arguments::proxy_refusal(arguments) {
+        eprintln!("{line}");
+        return ExitCode::from(1);
+    }
     let mut told = Vec::new();
     let config = match parse_arguments(arguments, environment, socket::default_host, &mut told) {
         Ok(Command::Serve(config)) => Ok(*config),

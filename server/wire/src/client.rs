@@ -28,6 +28,8 @@ pub struct ClientSettings {
     pub grpc: GrpcSettings,
     /// HTTP access rules.
     pub access: Arc<Access>,
+    /// The connection's certificate has a common name, and `--client-cert-auth` is on.
+    pub has_common_name: bool,
 }
 
 /// The protocols that a port serves (contract-api.md, section 8.1).
@@ -46,7 +48,7 @@ pub enum PortRole {
 /// Builds the client settings from the server's flags.
 pub fn settings(config: &Config) -> ClientSettings {
     let access = Arc::new(Access::of(&config.flags));
-    ClientSettings { grpc: GrpcSettings::of(config), access }
+    ClientSettings { grpc: GrpcSettings::of(config), access, has_common_name: false }
 }
 
 #[derive(Debug)]
@@ -105,9 +107,10 @@ impl ClientConnection {
         self.is_secure = true;
     }
 
-    /// Records the name in the client's certificate. It does not authenticate JSON requests; in
-    /// etcd those all arrive with the gateway's certificate.
+    /// Records the name in the client's certificate. It does not authenticate JSON requests: as
+    /// in etcd, the gateway refuses a client with a name while authentication is enabled.
     pub fn certified(&mut self, name: String) {
+        self.settings.has_common_name = !name.is_empty();
         self.caller = Credentials::Certificate(name);
     }
 

@@ -5,6 +5,8 @@ use std::io::Write;
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
+use crate::target;
+
 /// The maximum size of a message head, in bytes.
 pub(crate) const HEAD_MAX: usize = 1 << 20;
 
@@ -20,6 +22,8 @@ const LINE_MAX: usize = 4096;
 pub enum Malformed {
     #[error("malformed HTTP message: {0}")]
     Head(#[from] httparse::Error),
+    #[error("malformed request target")]
+    Target,
     #[error("the head of an HTTP message is too large")]
     TooLong,
     #[error("invalid or ambiguous HTTP body length")]
@@ -35,7 +39,7 @@ pub enum Start {
     Request {
         /// The method, such as `GET`.
         method: String,
-        /// Path and query.
+        /// Path and query, or `*`.
         target: String,
     },
     /// A response.
@@ -62,6 +66,12 @@ impl Head {
         self.values(name).next()
     }
 
+    /// A request's target without its query; empty for a response.
+    pub fn path(&self) -> &str {
+        let Start::Request { target, .. } = &self.start else { return "" };
+        target.split('?').next().unwrap_or_default()
+    }
+
     fn values<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         let fields = self.fields.iter().filter(move |(known, _)| known.eq_ignore_ascii_case(name));
         fields.map(|(_, value)| value.as_str())
@@ -77,10 +87,61 @@ impl Head {
         words.into_iter().any(|said| said.trim().eq_ignore_ascii_case(word))
     }
 
+    /// Whether the client prefers a body that is compressed with gzip to a plain one.
+    pub fn prefers_gzip(&self) -> bool {
+        let codings = || self.values("accept-encoding").flat_map(|value| value.split(','));
+        let weight = |wanted: &str| {
+            codings().find_map(|coding| {
+                let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
+                let weight = weight.trim().strip_prefix("q=")?.parse::<f32>().ok();
+                weight.filter(|_| name.trim() == wanted)
+            })
+        };
+        let weight = |name| weight(name).or_else(|| weight("*")).unwrap_or(0.0);
+        weight("gzip") > weight("identity")
+    }
+
     /// Whether the connection closes after the response.
     pub fn is_last(&self) -> bool {
         self.has_token("connection", "close")
             || self.is_http_1_0 && !self.has_token("connection", "keep-alive")
+    }
+}
+
+/// What a request demands of the form of its response.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Framing {
+    /// The response has no body.
+    pub is_head: bool,
+    /// The response is in HTTP/1.0.
+    pub is_http_1_0: bool,
+    /// The connection closes after the response.
+    pub is_last: bool,
+}
+
+impl Framing {
+    /// The framing for a request.
+    pub fn of(head: &Head) -> Framing {
+        let is_head = matches!(&head.start, Start::Request { method, .. } if method == "HEAD");
+        Framing { is_head, is_http_1_0: head.is_http_1_0, is_last: head.is_last() }
+    }
+
+    /// The `Connection` header, unless the version's default applies.
+    pub fn connection(self) -> Option<(&'static str, &'static str)> {
+        let token = if self.is_last { "close" } else { "keep-alive" };
+        (self.is_last != self.is_http_1_0).then_some(("Connection", token))
+    }
+
+    /// Adapts the last response in `out`, which `response` wrote from the offset `start` on.
+    pub fn adapt(self, out: &mut Vec<u8>, start: usize) {
+        if self.is_http_1_0 {
+            out[start..][..8].copy_from_slice(b"HTTP/1.0");
+        }
+        if self.is_head
+            && let Some(end) = out[start..].windows(4).position(|bytes| bytes == b"\r\n\r\n")
+        {
+            out.truncate(start + end + 4);
+        }
     }
 }
 
@@ -118,17 +179,19 @@ pub struct Reader {
     left: Option<Left>,
     /// The partial message that `next` has accumulated.
     message: Option<(Head, BytesMut)>,
+    /// The client may hold back the current body until it gets `100 Continue`.
+    owes_continue: bool,
 }
 
 impl Reader {
     /// A reader for the server side.
     pub fn of_requests() -> Reader {
-        Reader { reads_requests: true, seen: 0, left: None, message: None }
+        Reader { reads_requests: true, seen: 0, left: None, message: None, owes_continue: false }
     }
 
     /// A reader for the client side.
     pub fn of_responses() -> Reader {
-        Reader { reads_requests: false, seen: 0, left: None, message: None }
+        Reader { reads_requests: false, seen: 0, left: None, message: None, owes_continue: false }
     }
 
     /// Returns the next message once it is complete. Fails if its body exceeds `body_max`.
@@ -175,6 +238,13 @@ impl Reader {
         Ok((part.freeze(), is_whole))
     }
 
+    /// Writes `100 Continue`, once, if the current request has asked for it.
+    pub fn write_continue(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.owes_continue) {
+            out.extend_from_slice(b"HTTP/1.1 100 Continue\r\n\r\n");
+        }
+    }
+
     /// Whether a head was read whose body is not complete.
     pub fn is_in_body(&self) -> bool {
         self.left.is_some()
@@ -208,8 +278,14 @@ impl Reader {
                 return too_long(input);
             };
             let method = request.method.unwrap_or_default().to_owned();
-            let target = request.path.unwrap_or_default().to_owned();
-            (Start::Request { method, target }, request.version, owned(request.headers), length)
+            let target = target::normalize(request.path.unwrap_or_default());
+            let (host, target) = target.ok_or(Malformed::Target)?;
+            let mut fields = owned(request.headers);
+            // The host of a whole URL overrides the header.
+            if let Some(host) = host {
+                fields.insert(0, ("Host".to_owned(), host.to_owned()));
+            }
+            (Start::Request { method, target }, request.version, fields, length)
         } else {
             let mut response = httparse::Response::new(&mut fields);
             let httparse::Status::Complete(length) = response.parse(input)? else {
@@ -222,6 +298,9 @@ impl Reader {
         self.seen = 0;
         let head = Head { start, is_http_1_0: version == Some(0), fields: known };
         self.left = Some(left(&head)?);
+        self.owes_continue = head.has_token("expect", "100-continue")
+            && !head.is_http_1_0
+            && self.left != Some(Left::Bytes(0));
         Ok(Some(head))
     }
 
@@ -393,6 +472,7 @@ pub fn reason(status: u16) -> &'static str {
     match status {
         200 => "OK",
         204 => "No Content",
+        307 => "Temporary Redirect",
         400 => "Bad Request",
         401 => "Unauthorized",
         403 => "Forbidden",

@@ -10,3 +10,4 @@ pub mod ids;
 pub mod node;
 pub mod peer;
 mod tally;
+mod target;

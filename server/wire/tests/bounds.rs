@@ -54,7 +54,7 @@ impl Client {
             keep_alive: None,
             has_traces: false,
         };
-        let settings = ClientSettings { grpc, access: Arc::default() };
+        let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
         let server = ClientConnection::new(1, settings, PortRole::All, false);
         let (input, inputs) = (BytesMut::new(), Vec::new());
         Client { server, input, inputs, stream: 1, before, most: before }

@@ -465,6 +465,31 @@ impl Http2 {
 }
 
 #[test]
+fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
+    let (scratch, root) = (Scratch::new("gateway-name"), Holder::root());
+    for program in both_servers("the_gateway_refuses_a_common_name_once_auth_is_enabled") {
+        let member = serve(&scratch, &root, &program, &["--client-cert-auth", "--bcrypt-cost=4"]);
+        let named = root.sign(3, &[HERE]);
+        let socket = named.connect_with(member.client_port, vec![b"h2".into()]);
+        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        for (method, path, body, status, text) in [
+            ("POST", "/v3/auth/user/add", r#"{"name":"root"}"#, "200", "header"),
+            ("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#, "200", "header"),
+            ("POST", "/v3/auth/enable", "{}", "200", "header"),
+            ("POST", "/v3/kv/range", r#"{"key":"YQ=="}"#, "400", "CommonName of client"),
+            ("GET", "/version", "", "200", "etcdcluster"),
+            ("GET", "//version", "", "307", "Temporary Redirect"),
+        ] {
+            let stream = client.ask(method, path, body);
+            client.expect(stream, status, text);
+        }
+        let mut socket = named.connect(member.client_port);
+        socket.write_all(b"POST /v3beta/kv/range HTTP/1.0\r\n\r\n").expect("it is open");
+        assert!(read_to_string(socket).expect("it answers").contains("CommonName of client"));
+    }
+}
+
+#[test]
 fn pages_and_the_gateway_are_served_over_http_2() {
     let (scratch, root) = (Scratch::new("http2-pages"), Holder::root());
     for program in both_servers("pages_and_the_gateway_are_served_over_http_2") {

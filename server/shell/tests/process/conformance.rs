@@ -1,32 +1,36 @@
-//! Sends the same requests to detcd and to a real etcd and requires equal responses. They run in
-//! turn at the same addresses, so their member and cluster IDs match. The etcd version is
-//! `DETCD_PEER_MINOR`, 3.6 by default. The requests are in `tests/conformance`, one per line;
-//! `<a,b>` expands to one line per choice. State carries over to later lines.
+//! Sends the same requests to detcd and to a real etcd (`DETCD_PEER_MINOR`, 3.6 by default), in
+//! turn at the same addresses, so that IDs match, and requires equal responses. The requests are in
+//! `tests/conformance`; `<a,b>` expands to one line per choice. State carries over to later lines.
 //!
 //! ```text
 //! /v3/kv/put {"key":"b:a"}        a call through the JSON gateway; `b:` marks bytes
 //! as anna /v3/kv/range {...}      the same, after `anna` has logged in with the password `word`
 //! within 5S /v3/kv/range {...}    the same, with a client timeout
 //! GET /health                     any other request
+//! http peer GET / HTTP/1.0 | A: b a request as written, to the client, peer or metrics port
 //! ctl get a -w json               what etcdctl prints: see `ctl.rs`
 //! grpc te= /etcdserverpb.KV/Put {...}    a call over gRPC, with custom headers
 //! first /v3/election/observe {...}       the first message of a JSON stream that does not end
 //! hear w 2                        a line about the stream `w`: see `grpc.rs`
 //! ```
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::net::Shutdown;
 use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::BytesMut;
 use detcd_wire::grpc::method_for_path;
+use detcd_wire::h1::Reader;
+use flate2::read::GzDecoder;
 use regex::Regex;
 use scripts::peers;
 use serde_json::Value;
 
 use super::ctl::printed;
 use super::grpc::Client;
-use super::member::{Cluster, Member, Scratch, detcd, send};
+use super::member::{Cluster, Member, Scratch, detcd, free_port, send};
 
 /// Output that varies between processes or machines, and its placeholders.
 const VARYING: &[(&str, &str)] = &[
@@ -54,6 +58,8 @@ const VARYING: &[(&str, &str)] = &[
     // The command line and Go's allocator statistics.
     (r#""cmdline":\[[^\]]*\]"#, r#""cmdline":WORDS"#),
     (r#""memstats":\{.*\},"raft.status""#, r#""raft.status""#),
+    // The time in the answer to a peer's probe.
+    (r#""Now":"[^"]+""#, r#""Now":DATE"#),
     // Two timers of etcd's race to end a call that takes too long.
     (r"stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded"),
     (r"(200 \S+ )?grpc-message=context deadline exceeded grpc-status=4(\n  end)?", "LATE"),
@@ -167,6 +173,27 @@ fn shown(answer: &str) -> String {
     format!("{status} ({}) {body}", header_fields(head))
 }
 
+/// Formats all responses of a connection. Metrics are only told apart from other bodies.
+fn shown_responses(bytes: &[u8]) -> String {
+    let (mut reader, mut input) = (Reader::of_responses(), BytesMut::from(bytes));
+    let mut shown_all = Vec::new();
+    while !input.is_empty() {
+        let before = String::from_utf8_lossy(&input).into_owned();
+        let Ok(Some(head)) = reader.head(&mut input) else { return format!("garbage: {before}") };
+        // The body of a response to HEAD is announced, and never comes.
+        let mut body = BytesMut::new();
+        reader.body(&mut input, &mut body).expect("the body is well framed");
+        let mut text = String::from_utf8_lossy(&body).into_owned();
+        if head.field("Content-Encoding") == Some("gzip") && !body.is_empty() {
+            text = std::io::read_to_string(GzDecoder::new(&body[..])).expect("it is compressed");
+        }
+        let text = if text.contains("\netcd_server_has_leader 1\n") { "METRICS" } else { &text };
+        let head = before.split("\r\n\r\n").next().unwrap_or_default();
+        shown_all.push(shown(&format!("{head}\r\n\r\n{text}")));
+    }
+    shown_all.join("\n")
+}
+
 /// The transport for gateway methods. Each call runs over both, against separate clusters.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
@@ -179,6 +206,7 @@ struct Requester<'a> {
     ctl: &'a Path,
     way: Way,
     grpc: Client,
+    metrics_port: u16,
 }
 
 impl Requester<'_> {
@@ -189,6 +217,9 @@ impl Requester<'_> {
         let line = &*encoded(line);
         if let Some(call) = line.strip_prefix("grpc ") {
             return self.grpc.call(call);
+        }
+        if let Some(request) = line.strip_prefix("http ") {
+            return self.as_written(request);
         }
         if let Some(told) = self.grpc.converse(line) {
             return told;
@@ -226,6 +257,34 @@ impl Requester<'_> {
         self.member.exchange(&request).map_or_else(|| "no answer".to_owned(), |said| shown(&said))
     }
 
+    /// Sends a request line and its headers, which `|` separates. A part in braces is the body.
+    fn as_written(&self, line: &str) -> String {
+        let (port, request) = match line.split_once(' ').expect("a port and a request") {
+            ("client", request) => (self.member.client_port, request),
+            ("peer", request) => (self.member.peer_port, request),
+            ("metrics", request) => (self.metrics_port, request),
+            (other, _) => panic!("no port is called {other}"),
+        };
+        let (head, body) = request.split_at(request.find('{').unwrap_or(request.len()));
+        let mut lines: Vec<String> = head.split_terminator(" | ").map(str::to_owned).collect();
+        if lines[0].ends_with("HTTP/1.1") {
+            lines.extend(["Host: a", "Connection: close"].map(str::to_owned));
+        }
+        lines.extend((!body.is_empty()).then(|| format!("Content-Length: {}", body.len())));
+        let mut request = format!("{}\r\n\r\n{body}", lines.join("\r\n"));
+        if head.contains("keep-alive") {
+            request += "GET /last HTTP/1.0\r\n\r\n";
+        }
+        let (mut stream, mut answer) = (send(port, request), Vec::new());
+        // etcd's peer port would close only at its read timeout of five seconds.
+        if port == self.member.peer_port {
+            stream.peek(&mut [0]).expect(line);
+            let _ = stream.shutdown(Shutdown::Write);
+        }
+        stream.read_to_end(&mut answer).expect(line);
+        shown_responses(&answer)
+    }
+
     fn first_message(&self, call: &str) -> String {
         let (path, body) = call.split_once(' ').expect("a path and a message");
         let length = body.len();
@@ -252,6 +311,7 @@ fn answers(
     program: &Path,
     ctl: &Path,
     cluster: &Cluster,
+    metrics_port: u16,
     way: Way,
     lines: &[String],
 ) -> Vec<String> {
@@ -266,7 +326,7 @@ fn answers(
     member
         .wait_until(|member| peers::minor() == "3.5" || member.get("/version").contains(&settled));
     let grpc = Client::connect(member.client_port);
-    let mut asker = Requester { member: &member, ctl, way, grpc };
+    let mut asker = Requester { member: &member, ctl, way, grpc, metrics_port };
     let answer = |line: &String| {
         let said = asker.ask(line);
         varying
@@ -313,11 +373,13 @@ fn compare(name: &str, way: Way, text: &str) {
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     // Many lines need a login, so keep it cheap.
     cluster.flags = vec!["--bcrypt-cost=4".to_owned()];
+    let metrics_port = free_port();
+    cluster.flags.push(format!("--listen-metrics-urls=http://127.0.0.1:{metrics_port}"));
     let prefix = if minor == "3.5" { "experimental-" } else { "" };
     let flags = text.lines().filter_map(|line| line.strip_prefix("flag "));
     cluster.flags.extend(flags.map(|flag| flag.replace("[experimental-]", prefix)));
-    let theirs = answers(&etcd, &ctl, &cluster, way, &lines);
-    let ours = answers(&detcd(), &ctl, &cluster, way, &lines);
+    let theirs = answers(&etcd, &ctl, &cluster, metrics_port, way, &lines);
+    let ours = answers(&detcd(), &ctl, &cluster, metrics_port, way, &lines);
     let wanted = wanted_differences();
     let mut wrong = String::new();
     for ((line, theirs), ours) in lines.iter().zip(&theirs).zip(&ours) {
@@ -344,8 +406,8 @@ macro_rules! files {
 }
 
 files! { Way::Json, "conformance-":
-    cluster contests etcdctl grpc http keys kubernetes leases mirror progress ranges snapshots
-    streams transactions users
+    cluster contests etcdctl grpc http keys kubernetes leases mirror probes progress ranges
+    snapshots streams transactions users
 }
 
 mod over_grpc {

@@ -17,6 +17,7 @@ mod migrate;
 mod namespace;
 mod peer_port;
 mod ports;
+mod proxies;
 mod recovery;
 mod replacement;
 mod settings;

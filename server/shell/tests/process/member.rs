@@ -257,6 +257,14 @@ pub struct Member {
 }
 
 impl Member {
+    /// Starts a proxy that serves clients on `client_port`. It has no peer port.
+    pub fn proxy(mut command: Command, client_port: u16, log: PathBuf) -> Member {
+        command.stderr(File::create(&log).expect("a log can be written"));
+        let child = command.spawn().expect("the program starts");
+        let client_url = format!("http://127.0.0.1:{client_port}");
+        Member { child, client_port, peer_port: 0, client_url, log }
+    }
+
     pub fn client_url(&self) -> String {
         self.client_url.clone()
     }
@@ -321,24 +329,17 @@ impl Member {
 
     /// Watches a key with `etcdctl`. A progress response shows that the watch is established.
     pub fn watch(&self, ctl: &Path, key: &str) -> Watch {
-        let mut child = Command::new(ctl)
-            .args([&format!("--endpoints={}", self.client_url()), "watch", "-i"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("etcdctl starts");
-        let lines = lines_of(&mut child);
-        let mut input = child.stdin.take().expect("it is piped");
-        writeln!(input, "watch {key}").expect("it listens");
+        let endpoints = format!("--endpoints={}", self.client_url());
+        let mut watch = Watch::of(Command::new(ctl).args([&endpoints, "watch", "-i"]));
+        writeln!(watch.input, "watch {key}").expect("it listens");
         let began = Instant::now();
         loop {
-            writeln!(input, "progress").expect("it listens");
-            if lines.recv_timeout(Duration::from_millis(200)).is_ok() {
-                break;
+            writeln!(watch.input, "progress").expect("it listens");
+            if watch.lines.recv_timeout(Duration::from_millis(200)).is_ok() {
+                return watch;
             }
             assert!(began.elapsed() < TIMEOUT, "the watch does not begin");
         }
-        Watch { child, _input: input, lines }
     }
 
     pub fn signal(&self, signal: &str) {
@@ -381,11 +382,19 @@ pub fn lines_of(child: &mut Child) -> Receiver<String> {
 /// A watch by `etcdctl`.
 pub struct Watch {
     child: Child,
-    _input: std::process::ChildStdin,
+    input: std::process::ChildStdin,
     lines: Receiver<String>,
 }
 
 impl Watch {
+    /// Starts an `etcdctl watch`.
+    pub fn of(command: &mut Command) -> Watch {
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = child.expect("etcdctl starts");
+        let (lines, input) = (lines_of(&mut child), child.stdin.take().expect("it is piped"));
+        Watch { child, input, lines }
+    }
+
     /// The first lines about events.
     pub fn first_lines(&self, count: usize) -> Vec<String> {
         let mut lines = Vec::new();

@@ -18,6 +18,8 @@ const ANSWERS: &[(&str, &str, &str, &str)] = &[
     ("http", "GET /version", "a\r\nOrigin: http://page:2", "200 OK"),
     ("http", "OPTIONS /version", "a", "200 OK"),
     ("http", "GET /health", "b", "421 Misdirected Request"),
+    ("http", "GET http://b/health", "a", "421 Misdirected Request"),
+    ("http", "GET http://a/health", "b", "200 OK"),
     ("grpc", "GET /health", "a", "no answer"),
 ];
 

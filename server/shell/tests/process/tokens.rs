@@ -4,7 +4,7 @@ use std::process::Command;
 
 use scripts::peers;
 
-use super::member::{Certificates, Cluster, Member, Scratch, detcd};
+use super::member::{Certificates, Cluster, Member, Scratch, both_servers, detcd};
 
 /// Creates the root user and enables authentication.
 fn guard(member: &Member) {
@@ -25,10 +25,13 @@ fn log_in(member: &Member) -> String {
 }
 
 fn put(member: &Member, token: &str) -> String {
-    let body = r#"{"key":"YQ==","value":"Yg=="}"#;
+    call(member, token, "kv/put", r#"{"key":"YQ==","value":"Yg=="}"#)
+}
+
+fn call(member: &Member, token: &str, path: &str, body: &str) -> String {
     let length = body.len();
     let request = format!(
-        "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: {token}\r\n\
+        "POST /v3/{path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nAuthorization: {token}\r\n\
          Content-Length: {length}\r\n\r\n{body}"
     );
     member.exchange(&request).expect("it answers")
@@ -75,6 +78,23 @@ fn detcd_and_etcd_accept_each_others_tokens() {
             let answer = put(to, &token);
             assert!(answer.starts_with("HTTP/1.1 200"), "{token}: {answer}");
         }
+    }
+}
+
+#[test]
+fn an_outdated_token_is_refused_even_an_empty_transaction() {
+    for program in both_servers("an_outdated_token_is_refused_even_an_empty_transaction") {
+        let scratch = Scratch::new("outdated-token");
+        let mut member = signing(&scratch, &["n1"]).start(0, &program);
+        member.wait_until_ready();
+        guard(&member);
+        let token = log_in(&member);
+        for (path, body) in [("kv/txn", "{}"), ("auth/role/add", r#"{"name":"new"}"#)] {
+            let answer = call(&member, &token, path, body);
+            assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        }
+        let answer = call(&member, &token, "kv/txn", "{}");
+        assert!(answer.contains("revision of auth store is old"), "{answer}");
     }
 }
 

@@ -87,7 +87,7 @@ fn served(bytes: &[u8], piece: usize, is_secure: bool) -> (String, Vec<u8>, bool
         keep_alive: None,
         has_traces,
     };
-    let settings = ClientSettings { grpc, access: Arc::default() };
+    let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
     for part in bytes.chunks(piece) {

@@ -1,11 +1,14 @@
 //! HTTP access control: the host whitelist and CORS origins (contract-api.md, section 8.4).
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use detcd::config::flags::Settings;
+use detcd::member::Member;
 
 const ANY: &str = "*";
 
 /// `--host-whitelist`, `--cors`, `--enable-grpc-gateway` and `--enable-pprof`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Access {
     /// Whether the JSON gateway is enabled.
     pub has_gateway: bool,
@@ -13,12 +16,15 @@ pub struct Access {
     pub has_profiles: bool,
     hosts: Vec<String>,
     origins: Vec<String>,
+    /// Whether authentication is enabled. All connections share it.
+    has_auth: AtomicBool,
 }
 
 impl Default for Access {
     fn default() -> Access {
         let any = vec![ANY.to_owned()];
-        Access { has_gateway: true, has_profiles: false, hosts: any.clone(), origins: any }
+        let (hosts, origins, has_auth) = (any.clone(), any, AtomicBool::new(false));
+        Access { has_gateway: true, has_profiles: false, hosts, origins, has_auth }
     }
 }
 
@@ -33,7 +39,23 @@ impl Access {
         let has_gateway = flags.is_on("enable-grpc-gateway");
         let has_profiles = flags.is_on("enable-pprof") || flags.text("log-level") == "debug";
         let (hosts, origins) = (list("host-whitelist"), list("cors"));
-        Access { has_gateway, has_profiles, hosts, origins }
+        Access { has_gateway, has_profiles, hosts, origins, has_auth: AtomicBool::new(false) }
+    }
+
+    /// Takes over whether the member has authentication enabled.
+    pub fn follow(&self, member: &Member) {
+        self.has_auth.store(member.is_auth_enabled(), Ordering::Relaxed);
+    }
+
+    /// Whether authentication was enabled at the last `follow`.
+    pub fn has_auth(&self) -> bool {
+        self.has_auth.load(Ordering::Relaxed)
+    }
+
+    /// The paths under which a handler takes everything.
+    pub fn subtrees(&self) -> Vec<&'static str> {
+        let gateway = self.has_gateway.then_some("/v3/");
+        gateway.into_iter().chain(self.has_profiles.then_some("/debug/pprof/")).collect()
     }
 
     /// The error message for a `Host` that is not whitelisted. This guards against DNS rebinding.

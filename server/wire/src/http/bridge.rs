@@ -13,20 +13,23 @@ use crate::grpc::Handled;
 use crate::h1::{HEAD_MAX, Head, Malformed, Message, Reader, Start};
 use crate::h2::{self, ErrorCode, Event};
 use crate::tally::Tally;
+use crate::target;
 
 /// Limit on concurrent requests: each may buffer a body, and every flush visits all of them.
 const PAGES_MAX: usize = 250;
 
 /// The response headers that are forwarded over HTTP/2.
-const FIELDS: [&str; 9] = [
+const FIELDS: [&str; 11] = [
     "access-control-allow-headers",
     "access-control-allow-methods",
     "access-control-allow-origin",
     "allow",
     "content-disposition",
+    "content-encoding",
     "content-length",
     "content-type",
     "grpc-metadata-content-type",
+    "location",
     "x-content-type-options",
 ];
 
@@ -166,7 +169,9 @@ impl Bridge {
         // A stream cannot be upgraded.
         let fields = head.fields.iter().filter(|field| field.name != "sec-websocket-key");
         let fields = fields.map(|field| (text(&field.name), text(&field.value))).collect();
-        let start = Start::Request { method: text(&head.method), target: text(&head.path) };
+        let path = text(&head.path);
+        let target = target::normalize(&path).map_or_else(|| path.clone(), |(_, target)| target);
+        let start = Start::Request { method: text(&head.method), target };
         let request = Some((Head { start, is_http_1_0: false, fields }, BytesMut::new()));
         let mut http = HttpConnection::new(self.number, self.settings.clone(), self.offer, true);
         http.stream = Some(stream);

@@ -36,7 +36,7 @@ const LINEARIZABLE: &str = "linearizable_read";
 
 impl Health {
     /// Parses a health request. Returns `None` if the path is not a health endpoint.
-    pub fn find(path: &str, query: &str) -> Option<Result<Health, HealthResponse>> {
+    pub fn find(path: &str, query: &str) -> Option<Health> {
         let (kind, only) = match path.trim_start_matches('/').split_once('/') {
             None => (path.trim_start_matches('/'), None),
             Some((kind, only)) => (kind, Some(only)),
@@ -48,19 +48,20 @@ impl Health {
             _ => return None,
         };
         if only.is_some_and(|only| !checks(kind).contains(&only)) {
-            return Some(Err((404, "404 page not found\n".to_owned())));
+            return None;
         }
         let pairs = || query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let excluded = pairs().filter(|(name, _)| *name == "exclude");
-        Some(Ok(Health {
+        Some(Health {
             kind,
             only: only.map(str::to_owned),
             excluded: excluded.map(|(_, value)| value.to_owned()).collect(),
-            is_serializable: pairs().any(|pair| pair == ("serializable", "true")),
-            is_verbose: pairs().any(|(name, value)| name == "verbose" && value != "false"),
+            is_serializable: pairs().find(|(name, _)| *name == "serializable")
+                == Some(("serializable", "true")),
+            is_verbose: pairs().any(|(name, _)| name == "verbose"),
             status: None,
             reads: Vec::new(),
-        }))
+        })
     }
 
     fn is_wanted(&self, check: &str) -> bool {
@@ -190,7 +191,7 @@ mod tests {
     use super::*;
 
     fn ask(path: &str, query: &str, status: &pb::StatusResponse, read: bool) -> HealthResponse {
-        let mut health = Health::find(path, query).unwrap().unwrap();
+        let mut health = Health::find(path, query).unwrap();
         while let Some(request) = health.next() {
             let result = match &request {
                 Request::Status(_) => Ok(Response::Status(Box::new(status.clone()))),
@@ -232,6 +233,6 @@ mod tests {
         assert_eq!(ask("/readyz", "exclude=non_learner", &learner, true).0, 200);
         let (_, text) = ask("/readyz/data_corruption", "verbose", &learner, true);
         assert_eq!(text, "[+]data_corruption ok\nok\n");
-        assert!(Health::find("/readyz/x", "").unwrap().is_err());
+        assert!(Health::find("/readyz/x", "").is_none());
     }
 }

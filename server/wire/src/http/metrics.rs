@@ -1,7 +1,12 @@
 //! Metrics and debug endpoints, whose data comes from the process rather than the member
 //! (contract-api.md, sections 8.1, 8.3 and 8.5).
 
+use std::io::Write;
 use std::time::Duration;
+
+use detcd::config::CompatVersion;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use super::{Exchange, HttpConnection, TEXT};
 
@@ -51,7 +56,7 @@ fn seconds(query: &str) -> Duration {
 impl HttpConnection {
     /// Returns the pending metrics request, only once.
     pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
-        let Some(Exchange::MetricsRequest { wanted, is_asked }) = &mut self.exchange else {
+        let Some(Exchange::MetricsRequest { wanted, is_asked, .. }) = &mut self.exchange else {
             return None;
         };
         (!std::mem::replace(is_asked, true)).then_some(*wanted)
@@ -68,13 +73,24 @@ impl HttpConnection {
     /// Answers the pending metrics request.
     pub fn provide_metrics(&mut self, text: &str) {
         let kind = match self.wanted() {
-            Some(MetricsRequest::Metrics) => "text/plain; version=0.0.4; charset=utf-8",
+            Some(MetricsRequest::Metrics) if self.settings.grpc.compat == CompatVersion::V3_5 => {
+                "text/plain; version=0.0.4; charset=utf-8"
+            }
+            Some(MetricsRequest::Metrics) => {
+                "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
+            }
             Some(MetricsRequest::Variables) => "application/json; charset=utf-8",
             Some(MetricsRequest::CommandLine) => "text/plain; charset=utf-8",
             Some(MetricsRequest::Profile(_)) | None => return,
         };
-        self.exchange = None;
-        self.answer(200, &[("Content-Type", kind)], text);
+        let kind = ("Content-Type", kind);
+        let Some(Exchange::MetricsRequest { compresses: true, .. }) = self.exchange.take() else {
+            return self.answer(200, &[kind], text);
+        };
+        // This runs on the event loop, and the fastest level already saves most of the bytes.
+        let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
+        let packed = packer.write_all(text.as_bytes()).and_then(|()| packer.finish());
+        self.answer(200, &[kind, ("Content-Encoding", "gzip")], &packed.expect("a vector grows"));
     }
 
     /// Answers the pending profile request with a profile or an error.

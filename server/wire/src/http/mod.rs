@@ -8,6 +8,7 @@ mod gateway;
 mod health;
 mod metrics;
 mod pairs;
+mod routing;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,7 @@ use detcd::api::{CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{
-    CallOptions, Credentials, Input, PeerAnswer, PeerCall, PeerCallError, StreamItem, StreamKind,
+    CallOptions, Credentials, Input, PeerAnswer, PeerCallError, StreamItem, StreamKind,
 };
 
 pub use self::access::Access;
@@ -28,7 +29,6 @@ use self::counts::CallCounts;
 use self::gateway::{Gateway, failure, http_status, stream_failure};
 use self::health::Health;
 pub use self::metrics::MetricsRequest;
-use self::metrics::PROFILES;
 use self::pairs::Pairs;
 use self::socket::WebSocket;
 use self::timers::HEAD_TIMEOUT_NS;
@@ -37,7 +37,7 @@ use crate::grpc::{
     Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, plain_answer, plain_item,
     timeout_ns,
 };
-use crate::h1::{self, Head, Message, Reader, Start};
+use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
 use crate::peer;
 
@@ -68,6 +68,8 @@ enum Exchange {
         wanted: MetricsRequest,
         /// `take_wanted` has already returned this request.
         is_asked: bool,
+        /// The response is compressed with gzip.
+        compresses: bool,
     },
     Health(Box<(Health, Request)>),
 }
@@ -101,10 +103,8 @@ pub struct HttpConnection {
     sent: u64,
     /// Keep-alive requests in the body that await a response.
     unanswered: usize,
-    /// The connection closes after the current response.
-    is_last: bool,
-    /// The client accepts chunked responses.
-    takes_chunks: bool,
+    /// The form of the current response.
+    framing: Framing,
     is_over: bool,
 }
 
@@ -133,8 +133,7 @@ impl HttpConnection {
             has_begun: false,
             sent: 0,
             unanswered: 0,
-            is_last: false,
-            takes_chunks: false,
+            framing: Framing::default(),
             is_over: false,
         }
     }
@@ -167,7 +166,11 @@ impl HttpConnection {
     pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
         while self.exchange.is_none() && !self.is_over && self.output.len() <= OUTPUT_MAX {
             let head_deadline_ns = self.head_deadline_ns.take();
-            match self.reader.next(bytes, self.body_max()) {
+            let message = self.reader.next(bytes, self.body_max());
+            if message.is_ok() {
+                self.reader.write_continue(&mut self.output);
+            }
+            match message {
                 Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
                 Ok(None) => {
                     self.head_deadline_ns = head_deadline_ns.or(Some(now_ns + HEAD_TIMEOUT_NS));
@@ -175,7 +178,7 @@ impl HttpConnection {
                 }
                 Ok(Some(message)) => self.request(message, now_ns, inputs),
                 Err(error) => {
-                    self.is_last = true;
+                    self.framing = Framing { is_last: true, ..Framing::default() };
                     self.answer(400, &[TEXT], &format!("400 Bad Request: {error}"));
                 }
             }
@@ -183,66 +186,6 @@ impl HttpConnection {
         if let Some(Exchange::Stream(gateway, method, Form::Socket(_))) = &self.exchange {
             let (gateway, method) = (gateway.clone(), *method);
             self.read_socket(&gateway, method, bytes, inputs);
-        }
-    }
-
-    fn request(&mut self, message: Message, now_ns: u64, inputs: &mut Vec<Input>) {
-        let Message { head, body } = message;
-        self.sequence += 1;
-        self.deadline_ns = None;
-        self.is_last = head.is_last();
-        self.takes_chunks = !head.is_http_1_0;
-        let Start::Request { method, target } = &head.start else { return };
-        let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let has_methods = self.role != PortRole::Metrics;
-        if has_methods {
-            self.origin = self.settings.access.origin(head.field("Origin"));
-            let host = head.field("Host").unwrap_or_default();
-            let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
-            if let Some(text) = refusal {
-                self.origin = None;
-                return self.answer(421, &[TEXT, NO_SNIFF], &text);
-            }
-            if method == "OPTIONS" {
-                return self.answer(200, &[], "");
-            }
-        }
-        if has_methods && self.settings.access.has_gateway {
-            if let Some(gateway) = Gateway::find(path) {
-                return self.call(gateway, &head, &body, now_ns, inputs);
-            }
-            if path.starts_with("/v3/") || path.starts_with("/v3beta/") {
-                return self.no_route(404, Code::NotFound, "Not Found");
-            }
-        }
-        let health = Health::find(path, query);
-        let has_profiles = has_methods && self.settings.access.has_profiles;
-        let wanted = MetricsRequest::at(path, query).filter(|wanted| match wanted {
-            MetricsRequest::Metrics => true,
-            MetricsRequest::Variables => has_methods,
-            MetricsRequest::CommandLine | MetricsRequest::Profile(_) => has_profiles,
-        });
-        if has_profiles && path == "/debug/pprof/" {
-            return self.answer(200, &[TEXT], PROFILES);
-        }
-        let is_version = has_methods && path == "/version";
-        if wanted.is_none() && !is_version && health.is_none() {
-            return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
-        }
-        if method != "GET" {
-            return self.answer(405, &[TEXT, NO_SNIFF, ("Allow", "GET")], "Method Not Allowed\n");
-        }
-        if let Some(wanted) = wanted {
-            self.exchange = Some(Exchange::MetricsRequest { wanted, is_asked: false });
-            return;
-        }
-        match health {
-            None => {
-                self.exchange = Some(Exchange::Version);
-                inputs.push(Input::PeerCall { id: CallId(self.id()), call: PeerCall::Version });
-            }
-            Some(Err((status, text))) => self.answer(status, &[TEXT, NO_SNIFF], &text),
-            Some(Ok(health)) => self.ask_health(health, inputs),
         }
     }
 
@@ -321,7 +264,7 @@ impl HttpConnection {
                         Form::Socket(Box::new(WebSocket::new(self.body_max())))
                     }
                     None if head.is_http_1_0 => {
-                        self.is_last = true;
+                        self.framing.is_last = true;
                         Form::Lines
                     }
                     None => Form::Chunks,
@@ -344,8 +287,7 @@ impl HttpConnection {
         // An error response has no gRPC metadata.
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
         let fields = if status == 200 { &fields[..] } else { &[JSON] };
-        let fields =
-            with_common_headers(fields, self.origin.as_deref(), self.is_last && self.takes_chunks);
+        let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
         match form {
             Form::Chunks => h1::chunked_response(&mut self.output, status, &fields),
             Form::Lines => h1::endless_response(&mut self.output, status, &fields),
@@ -411,7 +353,7 @@ impl HttpConnection {
 
     /// Starts a graceful shutdown: closes after the current response.
     pub fn shut_down(&mut self) {
-        self.is_last = true;
+        self.framing.is_last = true;
         self.is_over |= self.exchange.is_none();
     }
 
@@ -445,10 +387,10 @@ impl HttpConnection {
         self.counts.end(Code::Ok);
         let fields = [JSON, ("Grpc-Metadata-Content-Type", "application/grpc")];
         if let Response::Range(range) = response
-            && self.takes_chunks
+            && !self.framing.is_http_1_0
             && let Some(pairs) = Pairs::of(gateway, range)
         {
-            let fields = with_common_headers(&fields, self.origin.as_deref(), self.is_last);
+            let fields = with_common_headers(&fields, self.origin.as_deref(), self.framing);
             h1::chunked_response(&mut self.output, 200, &fields);
             self.deadline_ns = None;
             self.exchange = Some(Exchange::Pairs(Box::new(pairs)));
@@ -465,7 +407,7 @@ impl HttpConnection {
         }
         h1::last_chunk(&mut self.output);
         self.exchange = None;
-        self.is_over |= self.is_last;
+        self.is_over |= self.framing.is_last;
     }
 
     /// Handles the member's response to `/version`, which is served as a peer call.
@@ -546,7 +488,7 @@ impl HttpConnection {
             }
             _ => {}
         }
-        (self.sent, self.is_over) = (0, self.is_over | self.is_last);
+        (self.sent, self.is_over) = (0, self.is_over | self.framing.is_last);
     }
 
     /// Rejects a path or HTTP method for which the gateway has no route.
@@ -566,9 +508,11 @@ impl HttpConnection {
     where
         T: AsRef<[u8]> + ?Sized,
     {
-        let fields = with_common_headers(fields, self.origin.as_deref(), self.is_last);
+        let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
+        let start = self.output.len();
         h1::response(&mut self.output, status, &fields, body.as_ref());
-        self.is_over |= self.is_last;
+        self.framing.adapt(&mut self.output, start);
+        self.is_over |= self.framing.is_last;
     }
 }
 
@@ -576,13 +520,11 @@ impl HttpConnection {
 fn with_common_headers<'a>(
     fields: &[(&'a str, &'a str)],
     origin: Option<&'a str>,
-    is_last: bool,
+    framing: Framing,
 ) -> Vec<(&'a str, &'a str)> {
     let mut all = fields.to_vec();
     all.extend(cors(origin));
-    if is_last {
-        all.push(("Connection", "close"));
-    }
+    all.extend(framing.connection());
     all
 }
 

@@ -22,7 +22,7 @@ fn connection() -> HttpConnection {
         keep_alive: None,
         has_traces,
     };
-    let settings = ClientSettings { grpc, access: Arc::default() };
+    let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     HttpConnection::new(1, settings, PortRole::All, false)
 }
 
@@ -84,6 +84,27 @@ fn invalid_requests_get_the_matching_http_status() {
     }
     http.receive(&mut BytesMut::from("no HTTP\r\n\r\n"), 0, &mut inputs);
     assert!(take_output(&mut http).starts_with("HTTP/1.1 400") && http.is_over());
+}
+
+#[test]
+fn a_response_to_head_leaves_the_connection_usable() {
+    let mut http = connection();
+    let requests = "HEAD /nothing HTTP/1.1\r\n\r\nGET /nothing HTTP/1.1\r\n\r\n";
+    http.receive(&mut BytesMut::from(requests), 0, &mut Vec::new());
+    let responses = take_output(&mut http);
+    assert!(responses.contains("Content-Length: 19\r\n\r\nHTTP/1.1 404"), "{responses}");
+    assert_eq!(responses.matches("page not found").count(), 1);
+}
+
+#[test]
+fn a_client_that_holds_back_its_body_is_told_to_continue() {
+    let (mut http, mut inputs) = (connection(), Vec::new());
+    let head = "POST /v3/kv/put HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
+    for (sent, received) in [(head, "HTTP/1.1 100 Continue\r\n\r\n"), ("{", ""), ("}", "")] {
+        http.receive(&mut BytesMut::from(sent), 0, &mut inputs);
+        assert_eq!(take_output(&mut http), received);
+    }
+    assert!(matches!(inputs[..], [Input::Request { .. }]));
 }
 
 #[test]

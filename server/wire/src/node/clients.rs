@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
+use detcd::member::Member;
 use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
 
 use super::metrics::Metrics;
@@ -115,6 +116,11 @@ impl Clients {
         if let Some(client) = self.clients.get_mut(&number) {
             client.certified(name);
         }
+    }
+
+    /// Updates the access rules that depend on the member's state.
+    pub fn follow(&self, member: &Member) {
+        self.settings.access.follow(member);
     }
 
     /// Processes bytes received from a client.

@@ -248,6 +248,9 @@ impl Node {
             return;
         }
         if self.clients.has(connection) {
+            if let Some(member) = &self.member {
+                self.clients.follow(member);
+            }
             let (now_ns, inputs) = (now.monotonic.as_nanos(), &mut self.inputs);
             return self.clients.receive(connection, bytes, now_ns, inputs, &mut self.metrics);
         }

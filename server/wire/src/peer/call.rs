@@ -89,8 +89,7 @@ fn named_cluster(head: &Head) -> Option<ClusterId> {
 
 /// Whether this is a hash request from another cluster. That error outranks a malformed body.
 pub fn is_foreign_hash(head: &Head, own: Option<ClusterId>) -> bool {
-    matches!(&head.start, Start::Request { target, .. } if target == "/members/hashkv")
-        && named_cluster(head).is_some_and(|named| Some(named) != own)
+    head.path() == "/members/hashkv" && named_cluster(head).is_some_and(|named| Some(named) != own)
 }
 
 /// etcd forwards the client's token verbatim, so it may have a `Bearer` prefix.

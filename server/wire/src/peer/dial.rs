@@ -10,6 +10,7 @@ use detcd::member::io::{DialRefusal, PeerHeader};
 use detcd::message::RaftMessage;
 
 use crate::h1::{self, Head, Start};
+use crate::target::Detour;
 
 /// The content type of raft messages and of lease requests and responses.
 pub const MIME_PROTOBUF: &str = "application/protobuf";
@@ -36,7 +37,7 @@ pub const BODY_MAX: usize = 64 << 20;
 
 /// Whether a request posts a snapshot, whose size is unlimited.
 pub fn is_snapshot(head: &Head) -> bool {
-    matches!(&head.start, Start::Request { target, .. } if target == "/raft/snapshot")
+    head.path() == "/raft/snapshot"
 }
 
 /// The request path for dialing a stream.
@@ -113,7 +114,16 @@ pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal) {
     error(out, status, text);
 }
 
-/// The 405 response if the method is wrong for the path. This check precedes all others.
+/// The router's own response, if the request reaches no handler.
+pub fn detour(head: &Head) -> Option<Vec<u8>> {
+    let Start::Request { method, target } = &head.start else { return None };
+    let detour = Detour::of(method, target, &["/raft/stream/", "/members/promote/"])?;
+    let mut answer = Vec::new();
+    h1::response(&mut answer, detour.status, &detour.fields(), detour.body.as_bytes());
+    Some(answer)
+}
+
+/// The 405 response if the method is wrong for the path. Every handler checks this first.
 pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
     let Start::Request { method, target } = &head.start else { return None };
     let path = target.split('?').next().unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use detcd::member::io::PeerHeader;
 
-use crate::h1::{self, Head, Start};
+use crate::h1::{self, Framing, Head, Start};
 
 /// The headers to add to one response.
 #[derive(Debug, Default)]
@@ -11,14 +11,14 @@ pub struct Envelope {
     identity: Vec<(&'static str, String)>,
     /// Error responses omit `identity`.
     is_for_success: bool,
-    /// The connection closes after the response.
-    pub is_last: bool,
+    /// The form of the response.
+    pub framing: Framing,
 }
 
 impl Envelope {
     /// Builds the envelope for a request to the member `own`.
     pub fn of(head: &Head, own: Option<PeerHeader>) -> Envelope {
-        let mut envelope = Envelope { is_last: head.is_last(), ..Envelope::default() };
+        let mut envelope = Envelope { framing: Framing::of(head), ..Envelope::default() };
         let (Start::Request { target, .. }, Some(own)) = (&head.start, own) else {
             return envelope;
         };
@@ -40,13 +40,13 @@ impl Envelope {
     /// Writes a response, with the fields after its status line.
     pub fn write(&self, out: &mut Vec<u8>, response: &[u8]) {
         let line = response.split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
+        let start = out.len();
         out.extend_from_slice(line);
         if !self.is_for_success || line.starts_with(b"HTTP/1.1 200") {
             h1::write_fields(out, &self.identity);
         }
-        if self.is_last {
-            h1::write_fields(out, &[("Connection", "close")]);
-        }
+        h1::write_fields(out, self.framing.connection().as_slice());
         out.extend_from_slice(&response[line.len()..]);
+        self.framing.adapt(out, start);
     }
 }

@@ -10,7 +10,7 @@ use detcd::time::Wall;
 use jiff::Timestamp;
 
 use super::{Inbound, PeerConnections, PeerContext, Role, Unsent, Upload};
-use crate::h1::{self, Head, Malformed, Message, Start};
+use crate::h1::{self, Malformed, Message};
 use crate::peer::{self, Envelope, RaftRequest, StreamWriter};
 
 impl PeerConnections {
@@ -45,7 +45,9 @@ impl PeerConnections {
             }
         };
         *is_busy = true;
-        if let Some(answer) = peer::wrong_method(&message.head) {
+        if let Some(answer) =
+            peer::detour(&message.head).or_else(|| peer::wrong_method(&message.head))
+        {
             *envelope = Envelope::of(&message.head, None);
             self.answer(number, |out| out.extend(answer));
         } else {
@@ -64,7 +66,7 @@ impl PeerConnections {
                 let from = header.from;
                 (Some((asked, from)), Input::PeerDial { id, header: Box::new(header) })
             }
-            None if is_probe(&head) => {
+            None if head.path() == "/raft/probing" => {
                 let body = format!(r#"{{"OK":true,"Now":"{}"}}"#, date(context.now.wall));
                 let fields = [("Content-Type", "text/plain; charset=utf-8")];
                 return self.answer(connection, |out| {
@@ -94,7 +96,7 @@ impl PeerConnections {
         write(&mut response);
         envelope.write(&mut connection.output, &response);
         *is_busy = false;
-        if envelope.is_last {
+        if envelope.framing.is_last {
             connection.role = Role::Closing;
         }
         self.touched.insert(number);
@@ -201,8 +203,4 @@ impl PeerConnections {
 /// Formats a time as Go does in JSON.
 fn date(wall: Wall) -> String {
     Timestamp::from_nanosecond(wall.unix_nanos().into()).unwrap_or_default().to_string()
-}
-
-fn is_probe(head: &Head) -> bool {
-    matches!(&head.start, Start::Request { target, .. } if target == "/raft/probing")
 }

@@ -1,0 +1,97 @@
+//! Which handler gets a request: access control comes first, then redirects, then the path.
+
+use detcd::api::Code;
+use detcd::id::CallId;
+use detcd::member::io::{Input, PeerCall};
+
+use super::gateway::Gateway;
+use super::health::Health;
+use super::metrics::PROFILES;
+use super::{Exchange, HttpConnection, MetricsRequest, NO_SNIFF, TEXT};
+use crate::client::PortRole;
+use crate::h1::{Framing, Head, Message, Start};
+use crate::target::Detour;
+
+/// etcd's refusal of a gateway request whose certificate seems to name a user.
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be \
+                                   ignored and not used as expected\n";
+
+impl HttpConnection {
+    pub(super) fn request(&mut self, message: Message, now_ns: u64, inputs: &mut Vec<Input>) {
+        let Message { head, body } = message;
+        self.sequence += 1;
+        self.deadline_ns = None;
+        self.framing = Framing::of(&head);
+        // The bridge to HTTP/2 needs the whole response to find its end.
+        self.framing.is_head &= self.stream.is_none();
+        let Start::Request { method, target } = &head.start else { return };
+        let path = head.path();
+        let has_methods = self.role != PortRole::Metrics;
+        let has_gateway = has_methods && self.settings.access.has_gateway;
+        let is_of_gateway =
+            has_gateway && (path.starts_with("/v3/") || path.starts_with("/v3beta/"));
+        self.origin = None;
+        if has_methods && (&**method, &**target) != ("OPTIONS", "*") {
+            let host = head.field("Host").unwrap_or_default();
+            let refusal = self.settings.access.refusal(host).filter(|_| !self.is_secure);
+            if let Some(text) = refusal {
+                return self.answer(421, &[TEXT, NO_SNIFF], &text);
+            }
+            if is_of_gateway && self.settings.has_common_name && self.settings.access.has_auth() {
+                return self.answer(400, &[TEXT, NO_SNIFF], COMMON_NAME_IGNORED);
+            }
+            self.origin = self.settings.access.origin(head.field("Origin"));
+            if method == "OPTIONS" {
+                return self.answer(200, &[], "");
+            }
+        }
+        let subtrees = if has_methods { self.settings.access.subtrees() } else { Vec::new() };
+        if let Some(detour) = Detour::of(method, target, &subtrees) {
+            return self.answer(detour.status, &detour.fields(), &detour.body);
+        }
+        if !is_of_gateway {
+            return self.page(&head, inputs);
+        }
+        match Gateway::find(path) {
+            Some(gateway) => self.call(gateway, &head, &body, now_ns, inputs),
+            None => self.no_route(404, Code::NotFound, "Not Found"),
+        }
+    }
+
+    /// Serves a request that is not for the gateway.
+    fn page(&mut self, head: &Head, inputs: &mut Vec<Input>) {
+        let Start::Request { method, target } = &head.start else { return };
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let has_methods = self.role != PortRole::Metrics;
+        let health = Health::find(path, query);
+        let has_profiles = has_methods && self.settings.access.has_profiles;
+        let wanted = MetricsRequest::at(path, query).filter(|wanted| match wanted {
+            MetricsRequest::Metrics => true,
+            MetricsRequest::Variables => has_methods,
+            MetricsRequest::CommandLine | MetricsRequest::Profile(_) => has_profiles,
+        });
+        if has_profiles && path == "/debug/pprof/" {
+            return self.answer(200, &[TEXT], PROFILES);
+        }
+        let is_version = has_methods && path == "/version";
+        if wanted.is_none() && !is_version && health.is_none() {
+            return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
+        }
+        let takes_any_method = wanted.is_some_and(|wanted| wanted != MetricsRequest::Variables);
+        if method != "GET" && !takes_any_method {
+            return self.answer(405, &[TEXT, NO_SNIFF, ("Allow", "GET")], "Method Not Allowed\n");
+        }
+        if let Some(wanted) = wanted {
+            let compresses = wanted == MetricsRequest::Metrics && head.prefers_gzip();
+            self.exchange = Some(Exchange::MetricsRequest { wanted, is_asked: false, compresses });
+            return;
+        }
+        match health {
+            Some(health) => self.ask_health(health, inputs),
+            None => {
+                self.exchange = Some(Exchange::Version);
+                inputs.push(Input::PeerCall { id: CallId(self.id()), call: PeerCall::Version });
+            }
+        }
+    }
+}

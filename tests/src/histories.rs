@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use detsim::import::{self, Evidence};
+use detsim::import::{self, Assumptions, Evidence};
 use detsim::objects::{self, Judgement};
 
 use crate::peers;
@@ -30,8 +30,8 @@ fn histories(porcheck: &Path) -> Option<Vec<PathBuf>> {
 }
 
 fn is_linearizable(path: &Path) -> bool {
-    let imported = import::read(path).unwrap();
-    assert!(imported.ignored == 0 && !imported.parts.is_empty(), "{}", path.display());
+    let imported = import::read(path, &Assumptions::default()).unwrap();
+    assert!(!imported.parts.is_empty(), "{}", path.display());
     imported.parts.iter().all(|part| {
         let Evidence::Values(history) = &part.evidence else { panic!("it is not of ours") };
         match objects::judge(history, STEPS_MAX) {

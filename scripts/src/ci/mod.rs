@@ -109,6 +109,7 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
     }
     if scope == Scope::Full {
         test.env("DETCD_EVERY_BYTE", "1").env("DETCD_EVERY_SETTING", "1");
+        test.env("DETSIM_HISTORIES", "100000");
     }
     stages.command("test", &mut test);
     if peers == Peers::Needed {

@@ -1,6 +1,6 @@
 //! `detsim check`: checks history files, from this or other tools.
 //!
-//! A file with no checkable operation, or with unsupported client events, is undecided.
+//! A file with no checkable operation, or with anything that is not understood, is undecided.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::folder::Folder;
 use super::library::shown;
 use super::{Check, USAGE, Usage, binary, output};
 use detsim::check::{self, Checker, Selection};
-use detsim::import::{self, Evidence, Imported, Part};
+use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
@@ -27,8 +27,12 @@ pub fn check(command: &Check) -> Result<u8, Usage> {
     let mut worst = Verdict::Passed;
     let mut are_all_read = true;
     let mut pages = Pages { out: command.out.as_deref(), folder: None };
+    let assumptions = Assumptions {
+        ignored_fields: command.ignore_field.clone(),
+        initial: command.initial.clone(),
+    };
     for path in &command.files {
-        match import::read(path) {
+        match import::read(path, &assumptions) {
             Ok(imported) => worst = worst.max(judge(path, imported, &mut pages)?),
             Err(error) => {
                 eprintln!("{error}");
@@ -61,26 +65,30 @@ impl Pages<'_> {
 
 /// Checks one file and prints the result.
 fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdict, Usage> {
-    let Imported { format, parts, not_checked, ignored } = imported;
+    let Imported { format, parts, not_understood, conventions } = imported;
+    if !not_understood.is_empty() {
+        println!("{}: {format}", shown(path));
+        not_understood.iter().for_each(|line| println!("unsupported  {line}"));
+        println!("undecided    nothing was checked, since any verdict could depend on this");
+        println!("{}", Verdict::Undecided.name());
+        return Ok(Verdict::Undecided);
+    }
     let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
     println!("{}: {format}, {operations} operations", shown(path));
     let is_judged = parts.iter().any(|part| part.evidence.is_judged());
-    let open = match (is_judged, ignored) {
-        (_, 1..) => Some(format!("{ignored} client events were not understood")),
-        (false, _) => Some("no operation was checked".to_owned()),
-        _ => None,
-    };
+    let open = (!is_judged).then_some("no operation was checked");
     let mut worst = if open.is_some() { Verdict::Undecided } else { Verdict::Passed };
     let (mut decided, mut failures) = (0, 0);
     let is_keyed = parts.len() > 1;
     for part in parts {
-        let mut record = verdict(path, format, part);
+        let (mut record, note) = verdict(path, format, part, &conventions);
         worst = worst.max(record.verdict);
         match record.verdict {
             Verdict::Passed if is_keyed => {}
             Verdict::Passed => print_checks(&record),
             _ => {
                 print_checks(&record);
+                note.iter().for_each(|note| println!("note         {note}"));
                 failures += 1;
                 binary::digest().clone_into(&mut record.binary);
                 let file = pages.add(&record, &again(path))?;
@@ -91,9 +99,6 @@ fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdi
     }
     if is_keyed {
         println!("checked      {} keys: {decided} passed, {failures} not", decided + failures);
-    }
-    for line in not_checked {
-        println!("not checked  {line}");
     }
     if let Some(why) = open {
         println!("undecided    {why}");
@@ -117,16 +122,31 @@ fn print_checks(record: &RunRecord) {
     }
 }
 
-/// Checks one part of a history and wraps the result in a run record.
-fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
+/// Checks one part of a history and wraps the result in a run record. Also says why another tool
+/// may disagree with a finding, if that is known.
+fn verdict(
+    path: &Path,
+    format: &str,
+    part: Part,
+    conventions: &[Convention],
+) -> (RunRecord, Option<String>) {
     let Part { of, evidence } = part;
+    let (mut reason, mut note) = ("a checker reached its search limit".to_owned(), None);
     let (history, internals, checks) = match evidence {
         Evidence::Recorded { history, internals, checkers } => {
             let checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
             (*history, internals, checks)
         }
         Evidence::Values(history) => {
-            let report = report(&history);
+            let mut report = report(&history);
+            let is_violated = !report.findings.is_empty();
+            match is_violated.then(|| import::dissent(conventions, &history)).flatten() {
+                Some(Dissent::Undecided(why)) => {
+                    (report.findings, report.undecided, reason) = (Vec::new(), true, why);
+                }
+                Some(Dissent::Note(why)) => note = Some(why),
+                None => {}
+            }
             (as_shown(history, format), None, vec![report])
         }
     };
@@ -143,12 +163,12 @@ fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
     };
     let name = path.file_name().map_or_else(|| shown(path), |it| it.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
-    RunRecord {
+    let record = RunRecord {
         world: format.to_owned(),
         verdict: findings.first().map_or(least, |finding| finding.severity.into()),
         signature: findings.first().map(Finding::signature).unwrap_or_default(),
         findings,
-        reason: if is_open { "a checker reached its search limit".into() } else { String::new() },
+        reason: if is_open { reason } else { String::new() },
         simulated_ns: history.ended.0,
         operations: history.operations.len() as u64,
         checked: gather(|report| &report.checked),
@@ -157,7 +177,8 @@ fn verdict(path: &Path, format: &str, part: Part) -> RunRecord {
         history,
         internals: internals.map_or_else(Internals::default, |internals| *internals),
         ..RunRecord::of(&name, 0)
-    }
+    };
+    (record, note)
 }
 
 /// Checks another database's history for linearizability.

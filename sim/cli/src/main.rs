@@ -182,6 +182,13 @@ struct Check {
     /// Records, histories, or folders of reports.
     #[arg(required = true)]
     files: Vec<PathBuf>,
+    /// An unknown field that changes no operation's meaning. Any other makes a history undecided.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    ignore_field: Vec<String>,
+    /// The initial value of registers and strings, as the history writes it. Default: nil for
+    /// Jepsen, and Go's zero value for Porcupine.
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    initial: Option<String>,
     /// Where pages of failures go: an empty folder. Default: a new one under `reports/out/check` in
     /// the project, and `detsim-out/check` elsewhere.
     #[arg(long, value_name = "DIR")]

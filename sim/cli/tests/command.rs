@@ -1,5 +1,7 @@
 //! End-to-end tests of the `detsim` command.
 
+mod histories;
+
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};

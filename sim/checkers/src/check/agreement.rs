@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use detsim_reports::record::{
     Body, Call, KeyValue, Range, RangeReply, Reply, SortTarget, Txn, TxnOp, TxnOpReply, TxnReply,
+    UNRECORDED,
 };
 
 use super::contrast::contrast;
@@ -27,7 +28,7 @@ pub(super) struct Disagreement {
 pub(super) fn disagreement(call: &Call, expected: &Answer, got: &Reply) -> Option<Disagreement> {
     let (said, right) = (got.header.revision, expected.revision);
     // A compaction reply carries the revision at the time it is sent, which may be later.
-    let is_later = matches!(call, Call::Compact { .. }) && said > right;
+    let is_later = matches!(call, Call::Compact { .. }) && (said > right || said == UNRECORDED);
     if said != right && !is_later {
         let text = format!("its header says revision {said} instead of {right}");
         return Some(Disagreement { rule: "wrong-revision", text });

@@ -193,5 +193,9 @@ fn value(value: &Blob) -> String {
 
 /// A labelled number; empty if an imported history does not record it.
 fn recorded(what: &str, number: i64) -> String {
-    if number == UNRECORDED { String::new() } else { format!("{what} {number}") }
+    match number {
+        UNRECORDED => String::new(),
+        super::CREATED_EARLIER => format!("{what} earlier"),
+        _ => format!("{what} {number}"),
+    }
 }

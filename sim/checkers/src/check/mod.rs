@@ -61,6 +61,7 @@ pub use fate::is_no_space_error;
 pub use health::Health;
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
+pub(crate) use unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`.
 pub fn all(

@@ -1,7 +1,19 @@
 //! Support for imported histories, which do not record every field of a reply. An omitted field
 //! holds `UNRECORDED` and matches any value.
 
-use detsim_reports::record::{Body, KeyValue, TxnOpReply, TxnReply, UNRECORDED};
+use detsim_reports::record::{Body, History, KeyValue, TxnOpReply, TxnReply, UNRECORDED};
+
+/// The create revision of a put of which it is known only that its key existed before.
+pub(crate) const CREATED_EARLIER: i64 = UNRECORDED + 1;
+
+/// The TTL of a lease that is known to outlast its history: a hundred years.
+pub(crate) const ENDLESS_TTL_S: i64 = 3_155_760_000;
+
+/// Whether the watches were imported, which shows in their first message. Such a history has every
+/// cause of a change, and no log will settle what a search leaves open.
+pub(super) fn has_imported_watches(history: &History) -> bool {
+    history.watched.first().is_some_and(|it| it.message.compact_revision == UNRECORDED)
+}
 
 /// Whether a reply leaves something out.
 pub(super) fn is_partial(body: &Body) -> bool {
@@ -29,7 +41,8 @@ fn is_partial_txn(reply: &TxnReply) -> bool {
     })
 }
 
-fn has_gaps(kv: &KeyValue) -> bool {
+/// Whether a pair leaves something out.
+pub(super) fn has_gaps(kv: &KeyValue) -> bool {
     [kv.create_revision, kv.mod_revision, kv.version, kv.lease].contains(&UNRECORDED)
 }
 
@@ -97,6 +110,9 @@ fn key_values(expected: &mut [KeyValue], got: &[KeyValue]) {
 }
 
 fn key_value(expected: &mut KeyValue, got: &KeyValue) {
+    if got.create_revision == CREATED_EARLIER && expected.version > 1 {
+        expected.create_revision = CREATED_EARLIER;
+    }
     number(&mut expected.create_revision, got.create_revision);
     number(&mut expected.mod_revision, got.mod_revision);
     number(&mut expected.version, got.version);

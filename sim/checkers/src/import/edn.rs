@@ -1,7 +1,9 @@
-//! A reader for the EDN that histories use: every form except characters given by code point. Tags
-//! are dropped, so a tagged map reads as a map.
+//! A reader for the EDN that histories use, and for what else Clojure prints into them. Tags are
+//! dropped, so a record reads as a map.
 
 use std::fmt;
+
+use serde_json::Value;
 
 /// A value.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,8 +20,10 @@ pub enum Edn {
     Keyword(String),
     /// Anything else that is one word: symbols, floats, ratios, characters.
     Word(String),
-    /// `[...]`, `(...)` and `#{...}`.
+    /// `[...]` and `(...)`.
     List(Vec<Edn>),
+    /// `#{...}`, in the order written.
+    Set(Vec<Edn>),
     /// `{...}`, in the order written.
     Map(Vec<(Edn, Edn)>),
 }
@@ -32,11 +36,27 @@ impl Edn {
         entries.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value)
     }
 
-    /// The name of a keyword.
-    pub fn keyword(&self) -> Option<&str> {
+    /// The name of a keyword, or the string that stands for it in JSON.
+    pub fn name(&self) -> Option<&str> {
         match self {
-            Edn::Keyword(name) => Some(name),
+            Edn::Keyword(name) | Edn::Text(name) => Some(name),
             _ => None,
+        }
+    }
+
+    /// Whether this is a list, a set or a map.
+    pub fn is_collection(&self) -> bool {
+        matches!(self, Edn::List(_) | Edn::Set(_) | Edn::Map(_))
+    }
+
+    /// Whether this is what an unset field holds: nil, false, zero or something empty.
+    pub fn is_default(&self) -> bool {
+        match self {
+            Edn::Nil | Edn::Bool(false) | Edn::Integer(0) => true,
+            Edn::Text(text) => text.is_empty(),
+            Edn::List(items) | Edn::Set(items) => items.is_empty(),
+            Edn::Map(entries) => entries.is_empty(),
+            _ => false,
         }
     }
 
@@ -57,6 +77,22 @@ impl Edn {
     }
 }
 
+impl From<&Value> for Edn {
+    /// Converts JSON, whose field names become keywords.
+    fn from(value: &Value) -> Edn {
+        let entry = |(name, value): (&String, &Value)| (Edn::Keyword(name.clone()), value.into());
+        match value {
+            Value::Null => Edn::Nil,
+            Value::Bool(is) => Edn::Bool(*is),
+            Value::Number(number) => atom(&number.to_string()),
+            Value::String(text) => Edn::Text(text.clone()),
+            Value::Array(items) => Edn::List(items.iter().map(Edn::from).collect()),
+            Value::Object(fields) => Edn::Map(fields.iter().map(entry).collect()),
+        }
+    }
+}
+
+/// Equal values print alike, so their texts can stand for them: sets and maps are sorted.
 impl fmt::Display for Edn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -73,15 +109,20 @@ impl fmt::Display for Edn {
                 }
                 f.write_str("]")
             }
+            Edn::Set(items) => write!(f, "#{{{}}}", sorted(items.iter().map(Edn::to_string), " ")),
             Edn::Map(entries) => {
-                f.write_str("{")?;
-                for (place, (key, value)) in entries.iter().enumerate() {
-                    write!(f, "{}{key} {value}", if place == 0 { "" } else { ", " })?;
-                }
-                f.write_str("}")
+                let entries = entries.iter().map(|(key, value)| format!("{key} {value}"));
+                write!(f, "{{{}}}", sorted(entries, ", "))
             }
         }
     }
+}
+
+/// Joins texts, shorter ones first, which puts natural numbers in order.
+fn sorted(texts: impl Iterator<Item = String>, separator: &str) -> String {
+    let mut texts: Vec<String> = texts.collect();
+    texts.sort_unstable_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
+    texts.join(separator)
 }
 
 /// A syntax error with its 1-based line number.
@@ -177,13 +218,16 @@ impl<'a> Reader<'a> {
         match self.peek() {
             None => self.fail("expected a value, found the end"),
             Some('"') => self.string(),
-            Some('[') => self.list(']', depth),
-            Some('(') => self.list(')', depth),
+            Some('[') => self.items(']', depth).map(Edn::List),
+            Some('(') => self.items(')', depth).map(Edn::List),
             Some('{') => self.map(depth),
             Some('#') => {
                 self.take();
                 match self.peek() {
-                    Some('{') => self.list('}', depth),
+                    Some('{') => self.items('}', depth).map(Edn::Set),
+                    // A regular expression; `##Inf` and its kin; a var.
+                    Some('"') => self.string(),
+                    Some('#' | '\'') => Ok(Edn::Word(format!("#{}", self.word()))),
                     _ => {
                         self.word();
                         self.value(depth + 1)
@@ -193,25 +237,29 @@ impl<'a> Reader<'a> {
             Some(closing @ (']' | ')' | '}')) => {
                 self.fail(format!("expected a value, found `{closing}`"))
             }
+            Some('\\') => {
+                self.take();
+                Ok(Edn::Word(format!("\\{}", self.word())))
+            }
             Some(_) => Ok(atom(self.word())),
         }
     }
 
-    fn list(&mut self, closing: char, depth: usize) -> Result<Edn, EdnError> {
+    fn items(&mut self, closing: char, depth: usize) -> Result<Vec<Edn>, EdnError> {
         self.take();
         let mut items = Vec::new();
         loop {
             self.skip(depth)?;
             if self.peek() == Some(closing) {
                 self.take();
-                return Ok(Edn::List(items));
+                return Ok(items);
             }
             items.push(self.value(depth + 1)?);
         }
     }
 
     fn map(&mut self, depth: usize) -> Result<Edn, EdnError> {
-        let Edn::List(items) = self.list('}', depth)? else { return self.fail("expected a map") };
+        let items = self.items('}', depth)?;
         if items.len() % 2 != 0 {
             return self.fail("a map has a key without a value");
         }
@@ -241,10 +289,21 @@ impl<'a> Reader<'a> {
                 Some('n') => '\n',
                 Some('t') => '\t',
                 Some('r') => '\r',
+                Some('b') => '\u{8}',
+                Some('f') => '\u{c}',
+                Some('u') if let Some(coded) = self.code_point() => coded,
                 Some(other) => other,
                 None => return self.fail("unterminated string"),
             });
         }
+    }
+
+    /// Reads four hexadecimal digits, if they are a character.
+    fn code_point(&mut self) -> Option<char> {
+        let digits = self.text.get(self.at..self.at + 4)?;
+        let coded = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+        self.at += 4;
+        Some(coded)
     }
 
     /// Reads up to the next delimiter, but at least one character.

@@ -6,27 +6,32 @@
 //! | a detsim history | a JSON object with `operations` | all checkers |
 //! | etcd's robustness tests | an `Input` with a `Type`, or folders | etcd's model |
 //! | Porcupine's operations | JSON with `Input` | `objects`, each key alone |
-//! | Jepsen's registers, strings and sets | EDN, or lines of a log | `objects`, each key alone |
+//! | Jepsen's registers, strings and sets | EDN, JSON, or a log | `objects`, each key alone |
 //! | Elle's transactions | the same, with `[[:r k v] ...]` | `objects`, all keys together |
 //!
 //! Histories that record revisions are checked like detsim's own; the others contain only the
-//! returned values. Every error names the file and the line.
+//! returned values. A malformed file is an error that names the line. A well-formed one with
+//! anything whose meaning is unknown is not checked at all, since any verdict could be wrong.
 
+mod conventions;
 mod edn;
 mod jepsen;
+mod json;
 mod porcupine;
 mod robustness;
 #[cfg(test)]
 mod tests;
+mod unsupported;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_reports::record::{History, Internals, RunRecord};
+use detsim_reports::record::{History, Internals, Outcome, RunRecord};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use thiserror::Error;
 
+pub use self::conventions::{Convention, Dissent, dissent};
 use crate::check::Checker;
 use crate::objects::{self, Effects, End};
 
@@ -46,9 +51,25 @@ impl ImportError {
     /// The error for an unrecognised format.
     fn unknown(path: &Path) -> ImportError {
         let what = "is not in a known history format: expected a detsim record, Porcupine or etcd \
-                    robustness test operations in JSON, or a Jepsen or Elle history in EDN or in \
-                    a log";
+                    robustness test operations in JSON, or a Jepsen or Elle history in EDN, in \
+                    JSON or in a log";
         ImportError { path: path.to_owned(), line: None, what: what.to_owned() }
+    }
+}
+
+/// What the user knows about a history that its file does not say.
+#[derive(Clone, Debug, Default)]
+pub struct Assumptions {
+    /// Names of unknown fields that change no operation's meaning.
+    pub ignored_fields: Vec<String>,
+    /// The initial value of registers and strings, as the history would write it.
+    pub initial: Option<String>,
+}
+
+impl Assumptions {
+    /// The initial value, which is the format's `usual` one unless the user knows better.
+    fn initial_or(&self, usual: &str) -> String {
+        self.initial.as_deref().unwrap_or(usual).to_owned()
     }
 }
 
@@ -89,7 +110,10 @@ impl Evidence {
     /// Whether there is anything to check: failed and indeterminate operations guarantee nothing.
     pub fn is_judged(&self) -> bool {
         match self {
-            Evidence::Recorded { history, .. } => !history.operations.is_empty(),
+            Evidence::Recorded { history, .. } => {
+                let is_known = |it: &Outcome| !matches!(it, Outcome::Unknown(_));
+                history.operations.iter().filter_map(|it| it.outcome.as_ref()).any(is_known)
+            }
             Evidence::Values(history) => history.operations.iter().any(|it| it.end == End::Done),
         }
     }
@@ -102,34 +126,62 @@ pub struct Imported {
     pub format: &'static str,
     /// What to check.
     pub parts: Vec<Part>,
-    /// Descriptions of the content that is not checked.
-    pub not_checked: Vec<String>,
-    /// The number of unsupported client events. Their effects are unknown, so a verdict on the
-    /// other events would be unreliable.
-    pub ignored: usize,
+    /// Descriptions of the content whose meaning is unknown. If there is any, there are no parts.
+    pub not_understood: Vec<String>,
+    /// The other ways in which this history may have been meant.
+    pub conventions: Vec<Convention>,
+}
+
+impl Imported {
+    fn of(format: &'static str, parts: Vec<Part>) -> Imported {
+        Imported { parts, ..Imported::not_understood(format, Vec::new()) }
+    }
+
+    fn not_understood(format: &'static str, not_understood: Vec<String>) -> Imported {
+        Imported { format, parts: Vec::new(), not_understood, conventions: Vec::new() }
+    }
 }
 
 /// Reads a history from a file, or a report from a folder.
-pub fn read(path: &Path) -> Result<Imported, ImportError> {
+///
+/// # Errors
+///
+/// If the file cannot be read, is in no known format, or is malformed.
+pub fn read(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
     if path.is_dir() {
-        return robustness::folder(path);
+        return robustness::folder(path, assumptions);
     }
-    let text = text(path)?;
+    parse(path, &text(path)?, assumptions)
+}
+
+/// Imports the content of a file.
+fn parse(path: &Path, text: &str, assumptions: &Assumptions) -> Result<Imported, ImportError> {
+    let text = text.trim_start_matches('\u{feff}');
     match Format::of(text.trim_start()) {
-        Some(Format::Operations) => porcupine::import(path, &text),
-        Some(Format::Record) => ours(path, &text),
-        Some(Format::Edn) => jepsen::import(path, &text),
-        None => jepsen::import_log(path, &text).unwrap_or_else(|| Err(ImportError::unknown(path))),
+        Some(Format::Operations) => {
+            let records = json::records(path, text)?;
+            if records.first().is_some_and(robustness::is_operation) {
+                return robustness::file(path, records, assumptions);
+            }
+            porcupine::import(path, &records, assumptions)
+        }
+        Some(Format::Record) => ours(path, text),
+        Some(Format::Events) => jepsen::json(path, text, assumptions),
+        Some(Format::Edn) => jepsen::edn(path, text, assumptions),
+        None => jepsen::log(path, text, assumptions),
     }
 }
 
 /// The file format of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Format {
-    /// JSON operations, one per line or in an array.
+    /// Porcupine's operations in JSON.
     Operations,
     /// A detsim record in JSON.
     Record,
+    /// Jepsen's events in JSON.
+    Events,
+    /// Jepsen's events in EDN.
     Edn,
 }
 
@@ -138,12 +190,16 @@ impl Format {
     fn of(text: &str) -> Option<Format> {
         let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
         if is_json(text) {
-            let operations = has(&["\"Input\"", "\"input\""]).then_some(Format::Operations);
-            let record = || has(&["\"history\"", "\"operations\""]).then_some(Format::Record);
-            return operations.or_else(record);
+            let signs: [(&[&str], Format); 3] = [
+                (&["\"Input\"", "\"input\""], Format::Operations),
+                (&["\"history\"", "\"operations\""], Format::Record),
+                (&["\"process\""], Format::Events),
+            ];
+            return signs.into_iter().find(|(words, _)| has(words)).map(|(_, format)| format);
         }
         let is_edn = text.starts_with(['{', '[', '(', '#', ';']);
-        let is_history = has(&[":type", ":process"]) || matches!(text.trim_end(), "[]" | "()");
+        let is_empty = text.chars().all(|it| it.is_whitespace() || "[]()".contains(it));
+        let is_history = has(&[":type", ":process"]) || is_empty;
         (is_edn && is_history).then_some(Format::Edn)
     }
 }
@@ -192,19 +248,17 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     let internals = internals.filter(|internals| !internals.committed.is_empty()).map(Box::new);
     let evidence =
         Evidence::Recorded { history: Box::new(history), internals, checkers: Checker::ALL };
-    Ok(Imported {
-        format: "detsim",
-        parts: vec![Part { of: String::new(), evidence }],
-        not_checked: Vec::new(),
-        ignored: 0,
-    })
+    Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]))
 }
 
 /// An operation of another database: its key, the operation, and its accesses.
-type Keyed<T> = (String, objects::Operation, Vec<T>);
+type KeyedAccesses<T> = (String, objects::Operation, Vec<T>);
 
 /// Groups operations by key into independently checked parts. `effects` determines the object type.
-fn by_key<T>(operations: Vec<Keyed<T>>, effects: impl Fn(Vec<Vec<T>>) -> Effects) -> Vec<Part> {
+fn by_key<T>(
+    operations: Vec<KeyedAccesses<T>>,
+    effects: impl Fn(Vec<Vec<T>>) -> Effects,
+) -> Vec<Part> {
     let mut keys: BTreeMap<String, (Vec<objects::Operation>, Vec<Vec<T>>)> = BTreeMap::new();
     for (key, operation, done) in operations {
         let (operations, all) = keys.entry(key).or_default();

@@ -1,17 +1,20 @@
-//! Porcupine's operations as Go's `encoding/json` writes them, one a line or all in an array:
+//! Porcupine's operations as Go's `encoding/json` writes them:
 //! `{"ClientId":0,"Input":…,"Call":10,"Output":…,"Return":20}`.
 //!
 //! Inputs and outputs depend on the model. Those of etcd's robustness tests have a `Type` and their
 //! own reader. Otherwise, key-value stores and registers are supported (`Request`). As in
-//! Porcupine's own models, a key initially holds the empty string, and a register 0.
+//! Porcupine's own models, they initially hold Go's zero value: the empty string, or 0.
 
 use std::path::Path;
 
-use serde::Deserialize;
-use serde_json::{Number, Value};
+use serde_json::Value;
 
-use super::{ImportError, Imported, by_key, robustness};
+use super::json::{Record, field, is_default, other_fields};
+use super::unsupported::Unsupported;
+use super::{Assumptions, ImportError, Imported, by_key};
 use crate::objects::{Access, CellAccess, Effects, End, Operation};
+
+const FORMAT: &str = "Porcupine";
 
 /// Timestamps from this value up mean "never": histories give an unanswered call a return time of
 /// 2^63 - 1 or somewhat less. In nanoseconds since 1970, this is the year 2116.
@@ -20,129 +23,126 @@ const NEVER: i64 = 1 << 62;
 /// The only register of a history without keys.
 const REGISTER: &str = "register";
 
-/// Whether a call was answered, judging by its return time. The output of an unanswered call is
-/// meaningless.
-pub(super) fn is_answered(called: i64, returned: i64) -> bool {
-    (called..NEVER).contains(&returned)
+/// An operation of any model.
+pub(super) struct Envelope<'a> {
+    pub client: u32,
+    pub input: &'a Value,
+    pub called: i64,
+    /// The return time; `None` if the call was not answered, which makes the output meaningless.
+    pub returned: Option<i64>,
+    pub output: &'a Value,
 }
 
-/// One raw operation from the file.
-pub(super) struct Record {
-    /// The line of the operation, or of the start of its array.
-    pub line: usize,
-    /// Its 1-based position in the array.
-    nth: Option<usize>,
-    pub value: Value,
-}
-
-impl Record {
-    /// The operation's location, for messages.
-    fn place(&self) -> String {
-        self.nth.map_or_else(|| format!("line {}", self.line), |nth| format!("operation {nth}"))
-    }
-
-    /// An error at this operation.
-    pub fn wrong(&self, path: &Path, what: impl std::fmt::Display) -> ImportError {
-        let what = match self.nth {
-            Some(nth) => format!("operation {nth}: {what}"),
-            None => what.to_string(),
+impl<'a> Envelope<'a> {
+    /// Reads a record at `place`.
+    pub fn of(
+        record: &'a Value,
+        place: &str,
+        unsupported: &mut Unsupported<'_>,
+    ) -> Result<Envelope<'a>, String> {
+        // `Metadata` is only for Porcupine's visualization.
+        let known = ["ClientId", "Client", "Input", "Call", "Output", "Return", "Metadata"];
+        other_fields(record, &known).for_each(|name| unsupported.field(name, place));
+        let required = |name| field(record, name).ok_or_else(|| format!("missing field `{name}`"));
+        let (input, called) = (required("Input")?, required("Call")?);
+        let called = called
+            .as_i64()
+            .ok_or_else(|| format!("expected a time as `Call`, found `{called}`"))?;
+        let returned = match field(record, "Return").unwrap_or(&Value::Null) {
+            Value::Number(at) => at.as_i64().filter(|at| (called..NEVER).contains(at)),
+            Value::Null => None,
+            other => return Err(format!("expected a time as `Return`, found `{other}`")),
         };
-        ImportError { path: path.to_owned(), line: Some(self.line), what }
+        let client = field(record, "ClientId").or(field(record, "Client")).and_then(Value::as_u64);
+        let output = field(record, "Output").unwrap_or(&Value::Null);
+        Ok(Envelope { client: client.unwrap_or(0) as u32, input, called, returned, output })
     }
 }
 
-/// The operations of a file: the items of an array, or one per line.
-pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportError> {
-    let fail = |line: usize, error: &serde_json::Error| ImportError {
-        path: path.to_owned(),
-        line: Some(line),
-        what: error.to_string(),
-    };
-    if text.trim_start().starts_with('[') {
-        let items: Vec<Value> =
-            serde_json::from_str(text).map_err(|error| fail(error.line(), &error))?;
-        let record = |(value, nth)| Record { line: 1, nth: Some(nth), value };
-        return Ok(items.into_iter().zip(1..).map(record).collect());
+/// Reads a history of a key-value store or a register.
+pub(super) fn import(
+    path: &Path,
+    records: &[Record],
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
+    let mut unsupported = Unsupported::new(assumptions);
+    let mut requests = Vec::with_capacity(records.len());
+    for record in records {
+        let place = record.place();
+        let envelope = Envelope::of(&record.value, &place, &mut unsupported);
+        let envelope = envelope.map_err(|what| record.wrong(path, what))?;
+        match Request::of(envelope, &place, &mut unsupported) {
+            Ok(request) => requests.push(request),
+            Err(what) => unsupported.note(what, &place),
+        }
     }
-    let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let record = |(number, line): (usize, &str)| {
-        let value = serde_json::from_str(line).map_err(|error| fail(number + 1, &error))?;
-        Ok(Record { line: number + 1, nth: None, value })
-    };
-    lines.map(record).collect()
+    // Go writes `"Ok":false` for every operation that does not use the field.
+    for kind in [Kind::Get, Kind::Put, Kind::Append, Kind::Delete] {
+        let with = |ok| requests.iter().find(|it| it.kind == kind && it.is_ok() == Some(ok));
+        if let (Some(_), Some(request)) = (with(true), with(false)) {
+            let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
+            unsupported.note(what.to_owned(), &request.place);
+        }
+    }
+    if let Some(undecided) = unsupported.result(FORMAT) {
+        return Ok(undecided);
+    }
+    let initial = assumptions.initial_or(zero_value(&requests));
+    let first = requests.iter().map(|it| it.envelope.called).min().unwrap_or_default();
+    let keyed = requests.iter().map(|request| {
+        let key = request.input("Key").map_or_else(|| REGISTER.to_owned(), text);
+        let (access, shown) = request.access(&initial);
+        let access = CellAccess { key: key.clone(), access, version: None };
+        (key, request.operation(shown, first), vec![access])
+    });
+    let parts = by_key(keyed.collect(), |accesses| Effects::States(initial.clone(), accesses));
+    Ok(Imported::of(FORMAT, parts))
 }
 
-#[derive(Deserialize)]
-struct Line {
-    #[serde(alias = "ClientId", alias = "ClientID", alias = "clientId", default)]
-    client: u32,
-    #[serde(alias = "Input", alias = "input")]
-    asked: Value,
-    #[serde(alias = "Call", alias = "call")]
-    called: i64,
-    #[serde(alias = "Output", default)]
-    output: Value,
-    /// May exceed `i64::MAX`.
-    #[serde(alias = "Return", alias = "return")]
-    returned: Option<Number>,
+/// The initial value: 0 if the history shows that number and no empty value.
+fn zero_value(requests: &[Request<'_>]) -> &'static str {
+    let seen = || requests.iter().filter_map(Request::seen);
+    let is_numeric = seen().any(|it| it == 0) && !seen().any(|it| text(it).is_empty());
+    if is_numeric { "0" } else { "" }
 }
 
-/// Reads a history of any supported model.
-pub(super) fn import(path: &Path, text: &str) -> Result<Imported, ImportError> {
-    let records = records(path, text)?;
-    let is_robustness =
-        |record: &Record| record.value.get("Input").is_some_and(|it| it.get("Type").is_some());
-    if records.first().is_some_and(is_robustness) {
-        return robustness::import(vec![(path.to_owned(), records)]);
-    }
-    let mut lines = Vec::with_capacity(records.len());
-    for record in &records {
-        let line = Line::deserialize(&record.value).map_err(|error| record.wrong(path, error))?;
-        lines.push((record, line));
-    }
-    let first = lines.iter().map(|(_, line)| line.called).min().unwrap_or_default();
-    let (mut keys, mut registers) = (Vec::new(), Vec::new());
-    for (record, line) in &lines {
-        let wrong = |what| record.wrong(path, what);
-        let request = Request::of(&line.asked).map_err(wrong)?;
-        let done = request.done(line, first, record.place()).map_err(wrong)?;
-        let of_kind = if request.is_register { &mut registers } else { &mut keys };
-        of_kind.push((request.key, done.0, vec![done.1]));
-    }
-    let mut parts = by_key(keys, |touches| Effects::States(String::new(), touches));
-    parts.extend(by_key(registers, |touches| Effects::States("0".to_owned(), touches)));
-    Ok(Imported { format: "Porcupine", parts, not_checked: Vec::new(), ignored: 0 })
-}
-
-/// A parsed model input. Field names are case-insensitive.
+/// An operation of a supported model. Field names are case-insensitive.
 ///
 /// | input | output |
 /// |---|---|
 /// | `{"Op":"get","Key":"k"}`, or `"Op":0` | `"v"`, or `{"Value":"v"}` |
-/// | `{"Op":"put","Key":"k","Value":"v"}`, or `"Op":1` | anything |
-/// | `{"Op":"append","Key":"k","Value":"v"}`, or `"Op":2` | anything |
+/// | `{"Op":"put","Key":"k","Value":"v"}`, or `"Op":1` | nothing, or the value |
+/// | `{"Op":"append","Key":"k","Value":"v"}`, or `"Op":2` | nothing |
 /// | `{"Op":"cas","Key":"k","From":"v","To":"w"}` | `true`, or `{"Ok":true}`; or `false` |
-/// | `{"Op":"delete","Key":"k"}` | anything |
+/// | `{"Op":"delete","Key":"k"}` | nothing |
 /// | `{"Op":true}`, a register's read | `5`, or `{"Value":5}` |
-/// | `{"Op":false,"Value":5}`, its write | anything |
-struct Request {
-    key: String,
+/// | `{"Op":false,"Value":5}`, its write | nothing, or the value |
+struct Request<'a> {
+    envelope: Envelope<'a>,
+    place: String,
     kind: Kind,
-    is_register: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Get,
-    Put(String),
-    Append(String),
-    Cas { from: String, to: String },
+    Put,
+    Append,
+    Cas,
     Delete,
 }
 
-/// Looks up a field, ignoring case.
-fn field<'a>(of: &'a Value, name: &str) -> Option<&'a Value> {
-    let fields = of.as_object()?;
-    fields.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+impl Kind {
+    fn of(op: &Value) -> Option<Kind> {
+        Some(match text(op).to_lowercase().as_str() {
+            "get" | "read" | "0" | "true" => Kind::Get,
+            "put" | "write" | "set" | "1" | "false" => Kind::Put,
+            "append" | "2" => Kind::Append,
+            "cas" => Kind::Cas,
+            "delete" => Kind::Delete,
+            _ => return None,
+        })
+    }
 }
 
 /// A string's content, the empty string for null, or any other value as JSON.
@@ -154,106 +154,108 @@ fn text(value: &Value) -> String {
     }
 }
 
-impl Request {
-    fn of(input: &Value) -> Result<Request, String> {
-        let op = field(input, "op")
-            .ok_or_else(|| format!("expected an `Input` with `Type` or `Op`, found `{input}`"))?;
-        let value = |name: &str| match field(input, name) {
-            Some(value) => Ok(text(value)),
-            None => Err(format!("expected an `Input` with `{name}`, found `{input}`")),
+impl<'a> Request<'a> {
+    /// Classifies an operation; an error says what is not understood.
+    fn of(
+        envelope: Envelope<'a>,
+        place: &str,
+        unsupported: &mut Unsupported<'_>,
+    ) -> Result<Request<'a>, String> {
+        let op = field(envelope.input, "Op").ok_or("an `Input` with neither `Op` nor `Type`")?;
+        let kind = Kind::of(op).ok_or_else(|| {
+            format!("the `Op` {op}; supported are get (0), put (1), append (2), cas and delete")
+        })?;
+        let known: &[&str] = match kind {
+            Kind::Cas => &["Op", "Key", "From", "To"],
+            Kind::Delete => &["Op", "Key"],
+            _ => &["Op", "Key", "Value"],
         };
-        let word = match op {
-            Value::Bool(true) => "get".to_owned(),
-            Value::Bool(false) => "put".to_owned(),
-            Value::Number(number) => match number.as_u64() {
-                Some(0) => "get".to_owned(),
-                Some(1) => "put".to_owned(),
-                Some(2) => "append".to_owned(),
-                _ => text(op),
-            },
-            op => text(op).to_lowercase(),
+        let request = Request { envelope, place: place.to_owned(), kind };
+        let answer = request.envelope.returned.map_or(&Value::Null, |_| request.envelope.output);
+        let others = other_fields(request.envelope.input, known);
+        let others = others.chain(other_fields(answer, &["Value", "Ok"]));
+        others.for_each(|name| unsupported.field(name, place));
+        let (written, result) = (request.value("Value"), request.result());
+        let is_acknowledgement = |result: &Value| {
+            is_default(result) || result == true || text(result).eq_ignore_ascii_case("ok")
         };
-        let kind = match word.as_str() {
-            "get" | "read" => Kind::Get,
-            "put" | "write" | "set" => Kind::Put(value("Value")?),
-            "append" => Kind::Append(value("Value")?),
-            "cas" => Kind::Cas { from: value("From")?, to: value("To")? },
-            "delete" => Kind::Delete,
-            _ => {
-                return Err(format!(
-                    "expected an `Op` get, put, append, cas or delete, 0, 1 and 2 for the first \
-                     three, or true and false for a register's read and write, found `{op}`"
-                ));
+        match (kind, result) {
+            (Kind::Append, _) if !written.is_string() => {
+                Err("an append of something else than a string; `Op` 2 is an append".to_owned())
             }
-        };
-        let key = field(input, "key");
-        let is_register = key.is_none();
-        let key = key.map_or_else(|| REGISTER.to_owned(), text);
-        Ok(Request { key, kind, is_register })
+            (_, None) => Ok(request),
+            (Kind::Cas, _) if request.is_ok().is_none() => {
+                Err("a compare-and-set whose `Output` is neither true nor false".to_owned())
+            }
+            (Kind::Get | Kind::Cas, _) => Ok(request),
+            (_, Some(result)) if result == written || is_acknowledgement(result) => Ok(request),
+            _ => Err("a write that returns a value".to_owned()),
+        }
     }
 
-    /// The access and its display text. `output` is `None` for an unanswered call, and matters only
-    /// for reads and compare-and-sets.
-    fn access(&self, output: Option<&Value>) -> Result<(Access, String), String> {
-        let shown = |value: &str| match self.is_register {
-            true => value.to_owned(),
-            false => format!("{value:?}"),
-        };
-        Ok(match (&self.kind, output) {
-            (Kind::Get, None) => (Access::Read(String::new()), "read".to_owned()),
-            (Kind::Get, Some(output)) => {
-                let read = field(output, "value").unwrap_or(output);
-                if read.is_object() || read.is_array() {
-                    return Err(format!("expected an `Output` with a `Value`, found `{output}`"));
-                }
-                (Access::Read(text(read)), format!("read {read}"))
-            }
-            (Kind::Put(value), _) => {
-                (Access::Write(value.clone()), format!("write {}", shown(value)))
-            }
-            (Kind::Append(value), _) => {
-                (Access::Append(value.clone()), format!("append {}", shown(value)))
-            }
-            (Kind::Delete, _) => (Access::Write(String::new()), "delete".to_owned()),
-            (Kind::Cas { from, to }, output) => {
-                let is_done = |output: &Value| field(output, "ok").unwrap_or(output).as_bool();
-                let is_done = match output {
-                    Some(output) => is_done(output).ok_or_else(|| {
-                        format!(
-                            "expected an `Output` true or false, or with `Ok`, found `{output}`"
-                        )
-                    })?,
-                    None => true,
-                };
-                let text = format!("cas {} {}", shown(from), shown(to));
-                match is_done {
-                    true => (Access::Swap(from.clone(), to.clone()), text),
-                    false => (Access::FailedCas(from.clone()), format!("{text}: false")),
-                }
-            }
+    fn input(&self, name: &str) -> Option<&'a Value> {
+        field(self.envelope.input, name)
+    }
+
+    /// A field of the input, which `omitempty` may have left out.
+    fn value(&self, name: &str) -> &'a Value {
+        self.input(name).unwrap_or(&Value::Null)
+    }
+
+    /// The value that the call returned, if it was answered.
+    fn result(&self) -> Option<&'a Value> {
+        let output = self.envelope.returned.map(|_| self.envelope.output)?;
+        Some(if output.is_object() {
+            field(output, "Value").unwrap_or(&Value::Null)
+        } else {
+            output
         })
     }
 
-    fn done(
-        &self,
-        line: &Line,
-        first: i64,
-        place: String,
-    ) -> Result<(Operation, CellAccess), String> {
-        let returned = line.returned.as_ref().map(|at| at.as_i64().unwrap_or(NEVER));
-        let returned = returned.filter(|returned| is_answered(line.called, *returned));
-        let (access, text) = self.access(returned.map(|_| &line.output))?;
-        let since = |at: i64| (i128::from(at) - i128::from(first)) as u64;
-        let times = (since(line.called), returned.map_or(u64::MAX, since));
-        let operation = Operation {
-            process: line.client,
+    /// Whether the call reports success, if it says.
+    fn is_ok(&self) -> Option<bool> {
+        let output = self.envelope.returned.map(|_| self.envelope.output)?;
+        let bare = (self.kind != Kind::Get).then_some(output);
+        field(output, "Ok").or(bare)?.as_bool()
+    }
+
+    /// The value that the object is known to have held.
+    fn seen(&self) -> Option<&'a Value> {
+        match self.kind {
+            Kind::Get => self.result(),
+            Kind::Cas if self.is_ok() != Some(false) => Some(self.value("From")),
+            _ => None,
+        }
+    }
+
+    /// The access and its display text.
+    fn access(&self, initial: &str) -> (Access, String) {
+        let [value, from, to] = ["Value", "From", "To"].map(|name| self.value(name));
+        match (self.kind, self.result()) {
+            (Kind::Get, None) => (Access::Read(String::new()), "read".to_owned()),
+            (Kind::Get, Some(read)) => (Access::Read(text(read)), format!("read {read}")),
+            (Kind::Put, _) => (Access::Write(text(value)), format!("write {value}")),
+            (Kind::Append, _) => (Access::Append(text(value)), format!("append {value}")),
+            (Kind::Delete, _) => (Access::Write(initial.to_owned()), "delete".to_owned()),
+            (Kind::Cas, _) if self.is_ok() == Some(false) => {
+                (Access::FailedCas(text(from)), format!("cas {from} {to}: false"))
+            }
+            (Kind::Cas, _) => (Access::Swap(text(from), text(to)), format!("cas {from} {to}")),
+        }
+    }
+
+    /// The operation, with times that count from `first`.
+    fn operation(&self, text: String, first: i64) -> Operation {
+        let Envelope { client, called, returned, .. } = self.envelope;
+        let times = (called.abs_diff(first), returned.map_or(u64::MAX, |at| at.abs_diff(first)));
+        Operation {
+            process: client,
             text,
-            place,
+            place: self.place.clone(),
             invoked: times.0,
             returned: times.1,
             times,
             end: if returned.is_some() { End::Done } else { End::Unknown },
-        };
-        Ok((operation, CellAccess { key: self.key.clone(), access, version: None }))
+        }
     }
 }

@@ -34,12 +34,10 @@ struct Object<'a> {
     reads: Vec<Read<'a>>,
 }
 
-/// The elements that an operation read, ending with its own additions.
+/// The elements that an operation read, without its own additions: the version it started from.
 struct Read<'a> {
     operation: usize,
     found: Vec<&'a str>,
-    /// The number of elements before the operation's own.
-    before: usize,
 }
 
 /// Checks a history of lists or sets.
@@ -97,23 +95,30 @@ fn objects<'a>(
                     }
                     let own = own.get(key.as_str()).map_or(&[][..], Vec::as_slice);
                     let reads = &mut objects.entry(key).or_default().reads;
-                    let last = reads.pop_if(|last| last.operation == place);
-                    let before = found.len().saturating_sub(own.len());
-                    let is_own = found.ends_with(own)
-                        && last.is_none_or(|last| last.found[..last.before] == found[..before]);
-                    if !is_own {
-                        let text = format!(
-                            "{}: what it read of {key} does not fit what it read and added before",
-                            operation.name()
-                        );
-                        flaws.push(Violation { rule: "internal", operations: vec![place], text });
+                    let earlier = reads.last().filter(|last| last.operation == place);
+                    let before = found.strip_suffix(own);
+                    match (before, earlier) {
+                        (Some(before), Some(earlier)) if earlier.found == before => {}
+                        (Some(before), None) => {
+                            found.truncate(before.len());
+                            reads.push(Read { operation: place, found });
+                        }
+                        _ => {
+                            let fact = "does not fit what it read and added before";
+                            flaws.push(internal(operations, place, key, fact));
+                        }
                     }
-                    reads.push(Read { operation: place, found, before });
                 }
             }
         }
     }
     objects
+}
+
+/// Reports a read that contradicts the other accesses of its own operation.
+fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> Violation {
+    let text = format!("{}: what it read of {key} {fact}", operations[reader].name());
+    Violation { rule: "internal", operations: vec![reader], text }
 }
 
 /// Whether each operation took effect: it was acknowledged, or one of its elements was read.
@@ -184,23 +189,31 @@ impl Judge<'_> {
             }
             lengths.push(place + 1);
         }
+        let unread = self.unread(found);
         for (version, span) in versions[1..].iter().zip(lengths.windows(2)) {
-            let read = longest.expect("elements were read");
-            flaws.extend(self.reordered(read, version.writers[0], &found[span[0]..span[1]]));
+            let (read, writer) = (longest.expect("elements were read"), version.writers[0]);
+            flaws.extend(self.reordered(read, writer, &found[span[0]..span[1]]));
+            if unread.contains(&writer) && writer != read.operation {
+                flaws.push(self.intermediate(read, writer));
+            }
         }
         let mut last = BTreeSet::new();
         for read in reads {
-            match lengths.binary_search(&read.before) {
+            match lengths.binary_search(&read.found.len()) {
+                _ if self.shows_own(read) => {
+                    let fact = "holds an element that it had not yet appended";
+                    flaws.push(internal(self.operations, read.operation, self.key, fact));
+                }
                 Ok(version) => versions[version].readers.push(read.operation),
                 Err(version) => flaws.push(self.intermediate(read, versions[version].writers[0])),
             }
-            if read.before == found.len() {
+            if read.found.len() == found.len() {
                 last.insert(read.operation);
             }
         }
         // An operation that read the longest list and appended precedes the other unread appends.
         let (next, rest): (Vec<usize>, Vec<usize>) =
-            self.unread(found).into_iter().partition(|adder| last.contains(adder));
+            unread.into_iter().partition(|adder| last.contains(adder));
         let alone = next.into_iter().map(|maker| vec![maker]);
         for writers in alone.chain(Some(rest).filter(|rest| !rest.is_empty())) {
             versions.push(Version { writers, readers: Vec::new() });
@@ -208,16 +221,23 @@ impl Judge<'_> {
         if flaws.is_empty() { Ok(versions) } else { Err(flaws) }
     }
 
+    /// The elements that an operation adds to this object, in order.
+    fn added_by(&self, operation: usize) -> impl Iterator<Item = &str> {
+        self.growths[operation].iter().filter_map(|growth| match growth {
+            Growth::Add(key, element) if key == self.key => Some(element.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Whether the version that an operation started from already holds one of its own elements.
+    fn shows_own(&self, read: &Read<'_>) -> bool {
+        self.added_by(read.operation).any(|element| read.found.contains(&element))
+    }
+
     /// Reports a read that shows one operation's `elements` out of the order of their appends.
     fn reordered(&self, read: &Read<'_>, writer: usize, elements: &[&str]) -> Option<Violation> {
-        let mut appended = self.growths[writer].iter().filter_map(|growth| match growth {
-            Growth::Add(key, element) if key == self.key => Some(element),
-            _ => None,
-        });
-        // A read of its own appends is covered by the rule `internal`.
-        if read.operation == writer
-            || elements.iter().all(|element| appended.any(|it| it == element))
-        {
+        let mut appended = self.added_by(writer);
+        if elements.iter().all(|element| appended.any(|it| it == *element)) {
             return None;
         }
         let text = format!(
@@ -249,11 +269,8 @@ impl Judge<'_> {
             let reads = &self.object.reads;
             let reader = reads.iter().find(|read| read.found.contains(element));
             let reader = reader.expect("somebody read it").operation;
-            let adds = |growth: &Growth| match growth {
-                Growth::Add(key, added) => (key.as_str(), added.as_str()) == (self.key, *element),
-                Growth::Read(..) => false,
-            };
-            let failed = self.growths.iter().position(|growths| growths.iter().any(adds));
+            let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
+            let failed = (0..self.operations.len()).find(adds);
             let (rule, why) = match failed {
                 _ if is_twice => ("duplicate-element", format!("{element} is there twice")),
                 Some(failed) => {

@@ -119,7 +119,11 @@ impl<'a> Search<'a> {
                 self.choices.push(Choice { placed, first: before, detour: None });
             }
             let Some(next) = self.next() else {
-                return Found::Nothing(self.obstacle.expect("the first state has an obstacle"));
+                if self.obstacle.is_none() {
+                    // Optional operations were tried, and led only to states already visited.
+                    self.note_stuck(self.callable[0]);
+                }
+                return Found::Nothing(self.obstacle.expect("one was noted"));
             };
             if steps == 0 {
                 return Found::OutOfSteps;

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_reports::record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp};
+use detsim_reports::record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
 
 use crate::check::agreement::Disagreement;
 use crate::check::describe;
 use crate::check::fate::{Fate, fate, is_linearizable_read, is_write, resolved};
 use crate::check::report::{Evidence, Violation};
 use crate::check::steps::has_changes;
+use crate::check::unrecorded::ENDLESS_TTL_S;
 use crate::model::{Model, Refusal};
 
 /// What an operation's outcome implies about the state it ran in.
@@ -137,7 +138,9 @@ pub(super) fn items(history: &History) -> Items<'_> {
 impl Items<'_> {
     /// Adds a granted lease's expiry, which may happen at any time but is expected at its deadline.
     fn expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
-        if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation) {
+        if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation)
+            && ttl_s != ENDLESS_TTL_S
+        {
             let since =
                 kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
             let due = since.after(Duration::from_secs(u64::try_from(ttl_s).unwrap_or(0)));
@@ -184,6 +187,7 @@ fn impossible(operation: &Operation, text: &str) -> Violation {
 fn met(reply: &Reply) -> (i64, i64) {
     let after = reply.header.revision;
     let before = match &reply.body {
+        _ if after == UNRECORDED => return (i64::MIN, i64::MAX),
         Body::Put { .. } => after - 1,
         Body::DeleteRange { deleted, .. } => after - i64::from(*deleted > 0),
         Body::Txn(reply) => after - i64::from(has_changes(reply)),

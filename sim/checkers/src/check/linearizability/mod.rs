@@ -25,6 +25,7 @@ use super::Checker;
 use super::fate::{is_linearizable_read, is_write};
 use super::report::{Evidence, Report, Violation};
 use super::rules;
+use super::unrecorded::has_imported_watches;
 use crate::model::Model;
 
 /// The search budget per operation when the log has already shown wrong replies.
@@ -120,11 +121,14 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
     match decide(history, &items, steps) {
         Decision::Linearizable(timeline) => {
             report.checked(rules::ORDER, count, "operations linearizable by search");
-            if timeline.is_none() {
-                report.not_checked(format!(
-                    "which of several orders watches and local reads saw: {steps} steps of search \
-                     did not decide it"
-                ));
+            let open = format!(
+                "which of several orders watches and local reads saw: {steps} steps of search did \
+                 not decide it"
+            );
+            match timeline {
+                None if has_imported_watches(history) => report.undecided(open),
+                None => report.not_checked(open),
+                Some(_) => {}
             }
             timeline.map(|timeline| *timeline)
         }
@@ -162,7 +166,14 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
         Found::OutOfSteps => false,
     };
     match search(items, model(), None, &mut free) {
-        Found::Order(order) => Decision::Linearizable(is_contradicted.then(|| timeline(&order))),
+        Found::Order(order) => {
+            let mut timeline = is_contradicted.then(|| timeline(&order));
+            if let Some(timeline) = timeline.as_mut().filter(|_| has_imported_watches(history)) {
+                // No other guess explains the watches either, so none may excuse them.
+                timeline.forget_doubts();
+            }
+            Decision::Linearizable(timeline)
+        }
         Found::Nothing(obstacle) => Decision::Violated(vec![violation(items, &obstacle)]),
         Found::OutOfSteps => Decision::Undecided,
     }
@@ -192,12 +203,10 @@ fn timeline(
             item.mismatch(&timeline.model, &result).is_none() && earliest <= item.returned,
             "an order that was found explains every reply in its interval"
         );
-        let is_answered = matches!(item.claim, Claim::Reply(_));
-        let own = if is_answered { certain.max(item.invoked) } else { certain };
-        if is_answered && item.met.0 == item.met.1 {
-            certain = own;
+        if matches!(item.claim, Claim::Reply(_)) && item.met.0 == item.met.1 {
+            certain = certain.max(item.invoked);
         }
-        timeline.note(own, item.invoked);
+        timeline.note(certain, item.invoked);
         let revision = timeline.model.revision();
         let is_optional = place >= items.required.len();
         if is_optional && revision > before && !observed.shows(revision) {

@@ -3,11 +3,11 @@
 //! because a later read returned an older version or an unfiltered watch got no event. They do not
 //! affect the verdict: if no order fits them, the search is repeated without them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_reports::record::{
-    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, TxnOpReply, TxnReply, Watch,
-    WatchMessage,
+    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, TxnOpReply, TxnReply, UNRECORDED,
+    Watch, WatchMessage,
 };
 
 use super::items::puts;
@@ -20,6 +20,8 @@ use crate::model::{Change, Model, Span};
 pub(super) struct Observed {
     seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
     newest: i64,
+    /// For each revision, pairs of keys in the order in which a watch got their events.
+    orders: BTreeMap<i64, BTreeSet<(Blob, Blob)>>,
     /// For each key, the revisions in which it did not change.
     unchanged: BTreeMap<Blob, RevisionRanges>,
     /// Per watched key and range end, the revisions whose events were all delivered.
@@ -90,6 +92,20 @@ impl Observed {
                 } else {
                     observed.key_value(&event.kv, false);
                 }
+                if let Some(previous) = &event.prev_kv {
+                    observed.key_value(previous, false);
+                    observed.unchanged(previous, event.kv.mod_revision - 1);
+                }
+            }
+            for pair in watched.message.events.windows(2) {
+                let (first, second) = (&pair[0].kv, &pair[1].kv);
+                if first.mod_revision == second.mod_revision {
+                    let order = observed.orders.entry(first.mod_revision).or_default();
+                    order.insert((first.key.clone(), second.key.clone()));
+                }
+            }
+            if watched.message.progress {
+                observed.newest = observed.newest.max(watched.message.revision);
             }
             if let Some((watch, next)) = watches.get_mut(&watched.op) {
                 observed.note_delivered(watch, next, &watched.message);
@@ -119,7 +135,11 @@ impl Observed {
     pub fn agrees(&self, model: &Model) -> bool {
         let revision = model.revision();
         let changes = model.changes_at(revision);
-        if changes.iter().any(|change| self.rules_out(change, revision)) {
+        let place = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
+        let mut orders = self.orders.get(&revision).into_iter().flatten();
+        if changes.iter().any(|change| self.rules_out(change, revision))
+            || orders.any(|(first, second)| place(first) > place(second))
+        {
             return false;
         }
         let Some(keys) = self.seen.get(&revision) else { return true };
@@ -221,7 +241,7 @@ impl Observed {
         self.note(kv.mod_revision, &kv.key, Some(Seen { kv: kv.clone(), is_stripped }));
     }
 
-    /// Records a change. The first observation wins, unless a later one adds the omitted value.
+    /// Records a change. The first observation wins; later ones add what it omits.
     fn note(&mut self, revision: i64, key: &Blob, seen: Option<Seen>) {
         self.newest = self.newest.max(revision);
         if let Some(Seen { kv, is_stripped: false }) = &seen {
@@ -235,9 +255,15 @@ impl Observed {
                 keys.insert(key.clone(), seen);
             }
             Some(known) => {
-                let is_stripped = known.as_ref().is_some_and(|known| known.is_stripped);
-                if is_stripped && seen.as_ref().is_some_and(|seen| !seen.is_stripped) {
-                    *known = seen;
+                let (Some(known), Some(seen)) = (known, seen) else { return };
+                if known.is_stripped && !seen.is_stripped {
+                    (known.kv.value, known.is_stripped) = (seen.kv.value, false);
+                }
+                if known.kv.version == UNRECORDED {
+                    known.kv.version = seen.kv.version;
+                }
+                if known.kv.create_revision == UNRECORDED {
+                    known.kv.create_revision = seen.kv.create_revision;
                 }
             }
         }

@@ -255,7 +255,13 @@ impl<'a> Search<'a> {
                 Effect::Revision => loud.push(item),
             }
         }
-        if quiet.is_empty() && loud.is_empty() {
+        // A reply that is wrong at its own revision does not become right at a later one.
+        let revision = self.model.revision();
+        let wrong = objecting.iter().copied().find(|&item| self.item(item).met.1 == revision);
+        if let Some(item) = wrong.filter(|_| quiet.is_empty()) {
+            loud.clear();
+            self.note_stuck(&[item]);
+        } else if quiet.is_empty() && loud.is_empty() {
             self.note_stuck(&callable);
         }
         let by_return = |items: &mut Vec<usize>| {

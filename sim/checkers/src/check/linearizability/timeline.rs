@@ -77,6 +77,11 @@ impl Timeline {
         self.doubtful.insert(revision);
     }
 
+    /// Takes every guess for a fact.
+    pub fn forget_doubts(&mut self) {
+        self.doubtful.clear();
+    }
+
     /// Whether what happened at the revision is only one of several explanations.
     pub fn is_uncertain(&self, revision: i64) -> bool {
         self.doubtful.contains(&revision)

@@ -9,6 +9,7 @@ use detsim_reports::record::{
 use crate::check::describe;
 use crate::check::linearizability::Timeline;
 use crate::check::report::{Evidence, Report};
+use crate::check::unrecorded::{has_gaps, is_consistent_with};
 use crate::model::{Change, Span};
 
 /// `cancel_reason` of a watch on an empty range.
@@ -296,7 +297,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
     /// Checks that an event's fields are consistent.
     fn shape(&mut self, event: &Event, watched: &Watched) {
         let kv = &event.kv;
-        let fits = if event.is_delete {
+        let fits = if has_gaps(kv) {
+            self.is_create_fits(event)
+        } else if event.is_delete {
             (kv.create_revision, kv.version, kv.lease) == (0, 0, 0) && kv.value.is_empty()
         } else {
             kv.version >= 1
@@ -315,6 +318,14 @@ impl<'a, 'r> WatchState<'a, 'r> {
                 format!("{} has a previous value that was not requested", describe_event(event));
             self.violate("prev-kv", watched.at, &text);
         }
+    }
+
+    /// Whether an imported event, which has no version, rightly says if it creates its key.
+    fn is_create_fits(&self, event: &Event) -> bool {
+        let changes =
+            self.timeline.map_or(&[][..], |it| it.model.changes_at(event.kv.mod_revision));
+        let change = changes.iter().find(|change| change.kv.key == event.kv.key);
+        change.is_none_or(|change| (change.kv.version == 1) == (event.kv.version == 1))
     }
 
     /// Checks that the event is the watch's next change in the timeline.
@@ -342,8 +353,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
             .filter(|change| concerns(self.watch, change));
         let expected = owed.nth(self.delivered_of_next);
         self.delivered_of_next += 1;
-        let is_same =
-            |change: &Change| change.is_delete == event.is_delete && change.kv == event.kv;
+        let is_same = |change: &Change| {
+            change.is_delete == event.is_delete && is_consistent_with(&change.kv, &event.kv)
+        };
         let is_like =
             |change: &Change| is_same(change) || differs_by_doubt(timeline, event, change);
         if !expected.is_some_and(is_like) {
@@ -397,8 +409,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let before = timeline.get_at(&event.kv.key, revision - 1);
         let may_be_compacted = revision - 1 < timeline.compact_revision_by(watched.at);
         let fits = |before: Option<&KeyValue>| match &event.prev_kv {
-            Some(found) => before == Some(found),
-            None => before.is_none() || may_be_compacted,
+            Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
+            // An imported history may lack compactions.
+            None => before.is_none() || may_be_compacted || has_gaps(&event.kv),
         };
         if !fits(before) && !earlier(timeline, &event.kv.key, revision - 1).any(fits) {
             let show = |kv: Option<&KeyValue>| {

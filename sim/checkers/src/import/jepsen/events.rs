@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::super::edn::Edn;
-use super::Wrong;
+use super::{Wrong, transactions};
+use crate::objects::{End, Operation};
 
-/// An invocation or a completion.
+/// A client's invocation or completion.
 pub(super) struct Event {
     /// The line on which it begins.
     pub line: usize,
-    /// The client; `None` for a nemesis event.
-    pub process: Option<Process>,
-    /// `invoke`, `ok`, `fail` or `info`.
-    pub kind: String,
-    /// `:f`, or the function inferred from the value.
-    pub function: String,
+    /// The client as it is written; `None` if the event names none, so that it has one of its own.
+    pub process: Option<String>,
+    pub kind: Kind,
+    /// The name of `:f`.
+    pub f: Option<String>,
     /// The key, if the event has one separate from its value.
     pub key: Option<Edn>,
     pub value: Edn,
@@ -22,120 +22,141 @@ pub(super) struct Event {
     pub time: Option<u64>,
 }
 
-/// A client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Process {
-    Numbered(u32),
-    /// The event names no process, so it gets one of its own.
-    Unnamed,
+impl Event {
+    /// `txn` if the value is a transaction, otherwise the name of `:f`.
+    pub fn function(&self) -> &str {
+        if transactions::is_one(&self.value) { "txn" } else { self.f.as_deref().unwrap_or("") }
+    }
+}
+
+/// An event's `:type`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Invoke,
+    Ok,
+    Fail,
+    Info,
+}
+
+impl Kind {
+    pub fn of(name: &str) -> Option<Kind> {
+        match name {
+            "invoke" => Some(Kind::Invoke),
+            "ok" => Some(Kind::Ok),
+            "fail" => Some(Kind::Fail),
+            "info" => Some(Kind::Info),
+            _ => None,
+        }
+    }
 }
 
 /// An invocation paired with its completion.
 pub(super) struct Done {
-    pub process: u32,
+    process: u32,
     pub function: String,
     pub key: Option<Edn>,
     /// The line of the invocation.
     pub line: usize,
     /// Positions in the file, which lists events in real-time order.
-    pub invoked: u64,
-    pub returned: u64,
+    invoked: u64,
+    returned: u64,
     /// The invocation and completion times, in nanoseconds.
-    pub times: (u64, u64),
+    times: (u64, u64),
+    pub end: End,
+    /// The invocation's value.
     pub asked: Edn,
-    pub completion: Completion,
+    /// The completion's value, if it is `:ok`.
+    pub answered: Option<Edn>,
 }
 
-/// How an operation ended.
-pub(super) enum Completion {
-    Ok(Edn),
-    Fail,
-    Info,
+impl Done {
+    /// Converts to an `Operation` that is displayed as `text`.
+    pub fn operation(&self, text: String) -> Operation {
+        let Done { process, invoked, returned, times, end, line, .. } = *self;
+        Operation { process, text, place: format!("line {line}"), invoked, returned, times, end }
+    }
+
+    /// Whether this reads one object and changes nothing.
+    pub fn is_read(&self) -> bool {
+        matches!(self.function.as_str(), "read" | "get")
+    }
+
+    /// An operation that is not completed yet, invoked at a position of the file.
+    fn begin(event: &Event, process: u32, at: u64, time: u64) -> Done {
+        Done {
+            process,
+            function: event.function().to_owned(),
+            key: event.key.clone(),
+            line: event.line,
+            invoked: at,
+            returned: u64::MAX,
+            times: (time, u64::MAX),
+            end: End::Unknown,
+            asked: event.value.clone(),
+            answered: None,
+        }
+    }
+
+    fn complete(&mut self, event: Event, at: u64, time: u64) {
+        self.key = self.key.take().or(event.key);
+        (self.end, self.answered) = match event.kind {
+            Kind::Ok => (End::Done, Some(event.value)),
+            Kind::Fail => (End::Failed, None),
+            Kind::Info | Kind::Invoke => return,
+        };
+        (self.returned, self.times.1) = (at, time);
+    }
 }
 
-/// A pending invocation.
-struct Open {
-    at: u64,
-    time: u64,
-    event: Event,
-}
-
-/// Pairs client events. A file with only completions does not say when operations began.
+/// Pairs events, in the order of invocation. A file with only completions does not say when
+/// operations began.
 pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
-    let has_invocations = events.iter().any(|event| event.kind == "invoke");
-    let mut open: BTreeMap<u32, Open> = BTreeMap::new();
-    let mut last: BTreeMap<u32, u64> = BTreeMap::new();
-    let mut done = Vec::new();
-    let mut unnamed = u32::MAX;
+    let has_invocations = events.iter().any(|event| event.kind == Kind::Invoke);
+    // Each process's pending operation, with the `:f` of its invocation.
+    let mut open: BTreeMap<String, (usize, Option<String>)> = BTreeMap::new();
+    let mut last: BTreeMap<String, u64> = BTreeMap::new();
+    let mut numbers: BTreeMap<String, u32> = BTreeMap::new();
+    let mut done: Vec<Done> = Vec::new();
     for (event, at) in events.into_iter().zip(1..) {
         let wrong = |what: String| Err((event.line, what));
-        let process = match event.process {
-            None => continue,
-            Some(Process::Numbered(process)) => process,
-            Some(Process::Unnamed) if has_invocations => {
-                return wrong("expected an operation with `:process`".to_owned());
-            }
-            Some(Process::Unnamed) => {
-                unnamed -= 1;
-                unnamed
-            }
-        };
-        let time = event.time.unwrap_or(at);
-        if event.kind == "invoke" {
-            let (line, now) = (event.line, Open { at, time, event });
-            if let Some(before) = open.insert(process, now) {
-                let before = before.event.line;
-                let what = format!(
-                    "process {process} invokes while its operation of line {before} has not ended"
-                );
-                return Err((line, what));
-            }
-            continue;
+        if event.process.is_none() && has_invocations {
+            return wrong("expected an operation with `:process`".to_owned());
         }
-        let completion = match event.kind.as_str() {
-            "ok" => Completion::Ok(event.value.clone()),
-            "fail" => Completion::Fail,
-            _ => Completion::Info,
-        };
-        let begun = match open.remove(&process) {
-            Some(begun) if begun.event.function != event.function => {
-                let (began, ended) = (&begun.event.function, &event.function);
+        let process = event.process.clone().unwrap_or_else(|| format!("of event {at}"));
+        let unused = u32::MAX - numbers.len() as u32;
+        let number =
+            process.parse().unwrap_or_else(|_| *numbers.entry(process.clone()).or_insert(unused));
+        let time = event.time.unwrap_or(at);
+        let place = match (event.kind, open.remove(&process)) {
+            (Kind::Invoke, Some((before, _))) => {
+                let before = done[before].line;
+                return wrong(format!(
+                    "process {process} invokes while its operation of line {before} has not ended"
+                ));
+            }
+            (Kind::Invoke, None) => {
+                done.push(Done::begin(&event, number, at, time));
+                open.insert(process, (done.len() - 1, event.f));
+                continue;
+            }
+            (_, Some((_, Some(began)))) if event.f.as_ref().is_some_and(|it| *it != began) => {
+                let ended = event.f.as_deref().unwrap_or_default();
                 return wrong(format!("process {process} ends `:{ended}` but began `:{began}`"));
             }
-            Some(begun) => begun,
-            None if has_invocations => {
+            (_, Some((place, _))) => place,
+            (_, None) if has_invocations => {
                 return wrong(format!(
                     "process {process} completes an operation it did not invoke"
                 ));
             }
             // The operation began after the previous one of its process completed.
-            None => Open { at: last.insert(process, at).unwrap_or(0), time, event },
+            (_, None) => {
+                done.push(Done::begin(&event, number, last.insert(process, at).unwrap_or(0), time));
+                done.len() - 1
+            }
         };
-        done.push(begun.end(process, completion, (at, time)));
+        done[place].complete(event, at, time);
     }
-    // An operation that never completed may have taken effect.
-    let left = open
-        .into_iter()
-        .map(|(process, begun)| begun.end(process, Completion::Info, (0, u64::MAX)));
-    done.extend(left);
-    done.sort_by_cached_key(|done| done.invoked);
+    done.sort_by_key(|done| done.invoked);
     Ok(done)
-}
-
-impl Open {
-    fn end(self, process: u32, completion: Completion, (at, time): (u64, u64)) -> Done {
-        let Event { line, function, key, value, .. } = self.event;
-        let is_over = !matches!(completion, Completion::Info);
-        Done {
-            process,
-            function,
-            key,
-            line,
-            invoked: self.at,
-            returned: if is_over { at } else { u64::MAX },
-            times: (self.time, if is_over { time } else { u64::MAX }),
-            asked: value,
-            completion,
-        }
-    }
 }

@@ -3,33 +3,31 @@
 
 use super::super::edn::{Edn, Reader};
 use super::Wrong;
-use super::events::{Event, Process};
+use super::events::{Event, Kind};
 
-/// The event of a line, if it has one.
-fn event(line: &str, number: usize) -> Option<Result<Event, Wrong>> {
-    let mut rest = line;
+/// The event of a line, if it has a client's.
+fn event(text: &str, line: usize) -> Option<Result<Event, Wrong>> {
+    let mut rest = text;
     let (process, kind, rest) = loop {
         let (before, after) = rest.split_once(':')?;
-        let kind = after.split_whitespace().next()?;
-        if matches!(kind, "invoke" | "ok" | "fail" | "info") {
-            break (before.split_whitespace().next_back()?, kind, &after[kind.len()..]);
+        let word = after.split_whitespace().next()?;
+        if let Some(kind) = Kind::of(word) {
+            break (before.split_whitespace().next_back()?, kind, &after[word.len()..]);
         }
         rest = after;
     };
+    let process = Some(process.parse::<u64>().ok()?.to_string());
     let mut words = Reader::new(rest);
     let mut next = || match words.next() {
         Ok(value) => Ok(value.map_or(Edn::Nil, |(_, value)| value)),
-        Err(error) => Err((number, error.what)),
+        Err(error) => Err((line, error.what)),
     };
-    let process = process.parse().ok().map(Process::Numbered);
-    let function = next().ok()?.keyword()?.to_owned();
-    let kind = kind.to_owned();
-    let event =
-        |value| Event { line: number, process, kind, function, key: None, value, time: None };
+    let Edn::Keyword(f) = next().ok()? else { return None };
+    let event = |value| Event { line, process, kind, f: Some(f), key: None, value, time: None };
     Some(next().map(event))
 }
 
 /// All events in a log; empty if the text is not a Jepsen log.
 pub(super) fn events(text: &str) -> Result<Vec<Event>, Wrong> {
-    (1..).zip(text.lines()).filter_map(|(number, line)| event(line, number)).collect()
+    (1..).zip(text.lines()).filter_map(|(line, text)| event(text, line)).collect()
 }

@@ -1,154 +1,148 @@
-//! Imports Jepsen histories from `history.edn` or from Jepsen's log.
+//! Imports Jepsen histories from `history.edn`, from the same events in JSON, or from Jepsen's log.
 //!
 //! | operations | objects |
 //! |---|---|
-//! | `:read`, `:write`, `:cas` | one register, or independent keys, `[key value]` |
-//! | `:get`, `:put`, `:append` | strings, by `:key` |
+//! | `:read`, `:write`, `:cas` | registers |
+//! | `:get`, `:put`, `:append` | strings |
+//! | `:add` and `:read` | sets |
 //! | `[[:append k v] [:r k [v ...]]]`, whatever `:f` is | lists in transactions |
 //! | `[[:w k v] [:r k v]]` | registers in transactions |
-//! | `:add` and `:read` | one set, or independent ones |
 //!
-//! A `:fail` had no effect; an `:info` may have had one. Events of non-numeric processes belong to
-//! the nemesis. If a client used any other operation, nothing is checked, because its effect on the
-//! other operations is unknown.
+//! A history has one of these kinds. A `:fail` had no effect; an `:info` may have had one, as may
+//! an invocation that never completes. Events of the nemesis are skipped.
 
 mod events;
+mod keys;
 mod log;
+mod maps;
 mod registers;
 mod sets;
 mod transactions;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use self::events::{Completion, Done, Event, Process};
+use self::events::{Done, Event, Kind};
 use super::edn::{Edn, Reader};
-use super::{ImportError, Imported, Part};
-use crate::objects::{End, Operation};
+use super::unsupported::Unsupported;
+use super::{Assumptions, Convention, ImportError, Imported, Part, json};
 
-/// A line number and an error message.
+const FORMAT: &str = "Jepsen";
+
+/// The values of `:f` that are understood.
+const FUNCTIONS: [&str; 8] = ["read", "write", "cas", "get", "put", "append", "add", "txn"];
+
+/// The initial value of a register.
+const EMPTY: &str = "nil";
+
+/// A line number, and what is wrong or not understood there.
 type Wrong = (usize, String);
 
-/// Reads a history as EDN.
-pub(super) fn import(path: &Path, text: &str) -> Result<Imported, ImportError> {
-    let events = edn_events(text).and_then(imported);
-    events.map_err(|(line, what)| ImportError { path: path.to_owned(), line: Some(line), what })
-}
-
-/// Reads a log; `None` if there is no event in it.
-pub(super) fn import_log(path: &Path, text: &str) -> Option<Result<Imported, ImportError>> {
-    let fail = |(line, what)| ImportError { path: path.to_owned(), line: Some(line), what };
-    match log::events(text) {
-        Ok(events) if events.is_empty() => None,
-        Ok(events) => Some(imported(events).map_err(fail)),
-        Err(wrong) => Some(Err(fail(wrong))),
-    }
-}
-
-fn edn_events(text: &str) -> Result<Vec<Event>, Wrong> {
+/// Reads a history in EDN.
+pub(super) fn edn(
+    path: &Path,
+    text: &str,
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
     let mut reader = Reader::new(text);
+    let items = std::iter::from_fn(|| reader.item().map_err(|it| (it.line, it.what)).transpose());
+    of_maps(items, assumptions).map_err(|wrong| error(path, wrong))
+}
+
+/// Reads a history in JSON.
+pub(super) fn json(
+    path: &Path,
+    text: &str,
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
+    let records = json::records(path, text)?;
+    let items = records.iter().map(|record| Ok((record.line, Edn::from(&record.value))));
+    of_maps(items, assumptions).map_err(|wrong| error(path, wrong))
+}
+
+/// Reads a log. A text without events is in no known format.
+pub(super) fn log(
+    path: &Path,
+    text: &str,
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
+    let events = log::events(text).map_err(|wrong| error(path, wrong))?;
+    if events.is_empty() {
+        return Err(ImportError::unknown(path));
+    }
+    of_events(events, Unsupported::new(assumptions), assumptions).map_err(|it| error(path, it))
+}
+
+fn error(path: &Path, (line, what): Wrong) -> ImportError {
+    ImportError { path: path.to_owned(), line: Some(line), what }
+}
+
+fn of_maps(
+    maps: impl Iterator<Item = Result<(usize, Edn), Wrong>>,
+    assumptions: &Assumptions,
+) -> Result<Imported, Wrong> {
+    let mut unsupported = Unsupported::new(assumptions);
     let mut events = Vec::new();
-    while let Some((line, event)) = reader.item().map_err(|error| (error.line, error.what))? {
-        events.push(edn_event(line, &event)?);
+    for map in maps {
+        let (line, map) = map?;
+        events.extend(maps::event(line, &map, &mut unsupported).map_err(|it| (line, it.into()))?);
     }
-    Ok(events)
+    of_events(events, unsupported, assumptions)
 }
 
-fn edn_event(line: usize, event: &Edn) -> Result<Event, Wrong> {
-    let wrong = |what: &str| (line, what.to_owned());
-    let value = event.get("value").cloned().unwrap_or(Edn::Nil);
-    let is_txn = transactions::is_one(&value);
-    let process = match event.get("process") {
-        Some(Edn::Integer(process)) => {
-            let process = u32::try_from(*process);
-            Some(Process::Numbered(process.map_err(|_| wrong("expected a small `:process`"))?))
-        }
-        Some(_) => None,
-        None if is_txn => Some(Process::Unnamed),
-        None => return Err(wrong("expected an operation with `:process`")),
-    };
-    let function = match event.get("f") {
-        _ if is_txn => "txn",
-        Some(function) => function.keyword().ok_or_else(|| wrong("expected a keyword as `:f`"))?,
-        None if process.is_none() => "",
-        None => return Err(wrong("expected an operation with `:f`")),
-    };
-    let kind = match event.get("type").and_then(Edn::keyword) {
-        Some(kind @ ("invoke" | "ok" | "fail" | "info")) => kind.to_owned(),
-        _ => return Err(wrong("expected `:type` :invoke, :ok, :fail or :info")),
-    };
-    let time = event.get("time").and_then(Edn::integer);
-    let time =
-        time.map(u64::try_from).transpose().map_err(|_| wrong("expected a `:time` of 0 or more"));
-    let (function, key) = (function.to_owned(), event.get("key").cloned());
-    Ok(Event { line, process, kind, function, key, value, time: time? })
-}
-
-/// Splits the events into parts to check, or lists the unsupported operations.
-fn imported(events: Vec<Event>) -> Result<Imported, Wrong> {
-    let mut others: BTreeMap<String, usize> = BTreeMap::new();
-    let has_sets = events.iter().any(|event| event.function == "add");
-    let of_clients = events.iter().filter(|event| event.process.is_some());
-    for event in of_clients {
-        let what = match event.function.as_str() {
-            "read" if matches!(event.value, Edn::Map(_)) => "`:read` of a map".to_owned(),
-            "read" if has_sets && !matches!(event.value, Edn::Nil | Edn::List(_)) => {
-                "`:read` of a value that is not a set".to_owned()
-            }
-            "read" | "write" | "cas" | "txn" | "add" | "get" | "put" | "append" => continue,
-            other => format!("`:{other}`"),
-        };
-        *others.entry(what).or_default() += 1;
+/// Splits the clients' events into parts to check, or says what is not understood.
+fn of_events(
+    events: Vec<Event>,
+    mut unsupported: Unsupported<'_>,
+    assumptions: &Assumptions,
+) -> Result<Imported, Wrong> {
+    let has_invocations = events.iter().any(|event| event.kind == Kind::Invoke);
+    let beginnings = events.iter().filter(|it| it.kind == Kind::Invoke || !has_invocations);
+    for event in beginnings.filter(|event| !FUNCTIONS.contains(&event.function())) {
+        let supported = FUNCTIONS.join(", :");
+        let what = format!("the function `:{}`; supported are :{supported}", event.function());
+        unsupported.note(what, &format!("line {}", event.line));
     }
-    let ignored = others.values().sum();
-    let describe = |(what, count): (&String, &usize)| {
-        format!(
-            "{count} events of {what}: only :read, :write, :cas, :get, :put, :append, :txn and :add \
-             are understood, and these may depend on it"
-        )
-    };
-    let not_checked = others.iter().map(describe).collect();
-    let parts = if ignored > 0 { Vec::new() } else { parts(events::pair(events)?)? };
-    Ok(Imported { format: "Jepsen", parts, not_checked, ignored })
-}
-
-fn parts(done: Vec<Done>) -> Result<Vec<Part>, Wrong> {
-    let is = |names: &'static [&str]| move |done: &Done| names.contains(&done.function.as_str());
-    let (txns, others): (Vec<Done>, Vec<Done>) = done.into_iter().partition(is(&["txn"]));
-    let (texts, others): (Vec<Done>, Vec<Done>) =
-        others.into_iter().partition(is(&["get", "put", "append"]));
-    let mut parts = match others.iter().any(is(&["add"])) {
-        true => sets::parts(&others)?,
-        false => registers::parts(&others)?,
-    };
-    parts.extend(registers::texts(&texts)?);
-    parts.extend(transactions::part(&txns)?);
-    Ok(parts)
-}
-
-impl Done {
-    /// Converts to an `Operation` that is displayed as `text`.
-    fn operation(&self, text: String) -> Operation {
-        Operation {
-            process: self.process,
-            text,
-            place: format!("line {}", self.line),
-            invoked: self.invoked,
-            returned: self.returned,
-            times: self.times,
-            end: match self.completion {
-                Completion::Ok(_) => End::Done,
-                Completion::Fail => End::Failed,
-                Completion::Info => End::Unknown,
-            },
-        }
+    if let Some(undecided) = unsupported.result(FORMAT) {
+        return Ok(undecided);
     }
-
-    /// The completion's value if the operation succeeded, otherwise the invocation's.
-    fn value(&self) -> &Edn {
-        match &self.completion {
-            Completion::Ok(value) => value,
-            _ => &self.asked,
+    let times: Option<Vec<u64>> = events.iter().map(|event| event.time).collect();
+    let (parts, mut conventions) = match parts(&events::pair(events)?, assumptions) {
+        Ok(understood) => understood,
+        Err((line, what)) => {
+            return Ok(Imported::not_understood(FORMAT, vec![format!("line {line}: {what}")]));
         }
+    };
+    if !has_invocations {
+        conventions.push(Convention::Unordered);
+    } else if times.is_some_and(|times| !times.is_sorted()) {
+        conventions.push(Convention::OrderedByTime);
+    }
+    Ok(Imported { conventions, ..Imported::of(FORMAT, parts) })
+}
+
+/// Chooses the model by the functions that occur. An error says what is not understood.
+fn parts(done: &[Done], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Convention>), Wrong> {
+    let functions: BTreeSet<&str> = done.iter().map(|done| done.function.as_str()).collect();
+    let are_among = |names: &[&str]| functions.iter().all(|function| names.contains(function));
+    let register = assumptions.initial_or(EMPTY);
+    // Tests often give Knossos a model that starts with a zero value.
+    let initially = |other: Convention| match assumptions.initial {
+        Some(_) => vec![other],
+        None => vec![Convention::Initially("0"), Convention::Initially("\"\""), other],
+    };
+    if done.is_empty() {
+        Ok((Vec::new(), Vec::new()))
+    } else if are_among(&["txn"]) {
+        Ok((vec![transactions::part(done, register)?], initially(Convention::Serializable)))
+    } else if are_among(&["add", "read"]) && functions.contains("add") {
+        Ok((sets::parts(done)?, vec![Convention::FinalRead]))
+    } else if are_among(&["get", "put", "append"]) && registers::are_strings(done) {
+        Ok((registers::strings(done, &assumptions.initial_or(""))?, Vec::new()))
+    } else if are_among(&["read", "write", "cas", "get", "put"]) {
+        Ok((registers::parts(done, &register)?, initially(Convention::NilMatchesAnything)))
+    } else {
+        let functions = Vec::from_iter(functions).join(", :");
+        Err((done[0].line, format!("no supported model has all of :{functions}")))
     }
 }

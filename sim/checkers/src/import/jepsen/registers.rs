@@ -1,86 +1,108 @@
-//! Registers: `:read`, `:write` and `:cas`, on one register or on independent keys (`[key value]`).
-//! Also strings: `:get`, `:put` and `:append`.
+//! Registers: `:read`, `:write` and `:cas`. Also strings: `:get`, `:put` and `:append`.
 //!
-//! jepsen.etcd writes values as `[version value]`; these versions are checked too.
+//! jepsen.etcd invokes updates with `[nil value]` and completes operations with `[version value]`;
+//! these versions are checked too.
 
-use super::super::by_key;
 use super::super::edn::Edn;
+use super::super::{KeyedAccesses, by_key};
+use super::keys::{self, Keyed};
 use super::{Done, Part, Wrong};
 use crate::objects::{Access, CellAccess, Effects};
 
-/// The initial value of a register.
-const EMPTY: &str = "nil";
-
-/// The only register of a history without keys.
-const REGISTER: &str = "register";
-
 /// Each register's operations.
-pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
-    let touches = done.iter().map(|done| {
-        let (key, value) = keyed(done, done.value()).map_err(|what| (done.line, what))?;
-        let (version, access) = access(&done.function, &value).map_err(|what| (done.line, what))?;
-        let text = format!("{} {value}", done.function);
-        Ok((key.clone(), done.operation(text), vec![CellAccess { key, access, version }]))
+pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
+    let mut all = keys::split(done, "register")?;
+    let texts: Vec<String> = all.iter().map(text).collect();
+    let are_versioned = all.iter().any(|it| match it.asked.list() {
+        // A compare-and-set from nil to a plain value has the same shape.
+        Some([Edn::Nil, inner]) => it.done.function != "cas" || inner.is_collection(),
+        _ => false,
     });
-    Ok(by_key(touches.collect::<Result<_, Wrong>>()?, |touches| {
-        Effects::States(EMPTY.to_owned(), touches)
-    }))
+    let versions: Vec<Option<u64>> =
+        all.iter_mut().map(|it| are_versioned.then(|| take_version(it))?).collect();
+    let has_collections = all.iter().any(|it| match (it.done.function.as_str(), it.asked.list()) {
+        ("cas", Some(pair)) => pair.iter().any(Edn::is_collection),
+        _ => !it.done.is_read() && it.asked.is_collection(),
+    });
+    let mut accesses = Vec::with_capacity(all.len());
+    for ((keyed, version), text) in all.iter().zip(versions).zip(texts) {
+        let access = if keyed.done.is_read() {
+            let read = keyed.read()?;
+            // A map may show some of several registers, or the accounts of a bank.
+            if matches!(read, Edn::Map(_)) || read.is_collection() && !has_collections {
+                let what = "a read of a collection, which is not a register's value";
+                return Err(keyed.wrong(what.to_owned()));
+            }
+            Access::Read(read.to_string())
+        } else {
+            update(keyed)?
+        };
+        accesses.push(access_of(keyed, text, access, version));
+    }
+    Ok(by_key(accesses, |accesses| Effects::States(initial.to_owned(), accesses)))
 }
 
-/// Each string's operations. Strings are initially empty.
-pub(super) fn texts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
-    let touches = done.iter().map(|done| {
-        let key = done.key.as_ref().map_or_else(|| "text".to_owned(), Edn::to_string);
-        let content = |value: &Edn| match value {
-            Edn::Text(text) => text.clone(),
-            Edn::Nil => String::new(),
-            value => value.to_string(),
-        };
-        let access = match done.function.as_str() {
-            "get" => Access::Read(content(done.value())),
-            "put" => Access::Write(content(&done.asked)),
-            _ => Access::Append(content(&done.asked)),
-        };
-        let text = format!("{} {}", done.function, done.value());
-        Ok((key.clone(), done.operation(text), vec![CellAccess { key, access, version: None }]))
-    });
-    Ok(by_key(touches.collect::<Result<_, Wrong>>()?, |touches| {
-        Effects::States(String::new(), touches)
-    }))
-}
-
-/// Splits the key off `[key value]`, or off `[key old new]` for a compare-and-set. A bare value or
-/// `[old new]` belongs to the single register.
-fn keyed(done: &Done, value: &Edn) -> Result<(String, Edn), String> {
-    let is_pair = |value: &Edn| value.list().is_some_and(|items| items.len() == 2);
-    let is_swap = done.function == "cas";
-    match value.list() {
-        _ if let Some(key) = &done.key => Ok((key.to_string(), value.clone())),
-        Some([key, inner]) if !is_swap || is_pair(inner) => Ok((key.to_string(), inner.clone())),
-        Some([key, old, new]) if is_swap => {
-            Ok((key.to_string(), Edn::List(vec![old.clone(), new.clone()])))
-        }
-        Some([_, _]) | None => Ok((REGISTER.to_owned(), value.clone())),
-        Some(_) => Err(format!("expected a value or `[key value]`, found `{value}`")),
+fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
+    let written = keyed.written()?;
+    match (keyed.done.function.as_str(), written.list()) {
+        ("cas", Some([old, new])) => Ok(Access::Swap(old.to_string(), new.to_string())),
+        ("cas", _) => Err(keyed.wrong(format!("a `:cas` of `{written}`, and not of `[old new]`"))),
+        _ => Ok(Access::Write(written.to_string())),
     }
 }
 
-/// The version that an operation returned, and its access.
-fn access(function: &str, value: &Edn) -> Result<(Option<u64>, Access), String> {
-    let version = |version: &Edn| version.integer().and_then(|version| u64::try_from(version).ok());
-    let is_pair = |value: &Edn| value.list().is_some_and(|items| items.len() == 2);
-    let (version, value) = match value.list() {
-        // `[old new]` looks like `[version value]`.
-        Some([recorded, value]) if function != "cas" || is_pair(value) => {
-            (version(recorded), value)
-        }
-        _ => (None, value),
+/// Removes the versions from an operation's values, and returns the completion's.
+fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
+    let take = |value: &mut Edn| {
+        let [version, inner] = value.list()? else { return None };
+        let version = version.integer().and_then(|version| u64::try_from(version).ok());
+        *value = inner.clone();
+        version
     };
-    let access = match (function, value.list()) {
-        ("read", _) => Access::Read(value.to_string()),
-        ("write", _) => Access::Write(value.to_string()),
-        (_, Some([old, new])) => Access::Swap(old.to_string(), new.to_string()),
-        _ => return Err(format!("expected `[old new]` to swap, found `{value}`")),
-    };
-    Ok((version, access))
+    take(&mut keyed.asked);
+    take(keyed.answered.as_mut()?)
+}
+
+/// Whether `:get`, `:put` and `:append` work on strings, and not on other values.
+pub(super) fn are_strings(done: &[Done]) -> bool {
+    let is_string =
+        |value: &Edn| matches!(value.list().and_then(<[_]>::last).unwrap_or(value), Edn::Text(_));
+    done.iter().any(|done| done.function == "append" || done.answered.iter().any(is_string))
+}
+
+/// Each string's operations. Nil stands for the empty string.
+pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
+    let mut accesses = Vec::with_capacity(done.len());
+    for keyed in &keys::split(done, "text")? {
+        let content = |value: &Edn| match value {
+            Edn::Text(text) => Ok(text.clone()),
+            Edn::Nil => Ok(String::new()),
+            Edn::Integer(number) => Ok(number.to_string()),
+            _ => Err(keyed.wrong(format!("a `:{}` of no string", keyed.done.function))),
+        };
+        let access = match keyed.done.function.as_str() {
+            "get" => Access::Read(content(keyed.read()?)?),
+            "put" => Access::Write(content(keyed.written()?)?),
+            _ => Access::Append(content(keyed.written()?)?),
+        };
+        accesses.push(access_of(keyed, text(keyed), access, None));
+    }
+    let initial = initial.trim_matches('"');
+    Ok(by_key(accesses, |accesses| Effects::States(initial.to_owned(), accesses)))
+}
+
+/// How an operation is displayed.
+fn text(keyed: &Keyed<'_>) -> String {
+    let value = keyed.answered.as_ref().filter(|it| keyed.done.is_read() || it.is_collection());
+    format!("{} {}", keyed.done.function, value.unwrap_or(&keyed.asked))
+}
+
+fn access_of(
+    keyed: &Keyed<'_>,
+    text: String,
+    access: Access,
+    version: Option<u64>,
+) -> KeyedAccesses<CellAccess> {
+    let access = CellAccess { key: keyed.key.clone(), access, version };
+    (keyed.key.clone(), keyed.done.operation(text), vec![access])
 }

@@ -1,8 +1,11 @@
-//! Sets: `:add` and `:read`, on one set or on independent sets (`[key element]`).
+//! Sets: `:add` and `:read`. A counter has the same functions, but its reads return numbers.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::by_key;
 use super::super::edn::Edn;
-use super::{Completion, Done, Part, Wrong};
+use super::keys::{self, Keyed};
+use super::{Done, Part, Wrong};
 use crate::objects::{Effects, Growth, Shape};
 
 /// The only set of a history without keys.
@@ -10,33 +13,57 @@ const SET: &str = "set";
 
 /// Each set's operations.
 pub(super) fn parts(done: &[Done]) -> Result<Vec<Part>, Wrong> {
-    let mut adds = done.iter().filter(|done| done.function == "add");
-    let is_keyed = adds.all(|add| add.asked.list().is_some_and(|pair| pair.len() == 2));
-    let growths = done.iter().map(|done| {
-        let wrong = |what: String| (done.line, what);
-        let (set, value) = match (done.value(), done.value().list()) {
-            (value, _) if !is_keyed => (SET.to_owned(), value),
-            (_, Some([key, inner])) => (key.to_string(), inner),
-            (value, _) => return Err(wrong(format!("expected `[key value]`, found `{value}`"))),
+    let all = if has_pairs(done) { keys::of_one(done, SET) } else { keys::split(done, SET)? };
+    let mut adds: BTreeMap<(&str, String), usize> = BTreeMap::new();
+    for add in all.iter().filter(|it| !it.done.is_read()) {
+        *adds.entry((&add.key, add.written()?.to_string())).or_default() += 1;
+    }
+    adds.retain(|_, times| *times > 1);
+    let mut growths = Vec::with_capacity(all.len());
+    for keyed in &all {
+        let key = keyed.key.clone();
+        let (value, growth) = if keyed.done.is_read() {
+            // A bag shows an element as often as it was added.
+            let mut seen = BTreeSet::new();
+            let mut elements = elements(keyed)?;
+            if !adds.is_empty() {
+                let is_repeated = |it: &String| adds.contains_key(&(key.as_str(), it.clone()));
+                elements.retain(|it| !is_repeated(it) || seen.insert(it.clone()));
+            }
+            (keyed.read()?, Growth::Read(key.clone(), elements))
+        } else {
+            (keyed.written()?, Growth::Add(key.clone(), keyed.written()?.to_string()))
         };
-        let growth = match done.function.as_str() {
-            "add" => vec![Growth::Add(set.clone(), value.to_string())],
-            "read" if !matches!(done.completion, Completion::Ok(_)) => Vec::new(),
-            "read" => vec![Growth::Read(set.clone(), elements(value).map_err(wrong)?)],
-            other => return Err(wrong(format!("`:{other}` is not a set operation"))),
-        };
-        let text = format!("{} {value}", done.function);
-        Ok((set, done.operation(text), growth))
-    });
-    Ok(by_key(growths.collect::<Result<_, Wrong>>()?, |growths| {
-        Effects::Growing(Shape::Sets, growths)
-    }))
+        let text = format!("{} {value}", keyed.done.function);
+        growths.push((key, keyed.done.operation(text), vec![growth]));
+    }
+    Ok(by_key(growths, |growths| Effects::Growing(Shape::Sets, growths)))
 }
 
-fn elements(recorded: &Edn) -> Result<Vec<String>, String> {
-    match recorded {
-        Edn::Nil => Ok(Vec::new()),
-        Edn::List(items) => Ok(items.iter().map(Edn::to_string).collect()),
-        recorded => Err(format!("expected a set, found `{recorded}`")),
-    }
+/// Whether one set holds pairs, whose additions look like `[key element]`.
+fn has_pairs(done: &[Done]) -> bool {
+    let reads = done.iter().filter(|done| done.is_read() && done.key.is_none());
+    reads.filter_map(|read| read.answered.as_ref()).any(|read| match read {
+        Edn::List(items) | Edn::Set(items) => items.first().is_some_and(Edn::is_collection),
+        _ => false,
+    })
+}
+
+fn elements(keyed: &Keyed<'_>) -> Result<Vec<String>, Wrong> {
+    let what = match keyed.read()? {
+        Edn::Nil => return Ok(Vec::new()),
+        Edn::List(items) | Edn::Set(items) if !is_abridged(items) => {
+            return Ok(items.iter().map(Edn::to_string).collect());
+        }
+        Edn::Integer(_) => {
+            "`:add` with reads of numbers: a counter, which is not a supported model"
+        }
+        _ => "`:add` with a read that is not a whole set",
+    };
+    Err(keyed.wrong(what.to_owned()))
+}
+
+/// Whether Clojure's `*print-length*` has cut a collection short.
+pub(super) fn is_abridged(items: &[Edn]) -> bool {
+    matches!(items.last(), Some(Edn::Word(word)) if word == "...")
 }

@@ -2,17 +2,15 @@
 //! k v]`, `[:r k v]`).
 //!
 //! They are checked together for strict serializability: some order must explain every read and
-//! respect real time. No element may be appended twice, since a read of it would be ambiguous.
+//! respect real time. An element that is appended twice would make its reads ambiguous.
 
 use std::collections::BTreeSet;
 
 use super::super::Evidence;
 use super::super::edn::Edn;
-use super::{Completion, Done, Part, Wrong};
-use crate::objects::{Access, CellAccess, Effects, Growth, History, Shape};
-
-/// The initial value of a register.
-const EMPTY: &str = "nil";
+use super::sets::is_abridged;
+use super::{Done, Part, Wrong};
+use crate::objects::{Access, CellAccess, Effects, End, Growth, History, Shape};
 
 /// One operation of a transaction.
 struct Step<'a> {
@@ -30,7 +28,7 @@ enum Kind {
 
 impl Kind {
     fn of(word: &Edn) -> Option<Kind> {
-        match word.keyword()? {
+        match word.name()? {
             "r" | "read" => Some(Kind::Read),
             "w" | "write" => Some(Kind::Write),
             "append" => Some(Kind::Append),
@@ -43,86 +41,76 @@ impl Kind {
 pub(super) fn is_one(value: &Edn) -> bool {
     let is_step =
         |step: &Edn| step.list().is_some_and(|step| step.first().and_then(Kind::of).is_some());
-    value.list().is_some_and(|steps| !steps.is_empty() && steps.iter().all(is_step))
+    value.list().is_some_and(|steps| steps.iter().any(is_step))
 }
 
-/// All transactions as one history; nothing when there are none.
-pub(super) fn part(done: &[Done]) -> Result<Option<Part>, Wrong> {
-    if done.is_empty() {
-        return Ok(None);
-    }
+/// All transactions as one history. An error says what is not understood.
+pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
+    let all = done.iter().map(steps).collect::<Result<Vec<_>, Wrong>>()?;
+    let each =
+        || done.iter().zip(&all).flat_map(|(done, steps)| steps.iter().map(move |it| (done, it)));
+    let of_kind = |kind: Kind| each().filter(move |(_, step)| step.kind == kind);
     let mut elements = BTreeSet::new();
-    let (mut appends, mut writes) = (0, 0);
-    let mut all = Vec::with_capacity(done.len());
-    for done in done {
-        let steps = steps(done)?;
-        for step in &steps {
-            appends += usize::from(step.kind == Kind::Append);
-            writes += usize::from(step.kind == Kind::Write);
-            if step.kind == Kind::Append
-                && !matches!(done.completion, Completion::Fail)
-                && !elements.insert((step.key.to_string(), step.value.to_string()))
-            {
-                let what = format!("{} is appended to {} twice", step.value, step.key);
-                return Err((done.line, what));
-            }
+    for (done, step) in of_kind(Kind::Append).filter(|(done, _)| done.end != End::Failed) {
+        if !elements.insert((step.key.to_string(), step.value.to_string())) {
+            return Err((done.line, format!("{} is appended to {} twice", step.value, step.key)));
         }
-        all.push(steps);
     }
-    if appends > 0 && writes > 0 {
-        let what = "expected transactions of lists, or of registers, found `:append` and `:w`";
-        return Err((done[0].line, what.to_owned()));
-    }
-    let lines = done.iter().zip(&all);
-    let effects = match writes {
-        // In a read-only history, list values identify the list workload.
-        0 if appends > 0 || shows_lists(&all) => {
-            let growths =
-                lines.map(|(done, steps)| steps.iter().map(|step| growth(done, step)).collect());
-            Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
+    let collection = |kind: Kind| of_kind(kind).find(|(_, step)| step.value.is_collection());
+    let are_lists = match (of_kind(Kind::Append).next(), of_kind(Kind::Write).next()) {
+        (Some(_), Some((done, _))) => {
+            return Err((done.line, "`:w` in a history of `:append`".to_owned()));
         }
-        _ => Effects::States(
-            EMPTY.to_owned(),
-            all.iter().map(|it| it.iter().map(touch).collect()).collect(),
-        ),
+        (Some(_), None) => true,
+        (None, None) => collection(Kind::Read).is_some(),
+        (None, Some(_)) => false,
     };
-    let operations = done.iter().map(|done| done.operation(done.value().to_string())).collect();
-    let evidence = Evidence::Values(History { operations, effects });
-    Ok(Some(Part { of: String::new(), evidence }))
-}
-
-fn shows_lists(all: &[Vec<Step<'_>>]) -> bool {
-    all.iter().flatten().any(|step| step.value.list().is_some())
+    let effects = if are_lists {
+        let growths = done.iter().zip(&all);
+        let growths =
+            growths.map(|(done, steps)| steps.iter().map(|it| growth(done, it)).collect());
+        Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
+    } else if let (Some((done, _)), None) = (collection(Kind::Read), collection(Kind::Write)) {
+        return Err((done.line, "a read of a collection, although `:w` writes none".to_owned()));
+    } else {
+        Effects::States(initial, all.iter().map(|it| it.iter().map(touch).collect()).collect())
+    };
+    let shown = |done: &Done| done.answered.as_ref().unwrap_or(&done.asked).to_string();
+    let operations = done.iter().map(|done| done.operation(shown(done))).collect();
+    Ok(Part { of: String::new(), evidence: Evidence::Values(History { operations, effects }) })
 }
 
 /// The steps of the completion if the transaction succeeded, otherwise those of the invocation.
 fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
     let wrong = |what: String| (done.line, what);
+    if done.key.is_some() {
+        return Err(wrong("a transaction with a `:key`".to_owned()));
+    }
     let asked = read(&done.asked).map_err(wrong)?;
-    let Completion::Ok(recorded) = &done.completion else { return Ok(asked) };
-    let recorded = read(recorded).map_err(wrong)?;
-    let is_same = |(asked, recorded): (&Step<'_>, &Step<'_>)| {
-        (asked.kind, asked.key) == (recorded.kind, recorded.key)
+    let Some(answered) = &done.answered else { return Ok(asked) };
+    let answered = read(answered).map_err(wrong)?;
+    let is_same = |(asked, answered): (&Step<'_>, &Step<'_>)| {
+        (asked.kind, asked.key) == (answered.kind, answered.key)
+            && (asked.kind == Kind::Read || asked.value == answered.value)
     };
-    if recorded.len() != asked.len() || !asked.iter().zip(&recorded).all(is_same) {
-        let what = "a transaction is answered with other operations than it had";
+    if answered.len() != asked.len() || !asked.iter().zip(&answered).all(is_same) {
+        let what = "a transaction that completes with other operations than it was invoked with";
         return Err(wrong(what.to_owned()));
     }
-    Ok(recorded)
+    Ok(answered)
 }
 
 fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
-    let step = |step| {
-        let (kind, key, value) = match Edn::list(step) {
-            Some([kind, key, value]) => (kind, key, value),
-            Some([kind, key]) if Kind::of(kind) == Some(Kind::Read) => (kind, key, &Edn::Nil),
-            _ => return Err(format!("expected `[:r key value]` or similar, found `{step}`")),
-        };
-        let kind =
-            Kind::of(kind).ok_or_else(|| format!("expected :r, :w or :append, found `{kind}`"))?;
-        Ok(Step { kind, key, value })
+    let step = |step| match Edn::list(step) {
+        Some([kind, key, value]) if let Some(kind) = Kind::of(kind) => {
+            Ok(Step { kind, key, value })
+        }
+        Some([kind, key]) if Kind::of(kind) == Some(Kind::Read) => {
+            Ok(Step { kind: Kind::Read, key, value: &Edn::Nil })
+        }
+        _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
     };
-    let steps = value.list().ok_or_else(|| format!("expected a transaction, found `{value}`"));
+    let steps = value.list().ok_or_else(|| format!("`{value}` as a transaction"));
     steps.and_then(|steps| steps.iter().map(step).collect())
 }
 
@@ -131,11 +119,11 @@ fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
     Ok(match (step.kind, value) {
         (Kind::Append | Kind::Write, value) => Growth::Add(key, value.to_string()),
         (Kind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),
-        (Kind::Read, Edn::List(items)) => {
+        (Kind::Read, Edn::List(items)) if !is_abridged(items) => {
             Growth::Read(key, items.iter().map(Edn::to_string).collect())
         }
-        (Kind::Read, value) => {
-            return Err((done.line, format!("expected a list, found `{value}`")));
+        (Kind::Read, _) => {
+            return Err((done.line, format!("a read of {key} that is not a whole list")));
         }
     })
 }

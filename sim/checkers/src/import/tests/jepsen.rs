@@ -1,13 +1,6 @@
 //! Tests with valid and invalid Jepsen and Elle histories.
 
-use std::path::Path;
-
-use super::{explanation, found_nothing, rules};
-use crate::import::{Imported, jepsen};
-
-fn jepsen(text: &str) -> Imported {
-    jepsen::import(Path::new("history.edn"), text).expect("it is a history")
-}
+use super::{error, explanation, found_nothing, imported, rules};
 
 const REGISTER: &str = r#"
 {:type :invoke, :process 0, :f :write, :value 1, :time 10, :index 0}
@@ -23,14 +16,14 @@ fn an_indeterminate_cas_may_or_may_not_take_effect() {
     for value in ["1", "2"] {
         let text =
             format!("{REGISTER}{{:type :ok, :process 2, :f :read, :value {value}, :time 60}}");
-        assert_eq!(rules(&jepsen(&text)), [found_nothing("register")]);
+        assert_eq!(rules(&imported(&text)), [found_nothing("register")]);
     }
 }
 
 #[test]
 fn reading_an_unwritten_value_is_a_violation() {
     let text = format!("{REGISTER}{{:type :ok, :process 2, :f :read, :value 3, :time 60}}");
-    let found = rules(&jepsen(&text));
+    let found = rules(&imported(&text));
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].1.len(), 1, "{found:?}");
 }
@@ -47,54 +40,32 @@ fn independent_keys_are_checked_separately_with_their_versions() {
               {{:type :ok, :process 1, :f :read, :value [1 [{version} 4]], :time 6}}]"
         )
     };
-    let good = jepsen(&history(1));
+    let good = imported(&history(1));
     assert_eq!(rules(&good), [found_nothing("1"), found_nothing("2")]);
-    let bad = rules(&jepsen(&history(2)));
+    let bad = rules(&imported(&history(2)));
     assert_eq!((bad[0].1.len(), bad[1].1.len()), (1, 0), "{bad:?}");
 }
 
 #[test]
-fn nothing_is_checked_if_an_operation_is_unsupported() {
-    let ignored = |of: &[(u32, &str, &str, &str, &str)], not_checked: &str| {
-        let imported = jepsen(&events(of));
-        assert!(imported.parts.is_empty());
-        assert_eq!(imported.not_checked.len(), 1);
-        assert!(imported.not_checked[0].starts_with(not_checked), "{:?}", imported.not_checked);
-        imported.ignored
-    };
-    let transfer = (0, "transfer", "{:from 1, :to 2, :amount 5}", "ok", "nil");
-    let read = (0, "read", "nil", "ok", "{1 5, 2 15}");
-    let write = (1, "write", "1", "ok", "1");
-    assert_eq!(ignored(&[transfer, write], "2 events of `:transfer`: only :read, :write"), 2);
-    assert_eq!(ignored(&[read, write], "1 events of `:read` of a map: "), 1);
-    let (add, counted) = ((0, "add", "5", "ok", "5"), (1, "read", "nil", "ok", "5"));
-    assert_eq!(ignored(&[add, counted], "1 events of `:read` of a value that is not a set: "), 1);
-}
-
-#[test]
 fn a_broken_edn_history_is_refused_with_its_line() {
-    let error = |text: &str| {
-        let error = jepsen::import(Path::new("history.edn"), text).expect_err("it is broken");
-        error.to_string()
-    };
     let open = "{:type :invoke, :process 0, :f :read, :value nil}\n";
     assert_eq!(
         error(&format!("{open}{open}")),
-        "history.edn:2: process 0 invokes while its operation of line 1 has not ended"
+        "history:2: process 0 invokes while its operation of line 1 has not ended"
     );
     assert_eq!(
         error(&format!("{open}{{:type :ok, :process 1, :f :read, :value 1}}")),
-        "history.edn:2: process 1 completes an operation it did not invoke"
+        "history:2: process 1 completes an operation it did not invoke"
     );
-    assert_eq!(error("{:type :ok"), "history.edn:1: expected a value, found the end");
-    assert_eq!(error("\n{:type}"), "history.edn:2: a map has a key without a value");
-    assert_eq!(error("{:f :read}"), "history.edn:1: expected an operation with `:process`");
-    let deep = "[".repeat(10_000);
-    assert_eq!(error(&deep), "history.edn:1: values are nested deeper than 100");
+    assert_eq!(error("{:type :ok"), "history:1: expected a value, found the end");
+    assert_eq!(error("\n{:type}"), "history:2: a map has a key without a value");
+    assert_eq!(error("{:type :ok, :f :read}"), "history:1: expected an operation with `:process`");
+    let deep = "[".repeat(10_000) + ":type";
+    assert_eq!(error(&deep), "history:1: values are nested deeper than 100");
 }
 
 /// A sequential history from tuples of process, function, input, completion type and output.
-fn events(of: &[(u32, &str, &str, &str, &str)]) -> String {
+pub(super) fn events(of: &[(u32, &str, &str, &str, &str)]) -> String {
     let event = |(place, (process, function, asked, kind, recorded)): (usize, &_)| {
         let (from, to) = (10 * place, 10 * place + 5);
         format!(
@@ -106,8 +77,8 @@ fn events(of: &[(u32, &str, &str, &str, &str)]) -> String {
 }
 
 /// The rules violated by a history with a single part.
-fn found(text: &str) -> Vec<String> {
-    let found = rules(&jepsen(text));
+pub(super) fn found(text: &str) -> Vec<String> {
+    let found = rules(&imported(text));
     assert_eq!(found.len(), 1, "{found:?}");
     found[0].1.clone()
 }
@@ -148,6 +119,23 @@ fn one_transaction_may_append_several_elements_to_a_list() {
 }
 
 #[test]
+fn a_transaction_may_read_between_its_own_appends() {
+    let rules = |own: &str, other: &str| {
+        let txn = |read: &str| format!("[[:append 1 1] [:r 1 {read}] [:append 1 2]]");
+        let mut history = vec![(0, "txn", txn("nil"), "ok", txn(own))];
+        let read = |list: &str| format!("[[:r 1 {list}]]");
+        history.extend((!other.is_empty()).then(|| (1, "txn", read("nil"), "ok", read(other))));
+        let history = history.iter().map(|it| (it.0, it.1, &*it.2, it.3, &*it.4));
+        found(&events(&history.collect::<Vec<_>>()))
+    };
+    assert_eq!(rules("[1]", ""), Vec::<String>::new());
+    assert_eq!(rules("[1]", "[1 2]"), Vec::<String>::new());
+    assert_eq!(rules("[1]", "[1]"), ["intermediate-read"]);
+    assert_eq!(rules("[1 2]", ""), ["internal"]);
+    assert_eq!(rules("[2 1]", ""), ["internal"]);
+}
+
+#[test]
 fn register_transactions_are_checked() {
     let history = |read: &str| {
         events(&[
@@ -180,38 +168,15 @@ fn a_set_loses_nothing_and_shows_nothing_that_was_not_added() {
         (2, "read", "[7 nil]", "ok", "[7 #{1}]"),
         (2, "read", "[8 nil]", "ok", "[8 #{}]"),
     ]);
-    let keyed = rules(&jepsen(&keyed));
+    let keyed = rules(&imported(&keyed));
     assert_eq!(keyed[0], found_nothing("7"));
     assert_eq!((keyed[1].0.as_str(), keyed[1].1.len()), ("8", 1));
 }
 
 #[test]
-fn transactions_that_cannot_be_understood_are_refused_with_their_line() {
-    let error = |of: &[(u32, &str, &str, &str, &str)]| {
-        let error =
-            jepsen::import(Path::new("history.edn"), &events(of)).expect_err("it is broken");
-        error.to_string()
-    };
-    let append = (0, "txn", "[[:append 1 5]]", "ok", "[[:append 1 5]]");
-    assert_eq!(error(&[append, append]), "history.edn:3: 5 is appended to 1 twice");
-    assert_eq!(
-        error(&[append, (0, "txn", "[[:w 1 5]]", "ok", "[[:w 1 5]]")]),
-        "history.edn:1: expected transactions of lists, or of registers, found `:append` and `:w`"
-    );
-    assert_eq!(
-        error(&[(0, "txn", "[[:rw 1 5]]", "ok", "nil")]),
-        "history.edn:1: expected :r, :w or :append, found `:rw`"
-    );
-    assert_eq!(
-        error(&[(0, "txn", "[[:r 1 nil]]", "ok", "[[:r 2 nil]]")]),
-        "history.edn:1: a transaction is answered with other operations than it had"
-    );
-}
-
-#[test]
 fn a_history_of_the_nemesis_alone_has_no_operation() {
     for text in ["[]", "{:type :info, :process :nemesis, :f :kill, :value nil, :time 3}"] {
-        assert!(jepsen(text).parts.is_empty(), "{text}");
+        assert!(imported(text).parts.is_empty(), "{text}");
     }
 }
 
@@ -234,7 +199,7 @@ fn unobserved_indeterminate_writes_do_not_grow_the_search() {
         };
         let line = 2 * count + 1;
         assert_eq!(
-            explanation(&jepsen(&read(9))),
+            explanation(&imported(&read(9))),
             format!("`read 9` (line {line}): no write of 9 was ever invoked")
         );
         assert_eq!(found(&read(3)), Vec::<String>::new());
@@ -256,7 +221,7 @@ fn unobserved_indeterminate_appends_do_not_grow_the_search() {
     };
     assert_eq!(found(&read("[7 3 29]")), Vec::<String>::new());
     assert_eq!(
-        explanation(&jepsen(&read("[7 99]"))),
+        explanation(&imported(&read("[7 99]"))),
         "`[[:r 1 [7 99]]]` (line 61): no operation added 99"
     );
 }
@@ -273,18 +238,18 @@ fn intermediate_writes_are_allowed_but_must_not_be_read() {
 #[test]
 fn a_failed_write_has_no_effect() {
     let failed = (0, "write", "1", "fail", "1");
-    let alone = jepsen(&events(&[failed]));
+    let alone = imported(&events(&[failed]));
     assert!(!alone.parts[0].evidence.is_judged());
     let read = events(&[failed, (1, "read", "nil", "ok", "1")]);
     assert_eq!(
-        explanation(&jepsen(&read)),
+        explanation(&imported(&read)),
         "`read 1` (line 3): only `write 1` (line 1) wrote 1, which failed"
     );
 }
 
 #[test]
 fn events_in_a_list_keep_their_line_numbers() {
-    let listed = |history: &str| jepsen(&format!("[\n{history}]\n"));
+    let listed = |history: &str| imported(&format!("[\n{history}]\n"));
     assert_eq!(
         explanation(&listed(&events(&[(1, "read", "nil", "ok", "1")]))),
         "`read 1` (line 2): no write of 1 was ever invoked"
@@ -346,7 +311,7 @@ fn events_without_a_function_are_paired_by_process() {
     };
     assert_eq!(found(&history("[1]")), Vec::<String>::new());
     assert_eq!(
-        explanation(&jepsen(&history("[]"))),
+        explanation(&imported(&history("[]"))),
         "what was seen puts `[[:r x []]]` (line 3) before `[[:append x 1]]` (line 1), but \
          `[[:append x 1]]` (line 1) had returned before `[[:r x []]]` (line 3) was invoked"
     );
@@ -366,8 +331,7 @@ fn lines_of_a_log_are_events() {
              INFO  jepsen.util - 2\t:ok\t:read\t{read}\n"
         )
     };
-    let import = |text: &str| jepsen::import_log(Path::new("jepsen.log"), text);
-    let read = |value| import(&log(value)).expect("it has events").expect("they fit each other");
+    let read = |value| imported(&log(value));
     for good in ["3", "4"] {
         assert_eq!(rules(&read(good)), [found_nothing("register")]);
     }
@@ -376,7 +340,7 @@ fn lines_of_a_log_are_events() {
         "no order of the operations explains `read nil` (line 7): the longest one places 1 of 2, \
          and there it comes after `write 3` (line 2)"
     );
-    assert!(import("Notes of a meeting\n\n:ok then\n").is_none());
+    assert!(error("Notes of a meeting\n\n:ok then\n").contains("not in a known history format"));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+mod dialects;
+mod generated;
 mod jepsen;
 mod porcupine;
 
@@ -9,13 +11,29 @@ use super::*;
 use crate::check::{self, Selection};
 use crate::objects::{Judgement, Violation};
 
+fn imported(text: &str) -> Imported {
+    parse(Path::new("history"), text, &Assumptions::default()).expect("it is a history")
+}
+
+/// The error of a malformed history.
+fn error(text: &str) -> String {
+    let result = parse(Path::new("history"), text, &Assumptions::default());
+    result.expect_err("it is malformed").to_string()
+}
+
+/// The one thing in a history that is not understood.
+fn not_understood(text: &str) -> String {
+    let Imported { parts, mut not_understood, .. } = imported(text);
+    assert_eq!((parts.len(), not_understood.len()), (0, 1), "{not_understood:?} in {text}");
+    not_understood.remove(0)
+}
+
 /// The rules violated in each part.
 fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
     let found = imported.parts.iter().map(|part| {
         let rules = match &part.evidence {
             Evidence::Recorded { history, checkers, .. } => {
-                let reports =
-                    check::all(&mut History::clone(history), None, &Selection::of(checkers));
+                let reports = check::all(history, None, &Selection::of(checkers));
                 assert!(reports.iter().all(|report| !report.undecided), "{reports:?}");
                 let findings = reports.into_iter().flat_map(|report| report.findings);
                 findings.map(|finding| finding.rule).collect()
@@ -31,10 +49,10 @@ fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
 
 /// The violations in an external history, found with a small search budget.
 fn broken(history: &objects::History) -> Vec<Violation> {
-    match objects::judge(history, 10_000) {
+    match objects::judge(history, 100_000) {
         Judgement::Linearizable => Vec::new(),
         Judgement::NotLinearizable(violations) => violations,
-        Judgement::Undecided => panic!("10,000 steps do not decide it"),
+        Judgement::Undecided => panic!("100,000 steps do not decide it"),
     }
 }
 
@@ -84,7 +102,7 @@ fn an_unknown_format_error_lists_the_supported_formats() {
         b"42",
     ] {
         std::fs::write(&path, no_history).expect("there is room");
-        let error = read(&path).expect_err("it is no history").to_string();
+        let error = read(&path, &Assumptions::default()).expect_err("it is no history").to_string();
         let shown = String::from_utf8_lossy(no_history);
         assert!(error.contains(": is not in a known history format: "), "{shown}: {error}");
     }

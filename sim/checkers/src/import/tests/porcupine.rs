@@ -1,13 +1,7 @@
 //! Tests with valid and invalid Porcupine histories and etcd robustness reports.
 
-use std::path::Path;
-
-use super::{found_nothing, rules};
-use crate::import::{Format, Imported, porcupine};
-
-fn robustness(text: &str) -> Imported {
-    porcupine::import(Path::new("operations.json"), text).expect("it is a history")
-}
+use super::{error, found_nothing, imported, not_understood, rules};
+use crate::import::Format;
 
 /// A put of `key0` at revision 2, one of unknown outcome, and a read.
 fn report(value: &str, mod_revision: i64, version: i64, revision: i64) -> String {
@@ -28,10 +22,10 @@ fn report(value: &str, mod_revision: i64, version: i64, revision: i64) -> String
 #[test]
 fn a_robustness_report_is_checked_with_its_revisions_and_versions() {
     for text in [report("1", 2, 1, 2), report("2", 3, 2, 3)] {
-        assert_eq!(rules(&robustness(&text)), [found_nothing("")]);
+        assert_eq!(rules(&imported(&text)), [found_nothing("")]);
     }
     for text in [report("1", 2, 1, 3), report("2", 3, 1, 3), report("3", 2, 1, 2)] {
-        let found = rules(&robustness(&text));
+        let found = rules(&imported(&text));
         assert_eq!(found[0].1.len(), 1, "{text}");
     }
 }
@@ -47,23 +41,43 @@ fn long_values_are_compared_by_their_hash() {
         let hashed = format!(r#"{{"Value":"","Hash":{hash}}},"ModRevision""#);
         put.replace(r#"{"Value":"1","Hash":0},"ModRevision""#, &hashed)
     };
-    assert_eq!(rules(&robustness(&hashed(hash))), [found_nothing("")]);
-    assert_eq!(rules(&robustness(&hashed(hash ^ 1)))[0].1.len(), 1);
+    assert_eq!(rules(&imported(&hashed(hash))), [found_nothing("")]);
+    assert_eq!(rules(&imported(&hashed(hash ^ 1)))[0].1.len(), 1);
 }
 
 #[test]
 fn a_broken_report_is_refused_with_its_line() {
-    let error = |text: &str| {
-        let error = porcupine::import(Path::new("operations.json"), text);
-        error.expect_err("it is broken").to_string()
-    };
-    let odd = report("1", 2, 1, 2).replacen("\"txn\"", "\"defrost\"", 1);
-    assert_eq!(
-        error(&odd),
-        "operations.json:1: expected a request of type range, txn, leaseGrant, leaseRevoke, \
-         compact or defragment, found `defrost`"
-    );
-    assert!(error("\n{\"Input\"").starts_with("operations.json:2: "));
+    assert!(error("\n{\"Input\"").starts_with("history:2: "));
+    let odd = report("1", 2, 1, 2).replace("\"Count\":1", "\"Count\":\"one\"");
+    assert!(error(&odd).starts_with("history:3: invalid type: string \"one\""));
+}
+
+#[test]
+fn a_report_with_anything_unknown_is_not_checked() {
+    let with = |old: &str, new: &str| report("1", 2, 1, 2).replace(old, new);
+    for (old, new, what) in [
+        ("\"Type\":\"range\"", "\"Type\":\"defrost\"", "line 3: a request of type `defrost`"),
+        ("\"Revision\":0}}", "\"CountOnly\":true}}", "line 3: the field `CountOnly`"),
+        ("\"LeaseID\":0", "\"IgnoreValue\":true", "line 1 and 1 more: the field `IgnoreValue`"),
+        ("\"Version\":1", "\"Lease\":7", "line 3: the field `Lease`"),
+        ("\"Call\":50", "\"Call\":50,\"Retry\":1", "line 3: the field `Retry`"),
+        ("\"Count\":1},", "\"Count\":1},\"Persisted\":true,", "line 3: the field `Persisted`"),
+        ("\"Count\":1},", "\"Count\":1},\"ClientError\":\"odd\",", "line 3: the `ClientError`"),
+        ("\"Revision\":2", "\"Revision\":7", "the store may not have been empty"),
+    ] {
+        let line = not_understood(&with(old, new));
+        assert!(line.contains(what), "{line}");
+    }
+    let unset = with("\"Revision\":0}}", "\"CountOnly\":false,\"Sort\":{\"Order\":0}}}");
+    assert_eq!(rules(&imported(&unset)), [found_nothing("")]);
+}
+
+#[test]
+fn a_wrong_value_is_not_called_a_stale_read_because_of_a_concurrent_write() {
+    let write = report("1", 2, 1, 2).lines().next().expect("it has three").to_owned();
+    let concurrent = write.replace("\"Revision\":2", "\"Revision\":3").replace(":10,", ":45,");
+    let text = report("9", 2, 1, 2) + &concurrent.replace(":20}", ":70}");
+    assert_eq!(rules(&imported(&text))[0].1, ["wrong-reply"]);
 }
 
 #[test]
@@ -73,8 +87,8 @@ fn porcupine_arrays_and_lines_are_read_alike() {
     assert_eq!(Format::of(&array), Some(Format::Operations));
     assert_eq!(Format::of("[{:type :invoke}]"), Some(Format::Edn));
     assert_eq!(Format::of("[]"), Some(Format::Edn));
-    assert_eq!(rules(&robustness(&array)), [found_nothing("")]);
-    let spoiled = robustness(&array.replace("\"ModRevision\":2", "\"ModRevision\":3"));
+    assert_eq!(rules(&imported(&array)), [found_nothing("")]);
+    let spoiled = imported(&array.replace("\"ModRevision\":2", "\"ModRevision\":3"));
     assert_eq!(rules(&spoiled)[0].1.len(), 1);
 }
 
@@ -90,10 +104,10 @@ fn porcupine_key_value_histories_are_checked_per_key() {
         )
     };
     for good in ["\"1\"", "\"2\""] {
-        assert_eq!(rules(&robustness(&history(good))), [found_nothing("x"), found_nothing("y")]);
+        assert_eq!(rules(&imported(&history(good))), [found_nothing("x"), found_nothing("y")]);
     }
     for bad in ["\"3\"", "\"\"", "null"] {
-        let bad = rules(&robustness(&history(bad)));
+        let bad = rules(&imported(&history(bad)));
         assert_eq!((bad[0].1.len(), bad[1].1.len()), (1, 0), "{bad:?}");
     }
 }
@@ -111,27 +125,49 @@ fn a_porcupine_register_is_initially_zero() {
         let write = operation(1, r#"{"Op":false,"Value":100}"#, 10, 0);
         format!("{first}\n{write}\n{}", operation(2, r#"{"Op":true,"Value":0}"#, 20, read))
     };
-    assert_eq!(rules(&robustness(&history(100))), [found_nothing("register")]);
-    assert_eq!(rules(&robustness(&history(0)))[0].1.len(), 1);
+    assert_eq!(rules(&imported(&history(100))), [found_nothing("register")]);
+    assert_eq!(rules(&imported(&history(0)))[0].1.len(), 1);
 }
 
 #[test]
 fn errors_name_missing_or_invalid_porcupine_fields() {
-    let error = |text: &str| {
-        let error = porcupine::import(Path::new("history.json"), text);
-        error.expect_err("it is broken").to_string()
+    assert!(error("[{\"Input\":{}}]").contains("operation 1: missing field `Call`"));
+    assert!(error("[\n{\"Input\":").starts_with("history:2: EOF while parsing"));
+}
+
+/// A sequential history of inputs and outputs.
+fn sequence(of: &[(&str, &str)]) -> String {
+    let line = |(nth, (input, output)): (usize, &(&str, &str))| {
+        let (called, returned) = (10 * nth, 10 * nth + 5);
+        format!(
+            "{{\"Input\":{input},\"Call\":{called},\"Output\":{output},\"Return\":{returned}}}\n"
+        )
     };
-    assert_eq!(
-        error(r#"[{"ClientId":0,"Input":{"Key":"x"},"Call":1,"Output":"","Return":2}]"#),
-        "history.json:1: operation 1: expected an `Input` with `Type` or `Op`, found \
-         `{\"Key\":\"x\"}`"
-    );
-    assert!(
-        error(r#"{"Input":{"Op":3,"Key":"x","Value":"y"},"Call":1,"Return":2}"#)
-            .starts_with("history.json:1: expected an `Op` get, put, append, cas or delete")
-    );
-    assert!(error("[{\"Input\":{}}]").contains("operation 1: missing field"));
-    assert!(error("[\n{\"Input\":").starts_with("history.json:2: EOF while parsing"));
+    of.iter().enumerate().map(line).collect()
+}
+
+#[test]
+fn porcupine_operations_of_other_models_are_not_checked() {
+    let put = r#"{"Op":1,"Key":"x","Value":"y"}"#;
+    for (history, what) in [
+        (&[(r#"{"Key":"x"}"#, "0")][..], "an `Input` with neither `Op` nor `Type`"),
+        (&[(r#"{"Op":3,"Key":"x"}"#, "0")], "the `Op` 3;"),
+        (&[(r#"{"Op":1,"Key":"x","Value":"y","Version":4}"#, "{}")], "the field `Version`"),
+        (&[(r#"{"Op":2,"Key":"x","Value":4}"#, "{}")], "an append of something else"),
+        (&[(put, r#"{"Err":"ErrMaybe"}"#)], "the field `Err`"),
+        (&[(put, r#"{"Value":"before"}"#)], "a write that returns a value"),
+        (&[(put, r#"{"Ok":true}"#), (put, r#"{"Ok":false}"#)], "line 2: `\"Ok\":false`"),
+    ] {
+        let line = not_understood(&sequence(history));
+        assert!(line.contains(what), "{line}");
+    }
+}
+
+#[test]
+fn porcupine_objects_start_with_the_zero_value_of_their_type() {
+    for (get, zero) in [(r#"{"Op":0,"Key":"x"}"#, "0"), (r#"{"Op":true}"#, "\"\"")] {
+        assert!(rules(&imported(&sequence(&[(get, zero)])))[0].1.is_empty(), "{get}");
+    }
 }
 
 #[test]
@@ -146,8 +182,8 @@ fn a_huge_return_time_means_unanswered() {
         let read = operation(r#"{"Op":true}"#, 3, 0, returned);
         format!("{write}\n{read}")
     };
-    assert_eq!(rules(&robustness(&history("4")))[0].1, ["no-order"]);
+    assert_eq!(rules(&imported(&history("4")))[0].1, ["no-order"]);
     for never in ["9223372036854775807", "9223372036854775806", "18446744073709551615", "9.3e18"] {
-        assert_eq!(rules(&robustness(&history(never))), [found_nothing("register")], "{never}");
+        assert_eq!(rules(&imported(&history(never))), [found_nothing("register")], "{never}");
     }
 }

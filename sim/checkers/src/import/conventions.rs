@@ -1,0 +1,139 @@
+//! A history's file does not say how its author meant it to be checked. If a violation disappears
+//! under another common convention, the user is told so.
+//!
+//! Where the file leaves a fact open, such as the initial value, the history is undecided. Where
+//! another tool merely asks for less, the violation stands, with a note.
+
+use crate::objects::{Access, Effects, End, Growth, History, Judgement, STEPS_MAX, judge};
+
+/// Another way to read a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Convention {
+    /// Registers start with this value.
+    Initially(&'static str),
+    /// The timestamps order the events, and not their places in the file.
+    OrderedByTime,
+    /// The file has no invocations, and its order says nothing about real time.
+    Unordered,
+    /// A read of nil matches every value.
+    NilMatchesAnything,
+    /// Transactions need not respect real time.
+    Serializable,
+    /// Only a set's last read counts.
+    FinalRead,
+}
+
+/// Why a violation may be disputed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Dissent {
+    /// The violation depends on a fact that the file does not record.
+    Undecided(String),
+    /// The violation is real, but another tool may accept the history.
+    Note(String),
+}
+
+/// Finds the fewest conventions under which a history with a violation has none.
+pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent> {
+    /// A note is not worth a long search.
+    const NOTE_STEPS_MAX: u64 = 500_000;
+    let subset = |mask: usize| {
+        let chosen = conventions.iter().enumerate().filter(|(nth, _)| mask & 1 << nth != 0);
+        chosen.map(|(_, convention)| *convention).collect::<Vec<_>>()
+    };
+    let is_doubt = |subset: &[Convention]| subset.iter().all(|it| it.is_about_facts());
+    let mut subsets: Vec<Vec<Convention>> = (1..1 << conventions.len()).map(subset).collect();
+    subsets.sort_by_key(|subset| (!is_doubt(subset), subset.len()));
+    subsets.into_iter().find_map(|subset| {
+        let variant = subset.iter().try_fold(history.clone(), |history, it| it.apply(history))?;
+        let text = subset.iter().map(|it| it.text()).collect::<Vec<_>>().join("; also, ");
+        if is_doubt(&subset) {
+            let is_refuted = matches!(judge(&variant, STEPS_MAX), Judgement::NotLinearizable(_));
+            return (!is_refuted).then_some(Dissent::Undecided(text));
+        }
+        (judge(&variant, NOTE_STEPS_MAX) == Judgement::Linearizable).then_some(Dissent::Note(text))
+    })
+}
+
+impl Convention {
+    fn is_about_facts(self) -> bool {
+        matches!(self, Convention::Initially(_) | Convention::OrderedByTime | Convention::Unordered)
+    }
+
+    fn text(self) -> String {
+        let text = match self {
+            Convention::Initially(value) => {
+                return format!(
+                    "the verdict depends on whether registers start as nil or as {value}, which a \
+                     history does not record: pass --initial nil or --initial '{value}'"
+                );
+            }
+            Convention::OrderedByTime => {
+                "the events are not in the order of their `:time`, and the verdict depends on \
+                 which order is the real one: sort them, or remove the times"
+            }
+            Convention::Unordered => {
+                "the history has no invocations, and the verdict depends on whether its \
+                 completions are listed in real-time order"
+            }
+            Convention::NilMatchesAnything => {
+                "Knossos accepts this history, because it lets an :ok read of nil match any value. \
+                 Here nil means an empty register. If those reads got no answer, they should end \
+                 as :fail or :info"
+            }
+            Convention::Serializable => {
+                "only real time is violated: the history is serializable, but not strictly \
+                 serializable. Elle accepts it if the test asks for the weaker model"
+            }
+            Convention::FinalRead => {
+                "the last read is right, if duplicates are ignored. Jepsen's `set` checker asks \
+                 no more, and `set-full` allows stale reads without `:linearizable? true`"
+            }
+        };
+        text.to_owned()
+    }
+
+    /// The history as this convention reads it; `None` if that can make no difference.
+    fn apply(self, mut history: History) -> Option<History> {
+        let History { operations, effects } = &mut history;
+        match (self, effects) {
+            (Convention::Initially(value), Effects::States(initial, accesses)) => {
+                let mut accesses = accesses.iter().flatten().map(|it| &it.access);
+                accesses.find(
+                    |it| matches!(it, Access::Read(old) | Access::Swap(old, _) if old == value),
+                )?;
+                value.clone_into(initial);
+            }
+            (Convention::OrderedByTime, _) => {
+                for operation in operations {
+                    let (invoked, returned) = operation.times;
+                    (operation.invoked, operation.returned) = (invoked, returned.max(invoked));
+                }
+            }
+            (Convention::Unordered | Convention::Serializable, _) => {
+                for operation in operations {
+                    (operation.invoked, operation.returned) = (0, u64::MAX);
+                }
+            }
+            (Convention::NilMatchesAnything, Effects::States(_, accesses)) => {
+                for accesses in accesses {
+                    accesses
+                        .retain(|it| !matches!(&it.access, Access::Read(read) if read == "nil"));
+                }
+            }
+            (Convention::FinalRead, Effects::Growing(_, growths)) => {
+                let reads = operations.iter().zip(growths).filter(|(operation, growths)| {
+                    operation.end == End::Done && matches!(growths[..], [Growth::Read(..)])
+                });
+                let mut reads: Vec<_> = reads.collect();
+                reads.sort_by_key(|(operation, _)| operation.returned);
+                if let [Growth::Read(_, elements)] = &mut reads.pop()?.1[..] {
+                    elements.sort_unstable();
+                    elements.dedup();
+                }
+                reads.into_iter().for_each(|(_, growths)| growths.clear());
+            }
+            _ => return None,
+        }
+        Some(history)
+    }
+}

@@ -1,0 +1,117 @@
+//! Finds the object of each operation: the only one, the one named by `:key`, or the one named in a
+//! value of `jepsen.independent`, `[key value]`.
+//!
+//! A pair may also be a plain value, so the whole history decides, never a single operation.
+
+use super::super::edn::Edn;
+use super::{Done, Wrong};
+use crate::objects::End;
+
+/// An operation on one object, with the key taken out of its values.
+pub(super) struct Keyed<'a> {
+    pub done: &'a Done,
+    pub key: String,
+    pub asked: Edn,
+    /// The completion's value, if it is `:ok`.
+    pub answered: Option<Edn>,
+}
+
+impl Keyed<'_> {
+    /// What a read returned; nil unless it is `:ok`.
+    pub fn read(&self) -> Result<&Edn, Wrong> {
+        let answered = self.answered.as_ref().unwrap_or(&self.asked);
+        if !self.asked.is_default() && self.asked != *answered {
+            return Err(self.wrong(format!("a read with the argument `{}`", self.asked)));
+        }
+        Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
+    }
+
+    /// What an update wrote. Its completion may supply that, repeat it, or only acknowledge.
+    pub fn written(&self) -> Result<&Edn, Wrong> {
+        let is_acknowledgement = |value: &Edn| {
+            matches!(value, Edn::Nil | Edn::Bool(true))
+                || value.name().is_some_and(|name| name.eq_ignore_ascii_case("ok"))
+        };
+        let function = &self.done.function;
+        match (&self.asked, &self.answered) {
+            (Edn::Nil, None) if self.done.end == End::Unknown => {
+                Err(self.wrong(format!("a `:{function}` of unknown outcome and unknown value")))
+            }
+            (asked, None) => Ok(asked),
+            (asked, Some(answered)) if asked == answered || is_acknowledgement(answered) => {
+                Ok(asked)
+            }
+            (Edn::Nil, Some(answered)) => Ok(answered),
+            (asked, Some(answered)) => {
+                Err(self.wrong(format!("a `:{function}` of `{asked}` that returns `{answered}`")))
+            }
+        }
+    }
+
+    /// What is not understood about this operation.
+    pub fn wrong(&self, what: String) -> Wrong {
+        (self.done.line, what)
+    }
+}
+
+/// Splits `[key value]`, or `[key old new]` of a compare-and-set.
+fn tuple<'a>(done: &Done, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
+    let is_swap = done.function == "cas";
+    match value.list()? {
+        [key, ..] if *key == Edn::Nil || key.is_collection() => None,
+        [key, inner] if !is_swap || inner.list().is_some() => Some((key, inner.clone())),
+        [key, old, new] if is_swap => Some((key, Edn::List(vec![old.clone(), new.clone()]))),
+        _ => None,
+    }
+}
+
+/// The operations of a history with one object, which is called `name`.
+pub(super) fn of_one<'a>(done: &'a [Done], name: &str) -> Vec<Keyed<'a>> {
+    done.iter().map(|done| whole(done, name.to_owned())).collect()
+}
+
+fn whole(done: &Done, key: String) -> Keyed<'_> {
+    Keyed { done, key, asked: done.asked.clone(), answered: done.answered.clone() }
+}
+
+/// The operations with their keys. If there are none, the only object is called `name`.
+pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
+    let has_field = done.iter().any(|done| done.key.is_some());
+    let has_updates = done.iter().any(|done| !done.is_read());
+    let mut telling = done.iter().filter(|done| !done.is_read() || !has_updates);
+    if !has_field && !telling.any(|done| tuple(done, &done.asked).is_some()) {
+        return Ok(of_one(done, name));
+    }
+    let mut all = Vec::with_capacity(done.len());
+    for done in done {
+        let keyed = match &done.key {
+            Some(key) => Some(whole(done, key.to_string())),
+            None if has_field => None,
+            None => independent(done),
+        };
+        match keyed {
+            Some(keyed) => all.push(keyed),
+            None if done.end == End::Failed || done.is_read() && done.end == End::Unknown => {}
+            None => {
+                let what = "an operation without one key, although others have one".to_owned();
+                return Err((done.line, what));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Takes the key from the invocation or the completion; `None` if neither has one, or they differ.
+fn independent(done: &Done) -> Option<Keyed<'_>> {
+    let asked = tuple(done, &done.asked);
+    let answered = done.answered.as_ref().and_then(|value| tuple(done, value));
+    let (key, asked, answered) = match (asked, answered) {
+        (Some((key, asked)), Some((same, answered))) if key == same => (key, asked, Some(answered)),
+        (Some((key, asked)), None) => (key, asked, done.answered.clone()),
+        (None, Some((key, answered))) if done.asked == Edn::Nil || done.asked == *key => {
+            (key, Edn::Nil, Some(answered))
+        }
+        _ => return None,
+    };
+    Some(Keyed { done, key: key.to_string(), asked, answered })
+}

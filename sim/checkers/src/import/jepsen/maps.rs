@@ -1,0 +1,85 @@
+//! Reads an event from its map, in EDN or JSON.
+
+use super::super::edn::Edn;
+use super::super::unsupported::Unsupported;
+use super::FUNCTIONS;
+use super::events::{Event, Kind};
+
+/// The fields that make an event.
+const FIELDS: [&str; 6] = ["type", "process", "f", "value", "key", "time"];
+
+/// Fields that say where, when or why something happened, and not what.
+const ANNOTATIONS: [&str; 21] = [
+    "index",
+    "node",
+    "host",
+    "client",
+    "thread",
+    "latency",
+    "duration",
+    "final?",
+    "error",
+    "errors",
+    "exception",
+    "cause",
+    "reason",
+    "message",
+    "msg",
+    "debug",
+    "comment",
+    "retries",
+    "attempts",
+    "sleep",
+    "txn-id",
+];
+
+/// The event of a map; `None` if it is not a client's.
+pub(super) fn event(
+    line: usize,
+    map: &Edn,
+    unsupported: &mut Unsupported<'_>,
+) -> Result<Option<Event>, &'static str> {
+    let Edn::Map(entries) = map else { return Err("expected an operation, which is a map") };
+    let function = map.get("f").filter(|it| **it != Edn::Nil);
+    let function = function.map(|it| it.name().map_or_else(|| it.to_string(), str::to_owned));
+    let process = map.get("process").map(Edn::to_string);
+    let kind = map.get("type").and_then(Edn::name).and_then(Kind::of);
+    let time = map.get("time").and_then(Edn::integer);
+    let event = Event {
+        line,
+        process,
+        kind: kind.unwrap_or(Kind::Info),
+        f: function,
+        key: map.get("key").filter(|key| **key != Edn::Nil).cloned(),
+        value: map.get("value").cloned().unwrap_or(Edn::Nil),
+        // Jepsen writes -1 for an unknown time.
+        time: time.and_then(|time| u64::try_from(time).ok()),
+    };
+    match map.get("process") {
+        Some(Edn::Integer(_)) => {}
+        // Jepsen numbers its clients. Other tools name them, so a name alone proves nothing.
+        Some(name) => {
+            let is_known = FUNCTIONS.contains(&event.function());
+            let is_request = is_known || matches!(kind, Some(Kind::Ok | Kind::Fail));
+            if name.to_string().contains("nemesis") || !is_request {
+                return Ok(None);
+            }
+        }
+        None if event.function() == "txn" => {}
+        None => return Err("expected an operation with `:process`"),
+    }
+    if kind.is_none() {
+        return Err("expected `:type` :invoke, :ok, :fail or :info");
+    }
+    if event.kind == Kind::Invoke && event.function().is_empty() {
+        return Err("expected an operation with `:f`");
+    }
+    for (key, _) in entries.iter().filter(|(_, value)| !value.is_default()) {
+        match key.name() {
+            Some(name) if FIELDS.contains(&name) || ANNOTATIONS.contains(&name) => {}
+            Some(name) => unsupported.field(name, &format!("line {line}")),
+            None => unsupported.field(&key.to_string(), &format!("line {line}")),
+        }
+    }
+    Ok(Some(event))
+}

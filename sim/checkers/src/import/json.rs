@@ -1,0 +1,82 @@
+//! Splits JSON into records: values that follow each other, however indented, or an array's items.
+
+use std::path::Path;
+
+use serde_json::{Deserializer, Value};
+
+use super::ImportError;
+
+/// One operation, event or watch of a file.
+pub(super) struct Record {
+    /// The line on which it begins, or on which its array does.
+    pub line: usize,
+    /// Its 1-based position in the array.
+    nth: Option<usize>,
+    pub value: Value,
+}
+
+impl Record {
+    /// The record's location, for messages.
+    pub fn place(&self) -> String {
+        self.nth.map_or_else(|| format!("line {}", self.line), |nth| format!("operation {nth}"))
+    }
+
+    /// An error at this record.
+    pub fn wrong(&self, path: &Path, what: impl std::fmt::Display) -> ImportError {
+        let what = match self.nth {
+            Some(nth) => format!("operation {nth}: {what}"),
+            None => what.to_string(),
+        };
+        ImportError { path: path.to_owned(), line: Some(self.line), what }
+    }
+}
+
+/// The records of a file.
+pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportError> {
+    let lines = |text: &str| text.bytes().filter(|byte| *byte == b'\n').count();
+    let mut values = Deserializer::from_str(text).into_iter::<Value>();
+    let (mut records, mut line, mut counted) = (Vec::new(), 1, 0);
+    loop {
+        let start = text.len() - text[values.byte_offset()..].trim_start().len();
+        line += lines(&text[counted..start]);
+        counted = start;
+        match values.next() {
+            None => return Ok(records),
+            Some(Ok(Value::Array(items))) => {
+                let record = |(value, nth)| Record { line, nth: Some(nth), value };
+                records.extend(items.into_iter().zip(1..).map(record));
+            }
+            Some(Ok(value)) => records.push(Record { line, nth: None, value }),
+            Some(Err(error)) => {
+                let (line, what) = (Some(error.line()), error.to_string());
+                return Err(ImportError { path: path.to_owned(), line, what });
+            }
+        }
+    }
+}
+
+/// Whether a value is what Go writes for a field that was never set.
+pub(super) fn is_default(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is) => !is,
+        Value::Number(number) => number.as_i64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(is_default),
+    }
+}
+
+/// Looks up a field, ignoring case, as Go does.
+pub(super) fn field<'a>(of: &'a Value, name: &str) -> Option<&'a Value> {
+    let fields = of.as_object()?;
+    fields.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+}
+
+/// The names of an object's fields that are set and are not `known`.
+pub(super) fn other_fields<'a>(of: &'a Value, known: &'a [&str]) -> impl Iterator<Item = &'a str> {
+    let is_other = |(name, value): &(&String, &Value)| {
+        !known.iter().any(|known| known.eq_ignore_ascii_case(name)) && !is_default(value)
+    };
+    of.as_object().into_iter().flatten().filter(is_other).map(|(name, _)| name.as_str())
+}

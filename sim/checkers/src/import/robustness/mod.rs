@@ -1,0 +1,223 @@
+//! Reports of etcd's robustness tests: folders `client-N`, each with an `operations.json` of
+//! Porcupine operations over the model's requests and responses, a `watch.json`, or both.
+//!
+//! Only the clients' records are read. The tests' own validation also reads the members' logs, so
+//! it knows every request's outcome; here a search finds outcomes that explain all that was seen.
+
+mod requests;
+mod schema;
+mod watches;
+
+use std::path::{Path, PathBuf};
+
+use detsim_reports::record::{
+    Call, ClientId, History, MemberName, OpId, Operation, Outcome, Time, UNRECORDED, WatchMessage,
+    Watched,
+};
+
+use super::json::{Record, records};
+use super::porcupine::Envelope;
+use super::unsupported::Unsupported;
+use super::{Assumptions, Evidence, ImportError, Imported, Part, text};
+use crate::check::Checker;
+
+const FORMAT: &str = "etcd's robustness tests";
+const OPERATIONS: &str = "operations.json";
+const WATCHES: &str = "watch.json";
+
+/// A file of a report with its records.
+pub(super) type File = (PathBuf, Vec<Record>);
+
+/// Whether a record is an operation of the tests' model.
+pub(super) fn is_operation(record: &Record) -> bool {
+    record.value.get("Input").is_some_and(|input| input.get("Type").is_some())
+}
+
+/// Reads the report in a folder.
+pub(super) fn folder(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportError> {
+    let fail = |what: String| ImportError { path: path.to_owned(), line: None, what };
+    let read = |name: &str| -> Result<Vec<File>, ImportError> {
+        let paths = files(path, name).map_err(|error| fail(error.to_string()))?;
+        let read = |path: PathBuf| records(&path, &text(&path)?).map(|records| (path, records));
+        paths.into_iter().map(read).collect()
+    };
+    let operations = read(OPERATIONS)?;
+    if operations.is_empty() {
+        return Err(fail(format!("no folder `client-N` in it has an `{OPERATIONS}`")));
+    }
+    import(&operations, &read(WATCHES)?, assumptions)
+}
+
+/// Reads a file with the operations of all clients.
+pub(super) fn file(
+    path: &Path,
+    records: Vec<Record>,
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
+    let whole = path.canonicalize().unwrap_or_default();
+    let report = whole.parent().filter(|it| client(it).is_some()).and_then(Path::parent);
+    if let Some(report) = report
+        && files(report, OPERATIONS).is_ok_and(|files| files.len() > 1 && files.contains(&whole))
+    {
+        let what = format!("these are one client's operations: check all of {}", report.display());
+        return Ok(Imported::not_understood(FORMAT, vec![what]));
+    }
+    import(&[(path.to_owned(), records)], &[], assumptions)
+}
+
+/// The files of that name in the folders of a report.
+fn files(report: &Path, name: &str) -> std::io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(report)? {
+        files.push(entry?.path().join(name));
+    }
+    files.retain(|file| file.is_file());
+    files.sort();
+    Ok(files)
+}
+
+/// The number of a folder `client-N`.
+fn client(folder: &Path) -> Option<u32> {
+    folder.file_name()?.to_str()?.strip_prefix("client-")?.parse().ok()
+}
+
+/// Reads the operations and the watches of all clients.
+pub(super) fn import(
+    operations: &[File],
+    watches: &[File],
+    assumptions: &Assumptions,
+) -> Result<Imported, ImportError> {
+    let mut report = Report {
+        unsupported: Unsupported::new(assumptions),
+        members: vec![MemberName("etcd".to_owned())],
+        operations: Vec::new(),
+        ended: Time::ZERO,
+    };
+    for (path, records) in operations {
+        for record in records {
+            report.operation(path, record).map_err(|what| record.wrong(path, what))?;
+        }
+    }
+    for (path, records) in watches {
+        for record in records {
+            report.watch(path, record).map_err(|what| record.wrong(path, what))?;
+        }
+    }
+    Ok(report.finish())
+}
+
+/// A report that is being read.
+struct Report<'a> {
+    unsupported: Unsupported<'a>,
+    /// The members that answered, after one that stands for all that are not named.
+    members: Vec<MemberName>,
+    /// The operations, with the messages of those that are watches.
+    operations: Vec<(Operation, Vec<(Time, WatchMessage)>)>,
+    ended: Time,
+}
+
+impl Report<'_> {
+    /// Adds an operation. An error says what is malformed.
+    fn operation(&mut self, path: &Path, record: &Record) -> Result<(), String> {
+        let (place, unsupported) = (place(path, record), &mut self.unsupported);
+        let Envelope { client, input, called, returned, output } =
+            Envelope::of(&record.value, &place, unsupported)?;
+        let request = schema::read(input, &place, unsupported).map_err(|it| it.to_string())?;
+        let response: schema::Response =
+            schema::read(output, &place, unsupported).map_err(|it| it.to_string())?;
+        let invoked = u64::try_from(called).map_err(|_| "expected a `Call` of 0 or more")?;
+        let converted = requests::call(&request).and_then(|call| match (&call, returned) {
+            // A defragmentation changes nothing that clients see.
+            (Call::Defragment, _) => Ok(None),
+            (_, Some(_)) => requests::outcome(&call, &response).map(|it| Some((call, it))),
+            (_, None) => Ok(Some((call, Outcome::Unknown("it did not return".to_owned())))),
+        });
+        let Ok(Some((call, outcome))) = converted.map_err(|what| unsupported.note(what, &place))
+        else {
+            return Ok(());
+        };
+        let last = Time(returned.map_or(invoked, i64::unsigned_abs));
+        self.ended = self.ended.max(last);
+        let operation = Operation {
+            id: OpId(0),
+            client: ClientId(client),
+            member: self.member(response.member),
+            invoked: Time(invoked),
+            call,
+            completed: if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last },
+            outcome: Some(outcome),
+        };
+        self.operations.push((operation, Vec::new()));
+        Ok(())
+    }
+
+    fn member(&mut self, id: String) -> usize {
+        let known = self.members.iter().position(|name| id.is_empty() || name.0 == id);
+        known.unwrap_or_else(|| {
+            self.members.push(MemberName(id));
+            self.members.len() - 1
+        })
+    }
+
+    /// Adds a watch, which is shown from its first response to its last.
+    fn watch(&mut self, path: &Path, record: &Record) -> serde_json::Result<()> {
+        let place = place(path, record);
+        let watch = schema::read(&record.value, &place, &mut self.unsupported)?;
+        match watches::convert(&watch, self.ended) {
+            Err(what) => self.unsupported.note(what, &place),
+            Ok(None) => {}
+            Ok(Some((watch, messages))) => {
+                let (invoked, completed) = (messages[0].0, messages[messages.len() - 1].0);
+                self.ended = self.ended.max(completed);
+                let operation = Operation {
+                    id: OpId(0),
+                    client: ClientId(path.parent().and_then(client).unwrap_or(0)),
+                    member: 0,
+                    invoked,
+                    call: Call::Watch(watch),
+                    completed,
+                    outcome: None,
+                };
+                self.operations.push((operation, messages));
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Imported {
+        let revisions = self.operations.iter().filter_map(|(it, _)| match &it.outcome {
+            Some(Outcome::Ok(reply)) => Some(reply.header.revision).filter(|it| *it != UNRECORDED),
+            _ => None,
+        });
+        if let Some(oldest @ 3..) = revisions.min() {
+            let what = format!(
+                "the oldest revision is {oldest}, so the store may not have been empty at the \
+                 start, which the model requires"
+            );
+            self.unsupported.note(what, "all responses");
+        }
+        if let Some(undecided) = self.unsupported.result(FORMAT) {
+            return undecided;
+        }
+        self.operations.sort_by_cached_key(|(operation, _)| operation.invoked);
+        let mut history =
+            History { members: self.members, ended: self.ended, ..History::default() };
+        for ((operation, messages), number) in self.operations.into_iter().zip(0..) {
+            let op = OpId(number);
+            history.operations.push(Operation { id: op, ..operation });
+            history.watched.extend(messages.into_iter().map(|(at, message)| Watched {
+                op,
+                at,
+                message,
+            }));
+        }
+        let checkers = &[Checker::Linearizability, Checker::Watch];
+        let evidence = Evidence::Recorded { history: Box::new(history), internals: None, checkers };
+        Imported::of(FORMAT, vec![Part { of: String::new(), evidence }])
+    }
+}
+
+/// A record's location in a report, for messages.
+fn place(path: &Path, record: &Record) -> String {
+    format!("{}, {}", path.display(), record.place())
+}

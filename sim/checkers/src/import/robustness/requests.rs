@@ -1,0 +1,170 @@
+//! Converts the requests and responses of `operations.json`. An error says what is not understood.
+//!
+//! Responses lack the create revisions and leases of keys, and the revision of a compaction. Values
+//! of 20 bytes or more are recorded as hashes. A request with an `Error` may have taken effect.
+
+use detsim_reports::record::{
+    Blob, Body, Call, Compare, DeleteRange, Header, KeyValue, Operator, Outcome, Put, Range,
+    RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply, UNRECORDED,
+};
+
+use super::schema::{self, Condition, Found, Pair, Request, Response, TxnOperation, ValueOrHash};
+use crate::check::ENDLESS_TTL_S;
+use crate::model::Refusal;
+
+/// Values of at least this length are recorded as hashes.
+const HASHED_FROM: usize = 20;
+
+/// Converts a request. Leases do not expire, as in the model of the tests.
+pub(super) fn call(request: &Request) -> Result<Call, String> {
+    let Request {
+        r#type, range: read, txn: transaction, lease_grant, lease_revoke, compact, ..
+    } = request;
+    Ok(match r#type.as_str() {
+        "range" if let Some(read) = read => Call::Range(range(read)),
+        "txn" if let Some(transaction) = transaction => Call::Txn(Box::new(txn(transaction)?)),
+        "leaseGrant" if let Some(lease) = lease_grant => {
+            Call::LeaseGrant { id: lease.id, ttl_s: ENDLESS_TTL_S }
+        }
+        "leaseRevoke" if let Some(lease) = lease_revoke => Call::LeaseRevoke { id: lease.id },
+        "compact" if let Some(compact) = compact => {
+            Call::Compact { revision: compact.revision, physical: false }
+        }
+        "defragment" => Call::Defragment,
+        other => {
+            return Err(format!(
+                "a request of type `{other}`; supported are range, txn, leaseGrant, leaseRevoke, \
+                 compact and defragment, each with its field"
+            ));
+        }
+    })
+}
+
+fn range(range: &schema::Range) -> Range {
+    Range {
+        key: Blob::text(&range.start),
+        range_end: Blob::text(&range.end),
+        limit: range.limit,
+        revision: range.revision,
+        keys_only: range.keys_only,
+        ..Range::default()
+    }
+}
+
+fn txn(request: &schema::Txn) -> Result<Txn, String> {
+    let ops = |ops: &Option<Vec<TxnOperation>>| {
+        ops.iter().flatten().map(operation).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(Txn {
+        compare: request.conditions.iter().flatten().map(compare).collect(),
+        success: ops(&request.operations_on_success)?,
+        failure: ops(&request.operations_on_failure)?,
+    })
+}
+
+/// A condition compares the version if it names one, and the mod revision otherwise.
+fn compare(condition: &Condition) -> Compare {
+    let target = match condition.expected_version {
+        0 => Target::Mod(condition.expected_revision),
+        version => Target::Version(version),
+    };
+    let (key, range_end) = (Blob::text(&condition.key), Blob::default());
+    Compare { key, range_end, operator: Operator::Equal, target }
+}
+
+fn operation(operation: &TxnOperation) -> Result<TxnOp, String> {
+    Ok(match operation.r#type.as_str() {
+        "range-operation" => TxnOp::Range(range(&operation.range)),
+        "put-operation" => {
+            let schema::Put { key, value: written, lease_id } = &operation.put;
+            let (key, value) = (Blob::text(key), value(written));
+            TxnOp::Put(Put { key, value, lease: *lease_id, ..Put::default() })
+        }
+        "delete-operation" => {
+            let key = Blob::text(&operation.delete.key);
+            TxnOp::DeleteRange(DeleteRange { key, ..DeleteRange::default() })
+        }
+        other => return Err(format!("an operation of type `{other}` in a transaction")),
+    })
+}
+
+/// A value, or its hash if it is long, so that written and read values are comparable.
+pub(super) fn value(value: &ValueOrHash) -> Blob {
+    let hash = match value.value.len() {
+        HASHED_FROM.. => fnv1a(value.value.as_bytes()),
+        _ if value.hash != 0 => value.hash,
+        _ => return Blob::text(&value.value),
+    };
+    Blob::text(&format!("hash {hash:08x}"))
+}
+
+/// 32-bit FNV-1a, which the reports use.
+fn fnv1a(bytes: &[u8]) -> u32 {
+    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(16_777_619);
+    bytes.iter().fold(2_166_136_261, step)
+}
+
+/// Converts the response to a call.
+pub(super) fn outcome(call: &Call, response: &Response) -> Result<Outcome, String> {
+    if !response.error.is_empty() {
+        return Ok(Outcome::Unknown(response.error.clone()));
+    }
+    if !response.client_error.is_empty() {
+        let text = format!("etcdserver: {}", response.client_error);
+        let unknown = || format!("the `ClientError` {:?}", response.client_error);
+        return Refusal::from_text(&text).map(|_| Outcome::Fail(text)).ok_or_else(unknown);
+    }
+    let mut revision = response.revision;
+    let body = match call {
+        Call::Range(_) => response.range.as_ref().map(|found| Body::Range(range_reply(found))),
+        Call::Txn(txn) => response.txn.as_ref().map(|reply| Body::Txn(txn_reply(txn, reply))),
+        Call::LeaseGrant { id, ttl_s } => {
+            response.lease_grant.as_ref().map(|_| Body::LeaseGrant { id: *id, ttl_s: *ttl_s })
+        }
+        Call::LeaseRevoke { .. } => response.lease_revoke.as_ref().map(|_| Body::LeaseRevoke),
+        Call::Compact { .. } => {
+            revision = UNRECORDED;
+            response.compact.as_ref().map(|_| Body::Compact)
+        }
+        _ => None,
+    };
+    let body = body.ok_or("a response with neither an `Error` nor the result of its request")?;
+    Ok(Outcome::Ok(Reply { header: Header { revision, ..Header::default() }, body }))
+}
+
+/// A key with the value and revisions of a pair.
+pub(super) fn key_value(key: &str, pair: &Pair) -> KeyValue {
+    KeyValue {
+        key: Blob::text(key),
+        value: value(&pair.value),
+        create_revision: UNRECORDED,
+        mod_revision: pair.mod_revision,
+        version: pair.version.unwrap_or(UNRECORDED),
+        lease: UNRECORDED,
+    }
+}
+
+fn range_reply(found: &Found) -> RangeReply {
+    let kvs: Vec<KeyValue> = found.kvs.iter().flatten().map(|it| key_value(&it.key, it)).collect();
+    RangeReply { more: found.count > kvs.len() as i64, count: found.count, kvs }
+}
+
+/// Results do not say of which kind they are: one that has content shows it, and an empty one is
+/// of the kind that was asked for.
+fn txn_reply(txn: &Txn, reply: &schema::TxnResponse) -> TxnReply {
+    let ops = if reply.failure { &txn.failure } else { &txn.success };
+    let response = |(nth, found): (usize, &Found)| {
+        let (revision, reply, deleted) = (UNRECORDED, range_reply(found), found.deleted);
+        match (ops.get(nth), reply == RangeReply::default(), deleted) {
+            (Some(TxnOp::Range(_)), _, 0) | (_, false, 0) => TxnOpReply::Range { revision, reply },
+            (Some(TxnOp::DeleteRange(_)), true, _) | (_, true, 1..) => {
+                TxnOpReply::DeleteRange { revision, deleted, prev_kvs: Vec::new() }
+            }
+            (_, true, 0) => TxnOpReply::Put { revision, prev_kv: None },
+            // No request of these reports has such a result.
+            _ => TxnOpReply::Txn(TxnReply { succeeded: false, responses: Vec::new() }),
+        }
+    };
+    let responses = reply.results.iter().flatten().enumerate().map(response).collect();
+    TxnReply { succeeded: !reply.failure, responses }
+}

@@ -1,0 +1,88 @@
+//! Converts the watches of `watch.json`. An error says what is not understood.
+//!
+//! A report shows a watch as etcd's Go client presents it: without its creation, and resumed on any
+//! member after a lost connection. The headers of responses with events may therefore go back, and
+//! are replaced. An error ends a watch; whether it was justified is not checked.
+
+use detsim_reports::record::{Blob, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage};
+
+use super::requests::{key_value, value};
+use super::schema::{self, WatchRequest};
+use crate::check::CREATED_EARLIER;
+
+/// A watch with its messages, of which there is at least one.
+pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);
+
+/// Converts a watch; `None` if it received nothing to check. Responses without a time get `end`.
+pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Received>, String> {
+    let request = request(&watch.request);
+    let mut messages: Vec<(Time, WatchMessage)> = Vec::new();
+    let mut newest = 1;
+    for response in watch.responses.iter().flatten() {
+        let events = response.events.iter().flatten().map(event).collect::<Result<Vec<_>, _>>()?;
+        // The client shows progress to every watch of a stream, also to those that start later.
+        let progress = response.is_progress_notify
+            && response.revision >= request.start_revision.saturating_sub(1);
+        let first = match events.first() {
+            Some(event) => event.kv.mod_revision.saturating_sub(1),
+            None if progress => response.revision,
+            None => continue,
+        };
+        let at = if response.time == 0 { end } else { Time(response.time) };
+        if messages.is_empty() {
+            // Only its first response shows where a watch from the current revision began.
+            let revision = if request.start_revision == 0 { first } else { 1 };
+            let created = WatchMessage { created: true, revision, ..Default::default() };
+            messages.push((at, WatchMessage { compact_revision: UNRECORDED, ..created }));
+        }
+        let revisions = events.iter().map(|event| event.kv.mod_revision);
+        newest = revisions.chain(progress.then_some(response.revision)).fold(newest, i64::max);
+        let revision = if progress { response.revision } else { newest };
+        messages.push((at, WatchMessage { revision, progress, events, ..Default::default() }));
+    }
+    Ok((!messages.is_empty()).then_some((request, messages)))
+}
+
+fn request(request: &WatchRequest) -> Watch {
+    let mut range_end = Vec::new();
+    if request.with_prefix {
+        range_end = request.key.clone().into_bytes();
+        match range_end.last_mut() {
+            // No byte of UTF-8 is 0xff.
+            Some(last) => *last += 1,
+            None => range_end.push(0),
+        }
+    }
+    Watch {
+        key: Blob::text(&request.key),
+        range_end: Blob(range_end.as_slice().into()),
+        // The tests also ask for negative revisions, and expect all events or an error.
+        start_revision: if request.revision < 0 { 1 } else { request.revision },
+        progress_notify: request.with_progress_notify,
+        prev_kv: request.with_prev_kv,
+        ..Watch::default()
+    }
+}
+
+fn event(event: &schema::Event) -> Result<Event, String> {
+    let is_delete = match event.r#type.as_str() {
+        "put-operation" => false,
+        "delete-operation" => true,
+        other => return Err(format!("an event of type `{other}`")),
+    };
+    let (create_revision, version) = match event {
+        schema::Event { is_create: true, revision, .. } => (*revision, 1),
+        _ if is_delete => (UNRECORDED, UNRECORDED),
+        _ => (CREATED_EARLIER, UNRECORDED),
+    };
+    let kv = KeyValue {
+        key: Blob::text(&event.key),
+        value: value(&event.value),
+        create_revision,
+        mod_revision: event.revision,
+        version,
+        lease: UNRECORDED,
+    };
+    let prev_kv = event.prev_value.as_ref().map(|pair| key_value(&event.key, pair));
+    Ok(Event { is_delete, kv, prev_kv })
+}

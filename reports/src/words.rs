@@ -83,6 +83,12 @@ pub fn call(call: &Call) -> String {
         Call::Snapshot { into } => format!("save snapshot {into}"),
         Call::Authenticate { user, .. } => format!("log in as {user}"),
         Call::Auth(asked) => auth(asked),
+        Call::Concurrency(asked) => {
+            let value = asked.value().map(|value| format!(" = {}", blob(value)));
+            let lease = asked.contender().map(|it| format!(" lease {}", it.lease));
+            let (value, lease) = (value.unwrap_or_default(), lease.unwrap_or_default());
+            format!("{} {}{value}{lease}", asked.word(), blob(asked.name()))
+        }
         Call::Foreign { what } => what.clone(),
         Call::HashKv { revision: 0 } => "hash".to_owned(),
         Call::HashKv { revision } => format!("hash at {revision}"),
@@ -282,6 +288,8 @@ pub fn body(body: &Body) -> String {
         Body::AuthStatus { is_enabled, revision } => {
             format!("{}, revision {revision}", if *is_enabled { "enabled" } else { "disabled" })
         }
+        Body::Acquired { key, .. } => format!("acquired as {}", blob(key)),
+        Body::Leader(kv) => format!("{} = {}", blob(&kv.key), blob(&kv.value)),
         Body::WatchClosed => "closed".to_owned(),
         Body::Alarms(alarms) if alarms.is_empty() => "no alarm".to_owned(),
         Body::Alarms(alarms) => listed(alarms, alarm),
@@ -290,6 +298,7 @@ pub fn body(body: &Body) -> String {
         | Body::MoveLeader
         | Body::Defragment
         | Body::Auth
+        | Body::Concurrency
         | Body::Foreign => String::new(),
     }
 }

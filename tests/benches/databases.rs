@@ -12,6 +12,7 @@
     reason = "what takes how long in processes is real time"
 )]
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -195,7 +196,7 @@ fn restore(disk: &Arc<dyn Disk>) {
         compat: COMPAT,
         planted: Planted::NONE,
     };
-    backup::restore(disk, &settings, &mut Vec::new()).expect("a whole snapshot");
+    backup::restore(disk, &settings, &BTreeMap::new(), &mut Vec::new()).expect("a whole snapshot");
 }
 
 fn start(disk: &Arc<dyn Disk>) {

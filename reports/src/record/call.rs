@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::auth::AuthCall;
 use super::blob::Blob;
+use super::concurrency::ConcurrencyCall;
 use super::maintenance::{AlarmEntry, DowngradeAction};
 
 /// `sort_target` of a range.
@@ -219,6 +220,8 @@ pub enum Call {
     },
     /// Any other request to the `Auth` service.
     Auth(Box<AuthCall>),
+    /// A request to the `Lock` or the `Election` service.
+    Concurrency(Box<ConcurrencyCall>),
     /// An operation from another database's history, as written there. Never sent to a world.
     Foreign {
         what: String,
@@ -364,6 +367,16 @@ pub enum Body {
         is_enabled: bool,
         revision: u64,
     },
+    /// A lock is held, or an election is won, by this key.
+    Acquired {
+        key: Blob,
+        /// Only a campaign's response has it.
+        create_revision: Option<i64>,
+    },
+    /// The key of an election's leader.
+    Leader(Box<KeyValue>),
+    /// Any other response of the `Lock` and `Election` services: they have no payload.
+    Concurrency,
     /// A watch ended after its messages.
     WatchClosed,
     /// A reply from another database; its content is part of `Call::Foreign`.
@@ -440,6 +453,7 @@ impl Call {
             | Call::Authenticate { .. }
             | Call::Snapshot { .. } => true,
             Call::Auth(asked) => **asked == AuthCall::Status,
+            Call::Concurrency(asked) => asked.contender().is_none(),
             Call::Txn(txn) => txn.is_read(),
             Call::Put(_)
             | Call::DeleteRange(_)

@@ -31,9 +31,10 @@ const CRASH_SCENARIOS: &[(&str, &[&str])] = &[
 const QUICK_CRASH_SCENARIOS: &[(&str, &[&str])] =
     &[("crash/first-start", &["--every", "6"]), ("crash/snapshot-save", &["--every", "60"])];
 
-/// Scenario groups run against every version, for each change and in a full run. Excluded: `clock`,
-/// because real processes use the host's clocks; `crash`, which needs disks that count operations;
-/// `planted`, whose defects only detcd has; `mixed`, which needs two servers.
+/// Scenario groups run against every version, for each change and in a full run. Excluded: `clock`
+/// and `names`, because real processes use the host's clocks and resolver; `crash`, which needs
+/// disks that count operations; `planted`, whose defects only detcd has; `mixed`, which needs two
+/// servers.
 const GROUPS: &[&str] = &["bootstrap"];
 const GROUPS_IN_FULL: &[&str] = &[
     "bootstrap",
@@ -47,6 +48,7 @@ const GROUPS_IN_FULL: &[&str] = &[
     "overload",
     "partition",
     "process",
+    "runbooks",
     "snapshot",
 ];
 /// Not run against 3.5, whose corruption alarms do not identify a member.

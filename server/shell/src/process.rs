@@ -24,7 +24,7 @@ use crate::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_c
 use crate::files;
 use crate::log::Log;
 use crate::notify;
-use crate::resolver::{Call, Resolver};
+use crate::resolver::{self, Call, Resolver};
 use crate::self_signed::Side;
 use crate::socket::{Security, Stream, resolve_all};
 use crate::sockets::Sockets;
@@ -271,6 +271,9 @@ impl Process {
             NodeAction::Database(job) => workers.database(job),
             NodeAction::CloseLog => workers.close_log(),
             NodeAction::Work(work) => workers.work(work),
+            NodeAction::Resolve(host) => {
+                resolver::resolve_for_member(host, &self.event_sources.mailbox)
+            }
             NodeAction::LogLine(line) => self.log.write(&line),
             NodeAction::Ready => self.became_ready(),
             NodeAction::Trace(spans) => workers.trace(spans),
@@ -354,6 +357,7 @@ impl Process {
                     self.call(&call, address.and_then(|address| self.dial(address)));
                 }
             }
+            Message::Address(resolution) => self.node.resolved(resolution),
             Message::LookedUp(connection, found) => {
                 self.sockets.looked_up(&mut self.node, connection, found, now);
             }

@@ -1,14 +1,50 @@
-//! Resolves the hosts that the process dials. Each host has at most one lookup in flight, on its
-//! own thread, so that constant redials of a dead peer do not delay other lookups.
+//! Asks the system's resolver for the hosts that the process dials, and for those that the member
+//! compares. A dialed host has at most one lookup in flight, on its own thread, so that constant
+//! redials of a dead peer do not delay other lookups. Nothing is cached.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
+
+use detcd::member::bootstrap::{self, Resolution};
+use dns_lookup::{LookupErrorKind, getaddrinfo};
 
 use crate::workers::{self, Mailbox, Message};
 
 /// Resolves a host and port. May block for a long time.
 type LookUp = fn(&str, &str) -> io::Result<Vec<SocketAddr>>;
+
+/// The system's resolver. Its calls may block for a long time.
+pub struct System;
+
+impl bootstrap::Resolver for System {
+    /// Like etcd, takes the first address in the order of RFC 6724, whatever its family.
+    fn resolve(&self, host: &str) -> Resolution {
+        let missing = || "no such host".to_owned();
+        match getaddrinfo(Some(host), None, None) {
+            Ok(all) => all.flatten().next().map(|first| first.sockaddr.ip()).ok_or_else(missing),
+            Err(error) => Err(match error.kind() {
+                LookupErrorKind::NoName | LookupErrorKind::NoData => missing(),
+                _ => io::Error::from(error).to_string(),
+            }),
+        }
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "only tools wait, and in real time")]
+    fn sleep(&self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}
+
+/// Starts a lookup for the member. The result arrives as `Message::Address`.
+pub fn resolve_for_member(host: String, mailbox: &Mailbox) {
+    let own = mailbox.clone();
+    let ask = move || own.send(Message::Address(bootstrap::Resolver::resolve(&System, &host)));
+    if let Err(error) = workers::spawn("resolver", ask) {
+        mailbox.send(Message::Address(Err(error.to_string())));
+    }
+}
 
 /// A requested outbound connection.
 #[derive(Clone, Debug)]
@@ -99,7 +135,6 @@ impl Dials {
 #[cfg(test)]
 mod tests {
     use std::sync::Mutex;
-    use std::time::Duration;
 
     use mio::{Poll, Token, Waker};
 

@@ -16,6 +16,7 @@ use detcd::config::flags::Tracing;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
 use detcd::driver::open::{self, OpenError, OpenSettings};
 use detcd::member::DiskImage;
+use detcd::member::bootstrap::Resolution;
 use detcd::member::work::{Work, WorkDone};
 use detcd::report::{Level, LogLine, Stop};
 use detcd::storage::backend::{BoltEngine, Failure, LogStore};
@@ -59,6 +60,8 @@ pub enum Message {
     Profile(u32, Result<Vec<u8>, String>),
     /// The result of resolving a host and port.
     Resolved((String, String), Result<Vec<SocketAddr>, String>),
+    /// The result of resolving a host name for the member.
+    Address(Resolution),
     /// The result of checking an inbound connection against its certificate's DNS names.
     LookedUp(u32, Result<(), String>),
     /// A line to log.

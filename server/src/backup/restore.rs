@@ -16,7 +16,8 @@ use super::{BackupError, NamedPath};
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::bootstrap::{
-    RestoredCluster, bootstrap_entries, bootstrap_state, encode_metadata, restored_cluster,
+    Resolver, RestoredCluster, bootstrap_entries, bootstrap_state, encode_metadata,
+    restored_cluster,
 };
 use crate::member::identity::cluster_id;
 use crate::membership::{Identity, MemberChange, Membership};
@@ -79,6 +80,7 @@ pub struct RestoreSettings {
 pub fn restore(
     disk: &Arc<dyn Disk>,
     settings: &RestoreSettings,
+    resolver: &dyn Resolver,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), BackupError> {
     if (settings.bump_revision > 0) != settings.is_marked_compacted {
@@ -93,6 +95,7 @@ pub fn restore(
         &settings.initial_cluster,
         token,
         &settings.advertise_peer_urls,
+        resolver,
         lines,
     )
     .map_err(BackupError::Cluster)?;

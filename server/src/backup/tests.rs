@@ -1,6 +1,7 @@
 //! Streaming, saving, inspecting and restoring a database on an in-memory disk, including the error
 //! messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -223,7 +224,7 @@ fn a_restored_directory_has_new_members_and_the_old_keys() {
     let (bolt, store) = database(&disk);
     save_to(&*disk, &bolt, "one").unwrap();
     let mut lines = Vec::new();
-    restore(&disk, &settings("one"), &mut lines).unwrap();
+    restore(&disk, &settings("one"), &BTreeMap::new(), &mut lines).unwrap();
     let texts: Vec<&str> = lines.iter().map(|line: &LogLine| &line.message[..]).collect();
     let expected = [
         "restoring snapshot",
@@ -271,11 +272,11 @@ fn a_bump_compacts_everything_below_itself() {
     let (bolt, store) = database(&disk);
     save_to(&*disk, &bolt, "one").unwrap();
     let one = RestoreSettings { bump_revision: 1000, ..settings("one") };
-    let error = restore(&disk, &one, &mut Vec::new()).unwrap_err();
+    let error = restore(&disk, &one, &BTreeMap::new(), &mut Vec::new()).unwrap_err();
     assert_eq!(error.to_string(), "--mark-compacted required if --revision-bump > 0");
     assert_eq!(error.exit_code(), 128);
     let one = RestoreSettings { is_marked_compacted: true, ..one };
-    restore(&disk, &one, &mut Vec::new()).unwrap();
+    restore(&disk, &one, &BTreeMap::new(), &mut Vec::new()).unwrap();
     let bumped = load(&image(&disk, "new/member/snap/db"));
     let revision = store.revision() + 1000;
     assert_eq!((bumped.revision(), bumped.compact_revision()), (revision, revision));
@@ -319,7 +320,7 @@ fn a_risky_restore_produces_warnings() {
     bolt.commit([schema::alarm_deactivated(&alarm)]).unwrap();
 
     let version = crate::version::Version::new(3, 7, 0);
-    restore(&disk, &good, &mut Vec::new()).unwrap();
+    restore(&disk, &good, &BTreeMap::new(), &mut Vec::new()).unwrap();
     let members = image(&disk, "new/member/snap/db");
     let members = members.members().map(|member| schema::member_saved(&member.unwrap()));
     bolt.commit(members.chain([schema::cluster_version(&version)])).unwrap();
@@ -345,7 +346,7 @@ fn a_restore_verifies_the_snapshot_hash() {
     memory.put("bad", bad);
     memory.put("abc", "abc");
     let text = |settings: &RestoreSettings| {
-        let error = restore(&disk, settings, &mut Vec::new()).unwrap_err();
+        let error = restore(&disk, settings, &BTreeMap::new(), &mut Vec::new()).unwrap_err();
         assert_eq!(error.exit_code(), 1);
         error.to_string()
     };
@@ -363,7 +364,7 @@ fn a_restore_verifies_the_snapshot_hash() {
     let elsewhere = RestoreSettings { wal_dir: Some(file("w")), ..settings("bare") };
     assert_eq!(text(&elsewhere), "wal-dir \"/w\" exists");
     let skipped = RestoreSettings { hash_check: HashCheck::Skipped, ..settings("bare") };
-    restore(&disk, &skipped, &mut Vec::new()).unwrap();
+    restore(&disk, &skipped, &BTreeMap::new(), &mut Vec::new()).unwrap();
     assert!(disk.exists("new/member/wal").unwrap());
 }
 
@@ -442,7 +443,7 @@ fn the_cluster_is_checked_before_anything_is_written() {
     let check = |change: &dyn Fn(&mut RestoreSettings), expected: &str| {
         let mut settings = settings("none");
         change(&mut settings);
-        let error = restore(&disk, &settings, &mut Vec::new()).unwrap_err();
+        let error = restore(&disk, &settings, &BTreeMap::new(), &mut Vec::new()).unwrap_err();
         assert_eq!((error.to_string(), error.exit_code()), (expected.to_owned(), 1));
     };
     check(

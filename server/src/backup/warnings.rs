@@ -8,7 +8,7 @@ use super::status::require_content;
 use super::{BackupError, HashCheck, RestoreSettings};
 use crate::config::Config;
 use crate::id::MemberId;
-use crate::member::bootstrap::restored_cluster;
+use crate::member::bootstrap::listed_members;
 use crate::membership::check_downgrade;
 use crate::report::{Level, LogLine};
 use crate::storage::bolt::{Bolt, BoltOptions};
@@ -89,12 +89,10 @@ fn cluster_rows(
 
 /// Why another cluster may have the new one's token.
 fn shared_token(image: &DatabaseImage, settings: &RestoreSettings) -> Option<&'static str> {
-    let RestoreSettings { name, initial_cluster, token, advertise_peer_urls, .. } = settings;
-    let cluster =
-        restored_cluster(name, initial_cluster, token, advertise_peer_urls, &mut Vec::new());
+    let RestoreSettings { initial_cluster, token, .. } = settings;
     // Member IDs are derived from the peer URLs and the token.
     let old: Vec<MemberId> = image.members().flatten().map(|member| member.id).collect();
-    if cluster.ok()?.members.iter().any(|member| old.contains(&member.id)) {
+    if listed_members(initial_cluster, token).ok()?.iter().any(|member| old.contains(&member.id)) {
         return Some("the source cluster has the same token");
     }
     (*token == Config::default().initial_cluster_token).then_some("it is the default one")

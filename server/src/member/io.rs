@@ -13,6 +13,7 @@ use bytes::Bytes;
 use std::iter::repeat_n;
 use std::time::Duration;
 
+use super::bootstrap::Resolution;
 use super::work::{Work, WorkDone};
 use crate::api::{CallError, Request, Response};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
@@ -280,6 +281,8 @@ pub enum Input {
         /// The response.
         result: Box<Result<PeerAnswer, PeerCallError>>,
     },
+    /// An `Output::Resolve` completed.
+    Resolved(Box<Resolution>),
     /// A staged log write is durable.
     LogDurable(LogDurable),
     /// Database writes are durable.
@@ -517,6 +520,8 @@ pub enum Output {
         /// The answer, or an HTTP refusal.
         result: Result<PeerAnswer, PeerCallError>,
     },
+    /// Resolve a host name; `Input::Resolved` follows. There is one lookup at a time.
+    Resolve(String),
     /// Work on an immutable view, to be run outside the step.
     Work(Box<Work>),
     /// A line for the member's log.

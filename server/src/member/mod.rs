@@ -235,6 +235,7 @@ impl Member {
             Input::PeerCallDone { id, result } => {
                 self.boot_event(Event::Answer { id, result: *result }, now, out);
             }
+            Input::Resolved(result) => self.boot_event(Event::Resolved(*result), now, out),
             Input::Deadline => self.boot_event(Event::Deadline, now, out),
             _ => {}
         }
@@ -278,6 +279,7 @@ impl Member {
                 Action::Ask { id, url, call, timeout } => {
                     out.push(Output::PeerCall { id, url, call, timeout });
                 }
+                Action::Resolve(host) => out.push(Output::Resolve(host)),
                 Action::Log(line) => out.push(Output::LogLine(line)),
                 Action::Failed(stop) => self.stop(stop, out),
                 Action::Finished(decision) => self.decided(decision, log.take(), now, out),

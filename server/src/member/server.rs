@@ -417,7 +417,8 @@ impl Server {
             Input::PeerCallDone { id, result } => self.peer_call_done(id, *result, now, out),
             Input::LogDurable(durable) => self.consensus.durable(durable, now.monotonic, out),
             Input::WorkDone(done) => self.work_done(*done, now, out),
-            Input::Deadline => {}
+            // Only the bootstrap resolves names; it may have given up on this one.
+            Input::Resolved(_) | Input::Deadline => {}
             Input::Shutdown => self.shutdown(now, out),
         }
     }

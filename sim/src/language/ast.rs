@@ -1,10 +1,12 @@
 //! The syntax tree of a scenario or plan, line by line, including comments.
 //!
-//! The original formatting is not kept: printing a script gives its canonical text.
+//! The original formatting is not kept: printing a script gives its canonical text. Long because it
+//! has every statement.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use detsim_reports::record::{Alarm, AuthCall, DowngradeAction, SortTarget};
+use detsim_reports::record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
 
 use super::value::{Settings, word_for};
 use crate::fault::{BackupDamage, ClockFault, DiskFault, MessageClass, Trap};
@@ -234,6 +236,13 @@ pub enum Target {
     Clients,
 }
 
+impl Target {
+    /// Whether it selects at most one member.
+    pub fn is_one(&self) -> bool {
+        matches!(self, Target::Name(_) | Target::Leader | Target::Follower | Target::Any)
+    }
+}
+
 /// One direction or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
@@ -296,8 +305,21 @@ pub enum Action {
     CopyDisk(Target, Target),
     /// Sets the duration of each step; zero restores the default.
     Processor(Targets, Duration),
+    /// Sets what a host name, in lower case, resolves to.
+    Resolve(String, Address),
     /// A client operation whose response is not awaited.
     Ask(Box<Operation>),
+}
+
+/// What a host name resolves to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Address {
+    /// The address of a member's host.
+    Of(Target),
+    /// Any address.
+    Ip(IpAddr),
+    /// Nothing: there is no such host.
+    Nobody,
 }
 
 /// A condition and how long it may take or must last.
@@ -478,6 +500,9 @@ pub enum Request {
     Save {
         backup: String,
     },
+    /// A request to the lock or the election service. A proclamation or resignation gets its
+    /// `create_revision` when it is sent, from the campaign that was won.
+    Concurrency(ConcurrencyCall),
 }
 
 /// An alarm and its member.

@@ -2,6 +2,8 @@
 //! script error, instead of being ignored or failing a member for the wrong reason. Source:
 //! contract-cluster.md, sections 1.2, 1.3.
 
+use detcd::config::url::{Url, parse_ip};
+
 /// Short names that scripts use for long flags.
 pub const SHORT: [(&str, &str); 2] =
     [("state", "initial-cluster-state"), ("token", "initial-cluster-token")];
@@ -19,6 +21,17 @@ pub fn short(flag: &str) -> &str {
 /// A pseudo-flag that selects a member's server binary, by its 1-based position on the command
 /// line.
 pub const SERVER: &str = "server";
+
+/// In a flag's value, the name of the member that is started.
+pub const OWN_NAME: &str = "${name}";
+
+/// A URL's host in lower case, if it takes a resolver to find it.
+pub fn host_name(url: &str) -> Option<String> {
+    let url = Url::parse(url).ok().filter(|url| !url.is_unix())?;
+    let (host, _) = url.host_port()?;
+    let is_name = host != "localhost" && parse_ip(host).is_none();
+    is_name.then(|| host.trim_end_matches('.').to_ascii_lowercase())
+}
 
 /// Whether the harness or any version of etcd has this flag.
 pub fn is_flag(name: &str) -> bool {

@@ -1,14 +1,15 @@
 //! Prints a script in canonical form: single spaces, durations and sizes in their largest unit,
 //! settings in a fixed order, at most one empty line in a row. Comments are kept.
+//! Long because it has every statement.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
 
-use detsim_reports::record::{AuthCall, Blob, DowngradeAction};
+use detsim_reports::record::{AuthCall, Blob, ConcurrencyCall, DowngradeAction};
 
 use super::ast::{
-    Action, AlarmOf, Answer, Branch, Compare, Direction, Expect, Extent, Flag, Line, Named,
-    Operation, Request, Restore, Script, Sides, StartAction, Statement, Target,
+    Action, Address, AlarmOf, Answer, Branch, Compare, Direction, Expect, Extent, Flag, Line,
+    Named, Operation, Request, Restore, Script, Sides, StartAction, Statement, Target,
 };
 use super::flags;
 use super::parser::{BACKUP_DAMAGE, CLASSES, CRASH_TRIGGERS, DISK_FAULTS};
@@ -256,7 +257,18 @@ impl fmt::Display for Action {
             Action::Processor(targets, step) => {
                 write!(f, "processor {} step={}", listed(targets), show_duration(*step))
             }
+            Action::Resolve(name, address) => write!(f, "resolve {name} to={address}"),
             Action::Ask(operation) => write!(f, "{operation}"),
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Address::Of(target) => write!(f, "{target}"),
+            Address::Ip(ip) => write!(f, "{ip}"),
+            Address::Nobody => f.write_str(AlarmOf::NOBODY),
         }
     }
 }
@@ -417,6 +429,7 @@ impl fmt::Display for Request {
             Request::Save { backup } => write!(f, "save {backup}"),
             Request::Login { user, password } => write_login(f, user, password),
             Request::Auth(asked) => write_auth(f, asked),
+            Request::Concurrency(asked) => write_concurrency(f, asked),
         }
     }
 }
@@ -502,6 +515,15 @@ fn write_auth(f: &mut fmt::Formatter<'_>, asked: &AuthCall) -> fmt::Result {
             write!(f, "role revoke {} {}", word(role), keys(key, range_end))
         }
     }
+}
+
+fn write_concurrency(f: &mut fmt::Formatter<'_>, asked: &ConcurrencyCall) -> fmt::Result {
+    let word = |blob: &Blob| free(&String::from_utf8_lossy(&blob.0));
+    write!(f, "{} {}", asked.word(), word(asked.name()))?;
+    if let Some(value) = asked.value() {
+        write!(f, " {}", word(value))?;
+    }
+    write_number(f, "lease", asked.contender().map_or(0, |contender| contender.lease))
 }
 
 fn write_downgrade(

@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 65] = [
+pub const STATEMENTS: [StatementHelp; 72] = [
     phrase("worlds", "worlds loop", "only this world can express the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -31,7 +31,7 @@ pub const STATEMENTS: [StatementHelp; 65] = [
     phrase("let", "let old = leader", "names the current leader"),
     phrase("start", "start n1 n2", "starts members that are down; `start all`"),
     phrase("restart", "restart n2 heartbeat-interval=50", "starts again, with flags changed"),
-    phrase("stop", "stop leader", "stops a process gracefully"),
+    phrase("stop", "stop leader", "stops a process gracefully, and waits for its exit"),
     phrase("kill", "kill minority", "kills processes immediately"),
     phrase(
         "kill-at",
@@ -53,6 +53,7 @@ pub const STATEMENTS: [StatementHelp; 65] = [
     phrase("disk", "disk n1 full", "a disk hangs, fails, fills, rots, lies, loses files"),
     phrase("clock", "clock n1 jump=-1.5s", "clocks jump, drift, freeze"),
     phrase("processor", "processor n1 step=2ms", "sets how long each step of a member takes"),
+    phrase("resolve", "resolve p1.test to=n1", "what a host name resolves to; `to=nobody`"),
     phrase("restore", "restore n1 wipe from=monday", "restores a data directory from a snapshot"),
     phrase(
         "defragment-offline",
@@ -85,6 +86,12 @@ pub const STATEMENTS: [StatementHelp; 65] = [
     phrase("lease-keep-alive", "lease-keep-alive 7", "renews it"),
     phrase("lease-time-to-live", "lease-time-to-live 7 keys", "its remaining TTL and its keys"),
     phrase("lease-list", "lease-list", "all leases"),
+    phrase("lock", "lock l lease=7", "waits until the lease holds the lock"),
+    phrase("unlock", "unlock l lease=7", "releases it"),
+    phrase("campaign", "campaign e v lease=7", "waits until the lease leads the election"),
+    phrase("proclaim", "proclaim e w lease=7", "changes the value of an election's leader"),
+    phrase("resign", "resign e lease=7", "ends its leadership"),
+    phrase("leader", "leader e; expect value=v", "reads the key of an election's leader"),
     phrase("member-add", "member-add n4 learner", "adds a member to the cluster"),
     phrase("member-remove", "member-remove n3", "removes one"),
     phrase("member-update", "member-update n3 urls=http://10.0.0.9:2380", "changes its peer URLs"),
@@ -117,7 +124,7 @@ pub const WORDS: [&str; STATEMENTS.len()] = {
 };
 
 /// Other tools' keywords, with our equivalents.
-const ELSEWHERE: [(&str, &str); 49] = [
+const ELSEWHERE: [(&str, &str); 52] = [
     ("sleep", "wait 2s"),
     ("pass", "run 10s"),
     ("advance", "wait 2s"),
@@ -161,6 +168,9 @@ const ELSEWHERE: [(&str, &str); 49] = [
     ("transaction", "txn if value k = a then put k b"),
     ("subscribe", "watch k prefix for=5s"),
     ("lease", "lease-grant 7 ttl=10s"),
+    ("elect", "campaign e v lease=7"),
+    ("dns", "resolve p1.test to=n1"),
+    ("hosts", "resolve p1.test to=n1"),
     ("snapshot", "save monday"),
     ("defrag", "defragment"),
     ("assert", "expect all ready"),

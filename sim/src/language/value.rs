@@ -192,6 +192,14 @@ impl Settings {
         }
     }
 
+    /// A whole number that may be negative.
+    pub fn integer(&self, name: &str) -> Option<i64> {
+        match self.get(name)? {
+            Value::Integer(number) => Some(*number),
+            _ => None,
+        }
+    }
+
     /// A duration.
     pub fn duration(&self, name: &str) -> Option<Duration> {
         match self.get(name)? {

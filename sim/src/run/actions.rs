@@ -10,7 +10,8 @@ use super::member::{Role, expand, launch};
 use super::runner::{Runner, Stop};
 use crate::fault::{DiskFault, End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
-use crate::language::ast::{Action, Direction, Sides, StartAction, Target, Targets};
+use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
+use crate::language::flags::OWN_NAME;
 use crate::language::value::{Settings, duration};
 use crate::world::effect_counts::Subject;
 use crate::world::{Launch, WorldError};
@@ -71,11 +72,13 @@ impl Runner<'_> {
                 self.copy_disk(from, to)?;
                 Some(Action::CopyDisk(self.name_of(to), self.name_of(from)))
             }
+            Action::Resolve(name, address) => Some(self.act_resolve(name, address)?),
             Action::Ask(operation) => {
                 self.request_detached(operation)?.map(|operation| Action::Ask(Box::new(operation)))
             }
         };
         if let Some(done) = &done {
+            self.note_names();
             let members = self.concerned(done);
             let moment = match done {
                 Action::Stop(_) | Action::Restart(_) => Some(ActiveFault::Stop),
@@ -87,10 +90,6 @@ impl Runner<'_> {
             }
             self.incident(members, done.to_string());
             self.note_fault(done);
-            // A restart is recorded when requested, but the script waits for it to happen.
-            if matches!(done, Action::Restart(_)) && source == Source::Statement {
-                self.await_stopped()?;
-            }
         }
         Ok(done)
     }
@@ -212,7 +211,7 @@ impl Runner<'_> {
     /// Updates `healed`, the time at which the last fault ended.
     fn note_fault(&mut self, done: &Action) {
         let is_fault = match done {
-            Action::Start(_) | Action::Heal(_) | Action::Resume(_) => false,
+            Action::Start(_) | Action::Heal(_) | Action::Resume(_) | Action::Resolve(..) => false,
             Action::Link(_, settings) => !settings.has(USUAL),
             _ => true,
         };
@@ -226,7 +225,7 @@ impl Runner<'_> {
         self.history.healed = (self.faults.any && !is_hurt).then(|| self.world.now());
     }
 
-    fn concerned(&self, done: &Action) -> Vec<usize> {
+    pub(super) fn concerned(&self, done: &Action) -> Vec<usize> {
         let named = |targets: &[Target]| -> Vec<usize> {
             let places = targets.iter().filter_map(|target| match target {
                 Target::Name(name) => self.place(name).ok(),
@@ -246,7 +245,8 @@ impl Runner<'_> {
             | Action::Disk(targets, _)
             | Action::Clock(targets, _) => named(targets),
             Action::CopyDisk(copy, of) => named(&[copy.clone(), of.clone()]),
-            Action::Heal(None) => Vec::new(),
+            Action::Resolve(_, Address::Of(target)) => named(std::slice::from_ref(target)),
+            Action::Heal(None) | Action::Resolve(..) => Vec::new(),
             Action::Ask(operation) => named(operation.via.as_slice()),
             Action::Cut(sides, _)
             | Action::Heal(Some(sides))
@@ -275,7 +275,11 @@ impl Runner<'_> {
                 && is_named(targets)
                 && !self.members[place].has_left()
             {
-                let state = if self.members[place].is_up { "runs" } else { "does not run" };
+                let state = match self.members[place].is_up {
+                    true if self.is_paused(place) => "is paused",
+                    true => "runs",
+                    false => "does not run",
+                };
                 let name = &self.members[place].name;
                 let what = format!("it cannot be done: {name} {state}");
                 return Err(Stop::Impossible(what));
@@ -294,7 +298,8 @@ impl Runner<'_> {
         let started = self.each(&start.targets, source, |runner, place| {
             let member = &runner.members[place];
             let may_start = source == Source::Statement || member.may_start(drawn.wipe);
-            if member.is_up || !may_start {
+            let will_be_down = member.is_stopping && member.restart.is_none();
+            if (member.is_up && !will_be_down) || !may_start {
                 return Ok(false);
             }
             runner.launch(place, &drawn)?;
@@ -303,6 +308,7 @@ impl Runner<'_> {
         Ok(started.map(|targets| StartAction { targets, ..drawn }))
     }
 
+    /// Starts a member now or, if it is still stopping, when its process has exited.
     fn launch(&mut self, place: usize, start: &StartAction) -> Result<(), WorldError> {
         let extra = &start.flags;
         // A member that a fault took down restarts with its previous flags.
@@ -315,6 +321,10 @@ impl Runner<'_> {
             |flag: &str| extra.iter().any(|extra| extra.name == flag) && !self.was_started(place);
         if overrides("initial-cluster") || overrides("initial-cluster-token") {
             self.is_config_known = false;
+        }
+        if self.members[place].is_stopping {
+            self.members[place].restart = Some(launch);
+            return Ok(());
         }
         self.start_process(place, launch)
     }
@@ -383,6 +393,7 @@ impl Runner<'_> {
         member.restart = None;
         member.exit = None;
         member.launch = Some(launch);
+        self.note_names();
         Ok(())
     }
 
@@ -445,7 +456,8 @@ impl Runner<'_> {
         let mut again = self.members[place].relaunch();
         again.wipe = start.wipe;
         for flag in &start.flags {
-            let value = expand(&*self.world, &self.members, &flag.choices.concat());
+            let value = flag.choices.concat().replace(OWN_NAME, &self.members[place].name);
+            let value = expand(&*self.world, &self.members, &value);
             match again.flags.iter_mut().find(|(name, _)| *name == flag.name) {
                 Some((_, old)) => *old = value,
                 None => again.flags.push((flag.name.clone(), value)),
@@ -564,7 +576,7 @@ impl Action {
 }
 
 /// Whether a member is named explicitly, in which case the action must be possible.
-fn is_named(targets: &[Target]) -> bool {
+pub(super) fn is_named(targets: &[Target]) -> bool {
     targets.iter().any(|target| matches!(target, Target::Name(_)))
 }
 

@@ -16,6 +16,8 @@ use crate::world::effect_counts::{EffectCounts, FaultEffect, Subject};
 pub enum ActiveFault {
     /// Messages of a class do not pass a link.
     Cut(MessageClass),
+    /// The receiver cannot be dialed, because its host name does not resolve to it.
+    Name,
     /// A link delays, loses, duplicates or throttles messages.
     Quality,
     /// Connections are reset.
@@ -72,7 +74,7 @@ pub enum ErrorOf {
 impl ActiveFault {
     const fn kind(self) -> FaultKind {
         match self {
-            ActiveFault::Cut(_) => FaultKind::Cut,
+            ActiveFault::Cut(_) | ActiveFault::Name => FaultKind::Cut,
             ActiveFault::Quality => FaultKind::Link,
             ActiveFault::Connection => FaultKind::Connection,
             ActiveFault::HalfOpen => FaultKind::HalfOpen,
@@ -121,6 +123,7 @@ impl ActiveFault {
             ActiveFault::Damage | ActiveFault::BitRot => &[FaultEffect::Damage],
             ActiveFault::Rate(_) | ActiveFault::WallRate => &[FaultEffect::WallClockError],
             ActiveFault::Jump(_)
+            | ActiveFault::Name
             | ActiveFault::Trap
             | ActiveFault::Stop
             | ActiveFault::Operation => &[],
@@ -179,7 +182,8 @@ impl ActiveFault {
         let is_of_process =
             matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::Trap);
         let is_of_disk = self.impairs_disk() || self.fails_next_write();
-        is_of_process || is_of_disk || self.impairs_link() || self.is_drift()
+        let is_of_link = self.impairs_link() || matches!(self, ActiveFault::Name);
+        is_of_process || is_of_disk || is_of_link || self.is_drift()
     }
 }
 
@@ -226,7 +230,12 @@ impl ActiveFaults {
 
     /// The directed links that are cut or degraded.
     pub fn impaired_links(&self) -> impl Iterator<Item = (End, End)> {
-        self.subjects(ActiveFault::impairs_link).filter_map(|subject| match subject {
+        self.links(ActiveFault::impairs_link)
+    }
+
+    /// The directed links that have a matching fault.
+    pub fn links(&self, is_it: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
+        self.subjects(is_it).filter_map(|subject| match subject {
             Subject::Link(from, to) => Some((from, to)),
             Subject::Member(_) => None,
         })

@@ -2,8 +2,8 @@
 //! latest revision.
 
 use detsim_reports::record::{
-    AlarmEntry, Blob, Body, Call, Compare, DeleteRange, MemberEntry, Operator, Put, Range, Reply,
-    SortOrder, Target as CompareTarget, Txn, TxnOp, Watch,
+    AlarmEntry, Blob, Body, Call, Compare, ConcurrencyCall, Contender, DeleteRange, MemberEntry,
+    Operator, Outcome, Put, Range, Reply, SortOrder, Target as CompareTarget, Txn, TxnOp, Watch,
 };
 
 use super::runner::{Runner, Stop};
@@ -78,8 +78,30 @@ impl Runner<'_> {
             Request::AlarmDisarm(Some(disarmed)) => {
                 Call::AlarmDisarm(self.alarm_entry(disarmed, known)?)
             }
+            Request::Concurrency(asked) => {
+                let mut asked = asked.clone();
+                if let ConcurrencyCall::Proclaim { contender, create_revision, .. }
+                | ConcurrencyCall::Resign { contender, create_revision } = &mut asked
+                {
+                    *create_revision = self.leader_revision(contender)?;
+                }
+                Call::Concurrency(Box::new(asked))
+            }
             other => plain_call(other),
         })
+    }
+
+    /// The create revision of the key with which a contender last won its election.
+    fn leader_revision(&self, contender: &Contender) -> Result<i64, Stop> {
+        let own = contender.key();
+        let won = self.history.operations.iter().rev().find_map(|it| match &it.outcome {
+            Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
+                create_revision.filter(|_| *key == own)
+            }
+            _ => None,
+        });
+        let lease = contender.lease;
+        won.ok_or_else(|| Stop::Impossible(format!("no campaign of lease {lease} has been won")))
     }
 
     /// Resolves an alarm's member to its id.
@@ -185,7 +207,7 @@ fn key_operation(request: &Request) -> TxnOp {
 
 /// A range request with these options and no keys yet.
 fn range(how: &Settings) -> Range {
-    let number = |name| how.number(name).unwrap_or(0) as i64;
+    let number = |name| how.integer(name).unwrap_or(0);
     let by = how.words("sort").first();
     let sort_order = match (how.has("descending"), by) {
         (true, _) => SortOrder::Descend,

@@ -186,6 +186,7 @@ impl Runner<'_> {
             }
         }
         self.active_faults.end_where(|what, _| what.impairs_link());
+        self.heal_names()?;
         for place in 0..self.members.len() {
             self.members[place].is_remembered = false;
             if self.active_faults.has_any(place, ActiveFault::ends_with_recovery) {

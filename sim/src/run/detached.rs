@@ -137,7 +137,7 @@ impl Runner<'_> {
         let via = match (&operation.via, &operation.request) {
             (Some(target), _) => self.now_is(target)?,
             (None, Request::MoveLeader { .. }) => self.leader(),
-            (None, _) => Some(self.any_ready()),
+            (None, _) => Some(self.any_ready(None)),
         };
         let can = |place: &usize| self.is_awake(*place);
         Ok(via.filter(can))
@@ -148,7 +148,7 @@ impl Runner<'_> {
         match target {
             Target::Leader => Ok(self.leader()),
             Target::Follower if self.leader().is_none() => Ok(None),
-            target => self.one(target).map(Some),
+            target => Ok(self.places(std::slice::from_ref(target))?.first().copied()),
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Body, Call, KeyValue, Outcome, Range, Reply, Severity};
 
+use super::member::Member;
 use super::runner::{Runner, Stop};
 use crate::check::availability::unexplained_failure;
 use crate::language::ast::{Expect, Target};
@@ -104,6 +105,39 @@ impl Runner<'_> {
             Expect::Checked(what) => self.wanted_checks.push(what.clone()),
         }
         Ok(concrete)
+    }
+
+    /// Remarks on a condition that held because it could not have failed.
+    pub(super) fn note_vacuous(&mut self, concrete: &Expect) -> Result<(), Stop> {
+        if let Some(why) = self.why_vacuous(concrete)? {
+            let said = format!("expect {concrete}");
+            self.omissions.leave_out(&said, &format!("tested nothing: {why}"));
+        }
+        Ok(())
+    }
+
+    /// Why a condition, with its targets resolved, could not have failed, if so.
+    fn why_vacuous(&mut self, expect: &Expect) -> Result<Option<&'static str>, Stop> {
+        let mut has_none = |targets: &[Target], is_it: fn(&Member) -> bool| -> Result<bool, Stop> {
+            Ok(!self.places(targets)?.into_iter().any(|place| is_it(&self.members[place])))
+        };
+        Ok(match expect {
+            Expect::NoLeader { among, .. } if has_none(among, |it| it.is_up)? => {
+                Some("none of these members ran")
+            }
+            Expect::TermBelow(_) if has_none(&[Target::All], |it| it.is_up)? => {
+                Some("no member ran")
+            }
+            Expect::NoLog { targets, .. } if has_none(targets, |it| it.launch.is_some())? => {
+                Some("none of these members was started")
+            }
+            Expect::SameData { targets, .. } | Expect::SameCluster { targets, .. }
+                if targets.len() == 1 =>
+            {
+                Some("it compared a member with itself")
+            }
+            _ => None,
+        })
     }
 
     /// Resolves targets to members, and replaces them with the members' names.

@@ -6,6 +6,7 @@ use detsim_reports::record::{ExitCause, Time};
 use super::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{DiskFault, Trap};
 use crate::language::ast::Flag;
+use crate::language::flags::OWN_NAME;
 use crate::world::{Launch, World};
 
 /// A member's role in the configuration, as tracked by the runner.
@@ -35,6 +36,8 @@ pub enum Damage {
 pub struct Member {
     /// Its name.
     pub name: String,
+    /// The names that `let` has bound to it, and not to another member since.
+    pub aliases: Vec<String>,
     /// The cluster's flags and its own, with random choices resolved.
     pub flags: Vec<(String, String)>,
     /// Its most recent launch.
@@ -89,6 +92,7 @@ impl Member {
     pub fn new(name: &str, flags: Vec<(String, String)>, role: Role) -> Member {
         Member {
             name: name.to_owned(),
+            aliases: Vec::new(),
             flags,
             launch: None,
             is_up: false,
@@ -113,6 +117,11 @@ impl Member {
             era: 0,
             added_to: 0,
         }
+    }
+
+    /// Its name and its aliases.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.aliases)
     }
 
     /// Whether it exited after its removal was requested, leaving nothing to stop or kill.
@@ -213,7 +222,7 @@ pub fn launch(
         .filter(|(other, it)| {
             *other == place || it.is_in_configuration() && it.next_era() == member.next_era()
         })
-        .map(|(other, member)| format!("{}={}", member.name, world.peer_url(other)))
+        .map(|(other, _)| listed(world, members, other))
         .collect();
     let own = |name: &str, value: String| (name.to_owned(), value);
     let mut flags = vec![
@@ -227,7 +236,7 @@ pub fn launch(
     ];
     let given = extra.iter().map(|flag| (flag.name.clone(), flag.choices.concat()));
     for (name, value) in member.flags.iter().cloned().chain(given) {
-        let value = expand(world, members, &value);
+        let value = expand(world, members, &value.replace(OWN_NAME, &member.name));
         match flags.iter_mut().find(|(known, _)| *known == name) {
             Some((_, old)) => *old = value,
             None => flags.push((name, value)),
@@ -236,13 +245,31 @@ pub fn launch(
     Launch { flags, wipe }
 }
 
+/// A member's part of `initial-cluster`: an entry for each of its peer URLs.
+pub fn listed(world: &dyn World, members: &[Member], place: usize) -> String {
+    let urls = advertised(world, members, place);
+    let entries = urls.split(',').map(|url| format!("{}={url}", members[place].name));
+    entries.collect::<Vec<String>>().join(",")
+}
+
+/// A member's peer URLs, unless a statement overrides them.
+pub fn advertised(world: &dyn World, members: &[Member], place: usize) -> String {
+    let mut flags = members[place].flags.iter();
+    match flags.find(|(name, _)| name == "initial-advertise-peer-urls") {
+        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[place].name)),
+        None => world.peer_url(place),
+    }
+}
+
 /// Replaces `${n1.peer}` and `${n1.client}` with URLs.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     let mut expanded = text.to_owned();
     for (place, member) in members.iter().enumerate() {
-        expanded = expanded
-            .replace(&format!("${{{}.peer}}", member.name), &world.peer_url(place))
-            .replace(&format!("${{{}.client}}", member.name), &world.client_url(place));
+        for name in member.names() {
+            expanded = expanded
+                .replace(&format!("${{{name}.peer}}"), &world.peer_url(place))
+                .replace(&format!("${{{name}.client}}"), &world.client_url(place));
+        }
     }
     expanded
 }

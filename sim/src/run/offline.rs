@@ -107,13 +107,11 @@ impl Runner<'_> {
     /// Resolves a tool's target hosts, whose members must be down.
     pub(super) fn idle_hosts(&mut self, targets: &[Target]) -> Result<Vec<usize>, Stop> {
         let places = self.places(targets)?;
-        if places.iter().any(|place| self.members[*place].is_stopping) {
-            self.await_stopped()?;
-        }
+        self.await_stopped(&places)?;
         match places.iter().find(|place| self.members[**place].is_up) {
             Some(up) => {
                 let name = &self.members[*up].name;
-                Err(Stop::Harness(format!("it cannot be done: {name} runs")))
+                Err(Stop::Impossible(format!("it cannot be done: {name} runs")))
             }
             None => Ok(places),
         }

@@ -1,6 +1,8 @@
 //! Tracks the parts of a script that had no effect in a passing run: a nemesis that never fired,
 //! clients that got no response, an unchecked history. Such a run tested less than intended.
 
+use std::fmt::Display;
+
 use crate::language::ast::{Action, Statement};
 
 /// The omissions so far.
@@ -34,24 +36,17 @@ impl Omissions {
     }
 
     /// Records that a statement was not carried out.
-    pub fn leave_out(&mut self, said: &Statement, why: &str) {
+    pub fn leave_out(&mut self, said: &dyn Display, why: &str) {
         let remark = format!("`{said}` {why}");
         if !self.left_out.contains(&remark) {
             self.left_out.push(remark);
         }
     }
 
-    /// Records that a statement or `at` line had no effect. This is normal for a repair, but worth
-    /// a remark for a fault.
+    /// Records that a statement or `at` line had no effect.
     pub fn did_nothing(&mut self, said: &Statement) {
         let (Statement::Do(action) | Statement::At(_, action)) = said else { return };
-        let mends = matches!(
-            action,
-            Action::Start(_) | Action::Restart(_) | Action::Resume(_) | Action::Heal(_)
-        );
-        if !mends {
-            self.leave_out(said, "did nothing: it had no eligible target at that time");
-        }
+        self.leave_out(said, &format!("did nothing: {}", why_idle(action)));
     }
 
     /// Records that a trap was armed.
@@ -87,5 +82,22 @@ impl Omissions {
         };
         remarks.push(of_checks.to_owned());
         remarks
+    }
+}
+
+/// Why an action can have had no effect.
+pub fn why_idle(action: &Action) -> &'static str {
+    match action {
+        Action::Start(_) => "none of these members was down and able to start",
+        Action::Stop(_) | Action::Kill(_) | Action::PowerLoss(_) => "none of these members ran",
+        Action::Pause(_) => "none of these members ran unpaused",
+        Action::Resume(_) => "none of these members was paused",
+        Action::KillAt(_, None) => "no kill was pending",
+        Action::Cut(..)
+        | Action::Heal(_)
+        | Action::Reset(_)
+        | Action::HalfOpen(_)
+        | Action::Link(..) => "there is no link between its sides",
+        _ => "it had no eligible target at that time",
     }
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use detcd::planted::Planted;
 
 use crate::check::Exemption;
+use crate::fault::{DiskFault, MessageClass};
 use crate::language::Script;
-use crate::language::ast::Statement;
+use crate::language::ast::{Action, Flag, Request, Statement};
 use crate::language::value::{Kind, Parameter, Settings, Value};
 use crate::seed::{Draw, Streams};
 use crate::world::loop_world::{DatabaseKind, Wire};
@@ -52,7 +53,8 @@ pub const OPTIONS: &[Parameter] = &[
         default: "none",
         meaning: "what members keep beside their logs: nothing, so that no log is ever truncated; a \
                   database whose rows the harness holds and whose commits are a small write and a \
-                  sync; or one in etcd's own file format; one of several is drawn by the seed",
+                  sync; or one in etcd's own file format; one of several is drawn by the seed. \
+                  Unless it is set, a script that needs a database gets one",
     },
     Parameter {
         name: "follower-reads",
@@ -105,6 +107,45 @@ fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
     }
 }
 
+/// The kind of database without which a statement of the script would be skipped, or test nothing.
+fn needed_database(script: &Script) -> Option<&'static str> {
+    let needs = || script.statements().filter_map(|(_, statement)| database_for(statement));
+    needs().find(|kind| *kind == PAGES).or_else(|| needs().next())
+}
+
+const PAGES: &str = "pages";
+const LOGICAL: &str = "logical";
+
+fn database_for(statement: &Statement) -> Option<&'static str> {
+    let of_flags = |flags: &[Flag]| {
+        let names = ["snapshot-count", "snapshot-catchup-entries", "quota-backend-bytes"];
+        flags.iter().any(|flag| names.contains(&flag.name.as_str())).then_some(LOGICAL)
+    };
+    let of_request = |request: &Request| {
+        matches!(request, Request::Save { .. } | Request::Defragment).then_some(PAGES)
+    };
+    match statement {
+        Statement::Restore(_) | Statement::DefragmentOffline { .. } | Statement::Import { .. } => {
+            Some(PAGES)
+        }
+        Statement::Nemesis(nemesis) => {
+            matches!(nemesis.kind.as_str(), "damaged-files" | "defragment").then_some(PAGES)
+        }
+        Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => of_flags(flags),
+        Statement::Operation(operation) => of_request(&operation.request),
+        Statement::Do(action) | Statement::At(_, action) => match action {
+            Action::Disk(_, DiskFault::FileDamage(_)) => Some(PAGES),
+            Action::Cut(_, MessageClass::Snapshots) => Some(LOGICAL),
+            // A stopped member remembers what it had applied by its database; its log may lag.
+            Action::Stop(_) => Some(LOGICAL),
+            Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
+            Action::Ask(operation) => of_request(&operation.request),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 /// The options of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -128,6 +169,9 @@ impl Options {
         }
         // The last setting wins.
         said.0.reverse();
+        // Last, so that it is only a default.
+        let database = needed_database(script).map(|kind| Value::Words(vec![kind.to_owned()]));
+        said.0.extend(database.map(|kind| ("database".to_owned(), kind)));
         let mut settings = said.with_defaults(OPTIONS);
         for (name, value) in &mut settings.0 {
             match (name.as_str(), &mut *value) {

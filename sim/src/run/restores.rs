@@ -9,7 +9,7 @@ use std::time::Duration;
 use detsim_reports::record::{Call, OpId, Outcome, Restored, Severity};
 
 use super::active_faults::ActiveFault;
-use super::member::{Role, expand, launch};
+use super::member::{Role, expand, launch, listed};
 use super::offline::unmet;
 use super::runner::{Runner, Stop};
 use crate::language::ast;
@@ -97,9 +97,7 @@ impl Runner<'_> {
         let of_a_start = |name: &str| OF_A_START.contains(&name) || name == "compat-version";
         let mut flags: Vec<(String, String)> =
             start.flags.into_iter().filter(|(name, _)| of_a_start(name)).collect();
-        let listed = all
-            .iter()
-            .map(|&place| format!("{}={}", self.members[place].name, self.world.peer_url(place)));
+        let listed = all.iter().map(|&place| listed(&*self.world, &self.members, place));
         let listed = listed.collect::<Vec<String>>().join(",");
         let mut set = |name: &str, value: String| match flags.iter_mut().find(|it| it.0 == name) {
             Some((_, old)) => *old = value,
@@ -282,8 +280,9 @@ impl Runner<'_> {
         let urls = listed.split(',').filter_map(|it| Some(it.split_once('=')?.1));
         let mut urls: Vec<&str> = urls.collect();
         urls.sort_unstable();
-        let host =
-            |url: &&str| (0..self.members.len()).find(|it| self.world.peer_url(*it) == **url);
+        let host = |url: &&str| {
+            (0..self.members.len()).find(|it| self.urls(*it, None).contains(&url.to_string()))
+        };
         let mut others = urls.iter().filter_map(host).filter(|other| *other != place);
         let answers = others.find(|other| self.is_awake(*other)).map(|other| &self.members[other]);
         answers.map_or(self.members[place].next_era(), |other| other.era)

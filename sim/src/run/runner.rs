@@ -2,14 +2,15 @@
 //! run's results. Sibling modules implement the statements.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use detsim_reports::record::{
     Call, ExitCause, Finding, History, MemberName, OpId, ProcessExit, Severity, Time,
 };
 
-use super::actions::{Faults, Source};
-use super::active_faults::ActiveFaults;
+use super::actions::Faults;
+use super::active_faults::{ActiveFault, ActiveFaults};
 use super::detached::PendingRequest;
 use super::member::{Member, Role};
 use super::memory::{KEPT_MAX_GB, MemoryUsage};
@@ -74,8 +75,8 @@ pub struct Runner<'w> {
     pub(super) members: Vec<Member>,
     /// How many members the cluster began with.
     pub(super) founders: usize,
-    /// Names bound by `let`; later ones shadow earlier ones.
-    pub(super) bound: Vec<(String, usize)>,
+    /// What host names resolve to.
+    pub(super) names: BTreeMap<String, IpAddr>,
     /// The tracked configuration is valid: no start has overridden the bootstrap flags.
     pub(super) is_config_known: bool,
     /// Extra recovery time for members that are still joining.
@@ -136,7 +137,7 @@ impl<'w> Runner<'w> {
             options,
             members: Vec::new(),
             founders: 0,
-            bound: Vec::new(),
+            names: BTreeMap::new(),
             joining_takes: Duration::ZERO,
             is_config_known: true,
             is_config_doubtful: false,
@@ -180,18 +181,13 @@ impl<'w> Runner<'w> {
             Statement::Member { name, flags } => return self.add_host(name, flags),
             Statement::Let { name, target } => {
                 let place = self.one(target)?;
-                self.bound.push((name.clone(), place));
+                self.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
+                self.members[place].aliases.push(name.clone());
                 let target = Target::Name(self.members[place].name.clone());
                 self.plan.push(Statement::Let { name: name.clone(), target });
                 return Ok(());
             }
-            Statement::Do(action) => {
-                match self.act(action, Source::Statement)? {
-                    Some(done) => self.plan.push(Statement::Do(done)),
-                    None => self.omissions.did_nothing(statement),
-                }
-                return Ok(());
-            }
+            Statement::Do(action) => return self.act_now(action),
             Statement::At(..) => self.timed.push(statement.clone()),
             Statement::Nemesis(nemesis) => self.nemeses.push(nemesis.clone()),
             Statement::Workload(named) => return self.begin_workload(named),
@@ -206,6 +202,7 @@ impl<'w> Runner<'w> {
             Statement::Allow(what) => self.allowed.push(what.clone()),
             Statement::Expect(expect) => {
                 let concrete = self.expect(expect)?;
+                self.note_vacuous(&concrete)?;
                 self.plan.push(Statement::Expect(concrete));
                 return Ok(());
             }
@@ -520,17 +517,18 @@ impl<'w> Runner<'w> {
         calls.any(|call| matches!(call, Call::MemberRemove { id } if *id == identity))
     }
 
-    /// Waits until every member that was asked to stop has stopped.
-    pub(super) fn await_stopped(&mut self) -> Result<(), Stop> {
-        let until = self.world.now().after(bounds::STOP);
-        let stopped = self.pass_until(until, &mut |runner| {
-            runner.members.iter().all(|member| !member.is_stopping)
-        })?;
-        if stopped {
-            return Ok(());
-        }
-        let stuck = self.members.iter().find(|member| member.is_stopping);
-        let name = stuck.map_or_else(String::new, |member| member.name.clone());
+    /// Waits until those of these members that were asked to stop have stopped. One that is paused,
+    /// or whose disk hangs, cannot stop before the script goes on.
+    pub(super) fn await_stopped(&mut self, places: &[usize]) -> Result<(), Stop> {
+        let is_held = |it| matches!(it, ActiveFault::Pause | ActiveFault::Hang);
+        let stopping = |runner: &Self| {
+            let mut stopping = places.iter().copied().filter(|it| runner.members[*it].is_stopping);
+            stopping.find(|place| !runner.active_faults.has_any(*place, is_held))
+        };
+        let until = self.world.now().after(self.time_limit(bounds::STOP));
+        self.pass_until(until, &mut |runner| stopping(runner).is_none())?;
+        let Some(stuck) = stopping(self) else { return Ok(()) };
+        let name = &self.members[stuck].name;
         let within = bounds::STOP.as_secs();
         let what = format!("{name} did not stop within {within}s of being asked");
         Err(self.report_finding(Severity::Liveness, ("process", "does-not-stop"), what))

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use detsim_reports::record::{
     AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, OpId, Outcome, Reply, Severity,
-    TxnOpReply, TxnReply,
+    TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::calls::{LookupResult, lookup};
 use super::hints::hint;
-use super::member::{Member, Role, expand};
+use super::member::{Member, Role, advertised, expand};
 use super::runner::{Runner, Stop};
 use crate::language::ast::{self, Answer, Operation, Request, Target};
 
@@ -36,7 +36,8 @@ impl Runner<'_> {
         let via = match (&operation.via, &operation.request) {
             (Some(target), _) => self.one(target)?,
             (None, Request::MoveLeader { .. }) => self.one(&Target::Leader)?,
-            (None, _) => self.any_ready(),
+            (None, Request::MemberRemove { member }) => self.any_ready(Some(self.place(member)?)),
+            (None, _) => self.any_ready(None),
         };
         self.omissions.expects();
         let mut concrete = operation.clone();
@@ -101,6 +102,10 @@ impl Runner<'_> {
             return Ok(listed);
         };
         let active = active.clone();
+        if active.is_empty() {
+            self.omissions
+                .leave_out(&Request::AlarmDisarm(None), "did nothing: no alarm was active");
+        }
         let mut last = listed;
         for entry in active {
             last = self.ask(via, Call::AlarmDisarm(entry), timeout)?;
@@ -125,12 +130,16 @@ impl Runner<'_> {
         })
     }
 
-    /// The first member that serves, or else the first that runs.
-    pub(super) fn any_ready(&mut self) -> usize {
-        let up: Vec<usize> =
+    /// Where a request goes without `via=`: to the first member that serves, or else the first that
+    /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
+    pub(super) fn any_ready(&mut self, leaving: Option<usize>) -> usize {
+        let mut up: Vec<usize> =
             (0..self.members.len()).filter(|place| self.is_awake(*place)).collect();
-        let ready = up.iter().copied().find(|place| self.world.status(*place).ready);
-        ready.or(up.first().copied()).unwrap_or(0)
+        up.sort_by_cached_key(|&place| {
+            let is_unfit = matches!(self.members[place].role, Role::Learner | Role::Removed);
+            (is_unfit, !self.world.status(place).ready, Some(place) == leaving)
+        });
+        up.first().copied().unwrap_or(0)
     }
 
     /// Like `ask`, but retries until the cluster version is decided.
@@ -160,7 +169,11 @@ impl Runner<'_> {
         };
         self.pass(lasts)?;
         self.world.close(op);
-        self.await_end(op, timeout)
+        let ended = self.await_end(op, timeout)?;
+        // The stream of a watch that a member cancels ends well; to the script, the watch failed.
+        let messages = self.history.watched.iter().filter(|it| it.op == op).map(|it| &it.message);
+        let outcome = messages.filter_map(cancellation).next().map(Outcome::Fail);
+        Ok(Ended { outcome: outcome.unwrap_or(ended.outcome), ..ended })
     }
 
     /// The events that a watch received.
@@ -240,7 +253,7 @@ impl Runner<'_> {
     pub(super) fn urls(&self, place: usize, given: Option<&str>) -> Vec<String> {
         let text = match given {
             Some(text) => expand(&*self.world, &self.members, text),
-            None => self.world.peer_url(place),
+            None => advertised(&*self.world, &self.members, place),
         };
         text.split(',').map(str::to_owned).collect()
     }
@@ -251,8 +264,8 @@ impl Runner<'_> {
         if let Some(owner) = self.members.iter().position(has_it) {
             return owner == place;
         }
-        let url = self.world.peer_url(place);
-        entry.peer_urls.contains(&url) || entry.name == self.members[place].name
+        let is_listed = self.urls(place, None).iter().any(|url| entry.peer_urls.contains(url));
+        is_listed || entry.name == self.members[place].name
     }
 
     /// Updates the tracked configuration from the outcome of a membership change.
@@ -312,6 +325,14 @@ pub(super) fn compare(
     if holds { Ok(()) } else { Err(show(outcome)) }
 }
 
+/// Why a member canceled a watch, as etcd's client reports it.
+fn cancellation(message: &WatchMessage) -> Option<String> {
+    if message.compact_revision != 0 {
+        return Some("etcdserver: mvcc: required revision has been compacted".to_owned());
+    }
+    Some(message.cancel_reason.clone()).filter(|reason| !reason.is_empty())
+}
+
 /// Like `compare`, for the events of a watch.
 fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Result<(), String> {
     let holds = match answer {
@@ -363,6 +384,7 @@ fn keys(body: &Body) -> Vec<&KeyValue> {
         Body::Put { prev_kv } => prev_kv.iter().collect(),
         Body::DeleteRange { prev_kvs, .. } => prev_kvs.iter().collect(),
         Body::Txn(txn) => read_by(txn),
+        Body::Leader(kv) => vec![kv],
         _ => Vec::new(),
     }
 }

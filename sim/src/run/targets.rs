@@ -10,6 +10,19 @@ use crate::seed::Draw;
 /// How long a statement that names the leader waits for one.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
 
+/// The error for a target that selects no member.
+fn selects_nobody(target: &Target) -> Stop {
+    let why = match target {
+        Target::Minority => "a cluster of one or two needs all its members",
+        Target::Follower => "no member runs beside the leader",
+        Target::Followers => "the leader is the only member",
+        Target::Any => "no member runs",
+        Target::Rest => "`let` has named every member",
+        _ => "the cluster has none",
+    };
+    Stop::Impossible(format!("`{target}` selects no member: {why}"))
+}
+
 impl Runner<'_> {
     /// The leader: of the members that consider themselves leader, the one with the highest term.
     pub(super) fn leader(&mut self) -> Option<usize> {
@@ -35,12 +48,9 @@ impl Runner<'_> {
 
     /// Resolves a member name or a name bound by `let`.
     pub(super) fn place(&self, name: &str) -> Result<usize, Stop> {
-        if let Some((_, place)) = self.bound.iter().rev().find(|(bound, _)| bound == name) {
-            return Ok(*place);
-        }
         self.members
             .iter()
-            .position(|member| member.name == name)
+            .position(|member| member.names().any(|it| it == name))
             .ok_or_else(|| Stop::Harness(format!("{name} is not in this run's cluster")))
     }
 
@@ -49,7 +59,7 @@ impl Runner<'_> {
         let places = self.places(std::slice::from_ref(target))?;
         match places.first() {
             Some(place) => Ok(*place),
-            None => Err(Stop::Harness(format!("no member matches `{target}`"))),
+            None => Err(selects_nobody(target)),
         }
     }
 
@@ -57,7 +67,12 @@ impl Runner<'_> {
     pub(super) fn places(&mut self, targets: &[Target]) -> Result<Vec<usize>, Stop> {
         let mut places = Vec::new();
         for target in targets {
-            for place in self.expand_target(target)? {
+            let selected = self.expand_target(target)?;
+            // What a scheduled fault finds depends on the seed: it gets a remark instead.
+            if selected.is_empty() && !self.in_fault {
+                return Err(selects_nobody(target));
+            }
+            for place in selected {
                 if !places.contains(&place) {
                     places.push(place);
                 }
@@ -97,8 +112,7 @@ impl Runner<'_> {
                 self.drawn(up, 1)
             }
             Target::Rest => {
-                let named = |place: &usize| self.bound.iter().any(|(_, bound)| bound == place);
-                inside.into_iter().filter(|place| !named(place)).collect()
+                inside.into_iter().filter(|it| self.members[*it].aliases.is_empty()).collect()
             }
             Target::Clients => Vec::new(),
         })

@@ -80,7 +80,7 @@ fn get(range: &Range) -> Option<Request> {
     ];
     for (name, number) in numbers {
         if number != 0 {
-            how.push((name.to_owned(), Value::Count(u64::try_from(number).ok()?)));
+            how.push((name.to_owned(), Value::Integer(number)));
         }
     }
     if range.sort_order != SortOrder::None {

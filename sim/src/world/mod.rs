@@ -9,6 +9,7 @@ pub mod loop_world;
 pub mod process;
 
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_reports::record::{
@@ -192,6 +193,11 @@ pub struct MemberStatus {
     pub identity: Option<u64>,
 }
 
+/// The address of a member's simulated host, from `10.0.0.1` on.
+pub fn host_address(member: usize) -> IpAddr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member as u32).into()
+}
+
 /// The environment in which a scenario runs.
 pub trait World {
     /// `loop` or `process`.
@@ -206,11 +212,11 @@ pub trait World {
     fn members(&self) -> &[MemberName];
     /// A member's peer URL. Also valid for members that have not been added yet.
     fn peer_url(&self, member: usize) -> String {
-        format!("http://10.0.0.{}:2380", member + 1)
+        format!("http://{}:2380", host_address(member))
     }
     /// A member's client URL.
     fn client_url(&self, member: usize) -> String {
-        format!("http://10.0.0.{}:2379", member + 1)
+        format!("http://{}:2379", host_address(member))
     }
     /// The known server defects that runs work around, unless a script says otherwise.
     fn known_defects(&self) -> Vec<KnownDefect> {
@@ -232,6 +238,11 @@ pub trait World {
     fn resume(&mut self, member: usize) -> Result<(), WorldError>;
     /// Applies a network fault.
     fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError>;
+    /// Makes a host name, in lower case, resolve to an address from now on, or to none.
+    fn set_address(&mut self, _name: &str, _address: Option<IpAddr>) -> Result<(), WorldError> {
+        let what = "change what a name resolves to".to_owned();
+        Err(WorldError::Unsupported { world: self.name(), what })
+    }
     /// The quality of a healthy link between members.
     fn link_quality(&self) -> LinkQuality {
         LinkQuality {

@@ -1,6 +1,7 @@
 //! Starts real etcd on directories that we restored. It listens on Unix sockets in the directory,
 //! and readiness is detected from its log.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, Stdio};
@@ -109,7 +110,7 @@ fn etcd_starts_from_what_we_restored_and_has_our_keys() {
             is_marked_compacted: bump_revision > 0,
             ..settings("data", compat)
         };
-        restore(&work.disk, &settings, &mut Vec::new()).unwrap();
+        restore(&work.disk, &settings, &BTreeMap::new(), &mut Vec::new()).unwrap();
         let ours = loaded(&work);
         assert_eq!(ours.revision(), wrote.revision() + bump_revision as i64);
         let member = start(&etcd, &work, &[]);

@@ -1,5 +1,6 @@
 //! Runs etcd's tools on our snapshots.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ fn compare_restored(work: &Work, minor: &str, settings: &RestoreSettings, flags:
     }
     arguments.extend(flags);
     run(&etcdutl, work, &arguments);
-    restore(&work.disk, settings, &mut Vec::new()).unwrap();
+    restore(&work.disk, settings, &BTreeMap::new(), &mut Vec::new()).unwrap();
     let members = settings.initial_cluster.split(',').count();
     let name = format!("member/snap/{:016x}-{members:016x}.snap", 1);
     let snap_of = |data: &str| std::fs::read(work.root.join(data).join(&name)).unwrap();

@@ -259,6 +259,7 @@ impl Process {
                 self.done.push((self.disk.completion_in(Lane::Database), done));
             }
             NodeAction::Work(work) => self.done.push((now_ns, Done::Work(work.run()))),
+            NodeAction::Resolve(host) => unreachable!("all flags spell {host} alike"),
             // These members are never shut down gracefully.
             NodeAction::CloseLog | NodeAction::Ready | NodeAction::Trace(_) => {}
             NodeAction::LogLine(line) => println!("{:?} {}: {line:?}", now().monotonic, self.name),

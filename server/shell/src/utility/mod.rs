@@ -19,6 +19,7 @@ use detcd::report::LogLine;
 use self::usage::Failure;
 use crate::files::{disk, place};
 use crate::log::{Log, LogFormat};
+use crate::resolver;
 
 const MAP_BYTES: u64 = 10 << 30;
 
@@ -304,7 +305,7 @@ impl Restore {
         };
         let mut log = Log::new(LogFormat::Console);
         backup::warnings(&disk(), &settings).iter().for_each(|line| log.write(line));
-        with_logging(|lines| backup::restore(&disk(), &settings, lines))?;
+        with_logging(|lines| backup::restore(&disk(), &settings, &resolver::System, lines))?;
         Ok(String::new())
     }
 }

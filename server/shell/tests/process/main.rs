@@ -14,6 +14,7 @@ mod member;
 mod membership;
 mod metrics;
 mod migrate;
+mod names;
 mod namespace;
 mod peer_port;
 mod ports;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::resolve::Resolution;
 use crate::id::{CallId, ClusterId, MemberId};
 use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::membership::MemberInfo;
@@ -17,6 +18,8 @@ pub enum Event {
         /// The peer's response.
         result: Result<PeerAnswer, PeerCallError>,
     },
+    /// The result of an `Action::Resolve`. Ignored if it is no longer awaited.
+    Resolved(Resolution),
     /// `Bootstrap::next_deadline` was reached.
     Deadline,
 }
@@ -35,6 +38,8 @@ pub enum Action {
         /// Give up after this long.
         timeout: Duration,
     },
+    /// Resolve this host name. There is one lookup at a time.
+    Resolve(String),
     /// A line for the log.
     Log(LogLine),
     /// The bootstrap succeeded.

@@ -1,11 +1,12 @@
 //! Validates a joining member against the existing cluster: matches listed members to existing
 //! ones, and checks version compatibility. Source: contract-cluster.md, section 2.5.
 
-use super::resolve::{Comparison, Time, Unresolved, compare};
+use super::resolve::{Comparison, Progress};
 use crate::id::{ClusterId, MemberId};
 use crate::membership::MemberInfo;
 use crate::membership::describe;
 use crate::report::{Level, LogLine};
+use crate::time::Monotonic;
 use crate::version::Version;
 
 /// The cluster that answered.
@@ -38,29 +39,23 @@ pub(super) struct Matching {
     pub(super) listed: Vec<MemberInfo>,
     /// Indexes of the existing member and the listed member to compare next.
     at: (usize, usize),
-    time: Time,
+    /// The comparison of these two, while it waits for a host name.
+    pub(super) comparison: Option<Comparison>,
+    /// All comparisons share one deadline.
+    until: Monotonic,
     last_error: String,
 }
 
-/// How far the matching got.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
-    Matched,
-    Failed(String),
-    /// A host name is unresolved. Matching resumes after `Matching::give_up`.
-    Blocked(Unresolved),
-}
-
 impl Matching {
-    pub(super) fn new(existing: Existing, listed: Vec<MemberInfo>) -> Matching {
+    pub(super) fn new(existing: Existing, listed: Vec<MemberInfo>, until: Monotonic) -> Matching {
         let (at, last_error) = ((0, 0), String::new());
-        Matching { existing, listed, at, time: Time::Left, last_error }
+        Matching { existing, listed, at, comparison: None, until, last_error }
     }
 
-    /// Compares until all members match, one has no match, or a host name does not resolve.
-    pub(super) fn advance(&mut self, lines: &mut Vec<LogLine>) -> Progress {
+    /// Compares until all members match, one has no match, or a host name has to be waited for.
+    pub(super) fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
         if self.existing.members.len() != self.listed.len() {
-            return Progress::Failed(self.existing.invalid("member count is unequal"));
+            return Progress::Different(self.existing.invalid("member count is unequal"));
         }
         while let Some(existing) = self.existing.members.get(self.at.0) {
             let Some(listed) = self.listed.get_mut(self.at.1) else {
@@ -71,29 +66,23 @@ impl Matching {
                     existing.peer_urls.join(" "),
                     self.last_error
                 );
-                return Progress::Failed(self.existing.invalid(&why));
+                return Progress::Different(self.existing.invalid(&why));
             };
-            match compare(&existing.peer_urls, &listed.peer_urls, self.time, lines) {
-                Comparison::Equal => {
+            let begin = || Comparison::new(&existing.peer_urls, &listed.peer_urls, self.until);
+            match self.comparison.get_or_insert_with(begin).advance(now, lines) {
+                Progress::Equal => {
                     listed.id = existing.id;
                     self.at = (self.at.0 + 1, 0);
                 }
-                Comparison::Different(cause) => self.skip_url(cause),
-                Comparison::Unresolved(name) => return Progress::Blocked(name),
+                Progress::Different(cause) => {
+                    self.last_error = cause;
+                    self.at.1 += 1;
+                }
+                pending @ (Progress::Resolve(_) | Progress::Waiting) => return pending,
             }
+            self.comparison = None;
         }
-        Progress::Matched
-    }
-
-    /// Times out the unresolved host name. Later names are not retried.
-    pub(super) fn give_up(&mut self, name: &Unresolved) {
-        self.time = Time::Up;
-        self.skip_url(name.cause());
-    }
-
-    fn skip_url(&mut self, cause: String) {
-        self.last_error = cause;
-        self.at.1 += 1;
+        Progress::Equal
     }
 }
 

@@ -9,7 +9,8 @@
 //!        └─ existing ─ fetch ── match ── versions ── downgrade ► Join
 //! ```
 //!
-//! It queries neither a discovery service nor DNS; settings that still need them are refused.
+//! `advertise` and `match` compare URLs; where they differ, the driver resolves their host names.
+//! Discovery, by a service or by SRV records, comes earlier; settings that need it are refused.
 //! Source: contract-cluster.md, sections 2.2 to 2.5.
 
 mod action;
@@ -30,11 +31,12 @@ pub use log::{
     Forced, Refusal, bootstrap_entries, bootstrap_state, encode_metadata, force_new_cluster,
     refuse_lost_log, refuse_snapshot, restart,
 };
-pub use restored::{RestoredCluster, restored_cluster};
+pub use resolve::Resolution;
+pub use restored::{Resolver, RestoredCluster, listed_members, restored_cluster};
 
 use self::initial::{InitialCluster, InitialError, mismatch};
-use self::join::{Existing, Matching, PeerVersion, Progress, is_compatible};
-use self::resolve::{Comparison, RETRY_TIMEOUT, Time, Wait, compare};
+use self::join::{Existing, Matching, PeerVersion, is_compatible};
+use self::resolve::{Comparison, Progress, RETRY_TIMEOUT};
 use self::survey::{InFlight, PeerPoll};
 use super::identity::cluster_id;
 use super::io::{PeerAnswer, PeerCall, PeerCallError};
@@ -67,17 +69,18 @@ struct Settings {
     advertised: Vec<String>,
     initial: InitialCluster,
     token: String,
+    discovers: bool,
 }
 
 #[derive(Debug)]
 enum Phase {
     /// Comparing the advertised URLs with the listed ones.
-    Advertise(Wait),
+    Advertise(Comparison),
     /// Asking peers whether this member was already bootstrapped; holds the remaining URLs.
     Probe(Founding, VecDeque<String>),
     /// Asking for the members of the cluster.
     Fetch(Vec<MemberInfo>, VecDeque<String>),
-    Match(Matching, Wait),
+    Match(Matching),
     Versions(Joining, PeerPoll),
     Downgrade(Joining, PeerPoll),
     Over,
@@ -126,6 +129,7 @@ impl Bootstrap {
                 true => String::new(),
                 false => config.initial_cluster_token.clone(),
             },
+            discovers: config.discovers(),
         };
         let (phase, asked) = (Phase::Over, None);
         let mut bootstrap = Bootstrap { settings, phase, asked, calls: 0 };
@@ -146,12 +150,20 @@ impl Bootstrap {
                     self.answered(now, &asked, result, &mut out);
                 }
             }
+            Event::Resolved(resolution) => {
+                if let Phase::Advertise(comparison)
+                | Phase::Match(Matching { comparison: Some(comparison), .. }) = &mut self.phase
+                {
+                    comparison.resolved(resolution);
+                    self.resume(now, &mut out);
+                }
+            }
             Event::Deadline => {
                 if let Some(asked) = self.asked.take_if(|asked| asked.deadline <= now) {
                     let late = PeerCallError::Unreachable("context deadline exceeded".to_owned());
                     self.answered(now, &asked, Err(late), &mut out);
                 } else {
-                    self.waited(now, &mut out);
+                    self.resume(now, &mut out);
                 }
             }
         }
@@ -162,7 +174,8 @@ impl Bootstrap {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         match (&self.asked, &self.phase) {
             (Some(asked), _) => Some(asked.deadline),
-            (None, Phase::Advertise(wait) | Phase::Match(_, wait)) => Some(wait.deadline()),
+            (None, Phase::Advertise(comparison)) => Some(comparison.deadline()),
+            (None, Phase::Match(it)) => it.comparison.as_ref().map(Comparison::deadline),
             (None, _) => None,
         }
     }
@@ -189,34 +202,36 @@ impl Bootstrap {
         match config.initial_cluster_state {
             ClusterState::Existing => self.join(config, now, out),
             ClusterState::New => {
-                let mut lines = Vec::new();
-                let comparison =
-                    compare(&self.settings.advertised, &listed, Time::Left, &mut lines);
-                log(lines, out);
-                match comparison {
-                    Comparison::Equal => self.found(config.discovers(), now, out),
-                    Comparison::Different(why) => self.fail_mismatch(&listed, &why, out),
-                    Comparison::Unresolved(name) => {
-                        let (wait, line) = Wait::new(name, now, now.after(RETRY_TIMEOUT));
-                        out.push(Action::Log(line));
-                        self.phase = Phase::Advertise(wait);
-                    }
-                }
+                let until = now.after(RETRY_TIMEOUT);
+                let comparison = Comparison::new(&self.settings.advertised, &listed, until);
+                self.advertise(comparison, now, out);
             }
         }
     }
 
-    fn fail_mismatch(&mut self, listed: &[String], why: &str, out: &mut Vec<Action>) {
-        let reason = mismatch(&self.settings.name, &self.settings.advertised, listed, why);
-        self.fail(reason, out);
+    fn advertise(&mut self, mut comparison: Comparison, now: Monotonic, out: &mut Vec<Action>) {
+        let mut lines = Vec::new();
+        let progress = comparison.advance(now, &mut lines);
+        log(lines, out);
+        match progress {
+            Progress::Equal => return self.found(now, out),
+            Progress::Different(why) => {
+                let Settings { name, advertised, initial, .. } = &self.settings;
+                let listed = initial.urls(name).expect("it was there at the beginning");
+                return self.fail(mismatch(name, advertised, &listed, &why), out);
+            }
+            Progress::Resolve(host) => out.push(Action::Resolve(host)),
+            Progress::Waiting => {}
+        }
+        self.phase = Phase::Advertise(comparison);
     }
 
-    fn found(&mut self, discovers: bool, now: Monotonic, out: &mut Vec<Action>) {
+    fn found(&mut self, now: Monotonic, out: &mut Vec<Action>) {
         let members = match self.listed_members() {
             Ok(members) => members,
             Err(error) => return self.fail(error.to_string(), out),
         };
-        if discovers {
+        if self.settings.discovers {
             return self.fail(NO_DISCOVERY.to_owned(), out);
         }
         let id = self.local_id(&members);
@@ -302,8 +317,8 @@ impl Bootstrap {
         match result {
             Ok(PeerAnswer::Members { cluster, mut members }) if !members.is_empty() => {
                 members.sort_by_key(|member| member.id);
-                let matching = Matching::new(Existing { cluster, members }, listed);
-                self.matching(matching, now, now.after(RETRY_TIMEOUT), out);
+                let (existing, until) = (Existing { cluster, members }, now.after(RETRY_TIMEOUT));
+                self.matching(Matching::new(existing, listed, until), now, out);
             }
             Ok(PeerAnswer::Members { .. }) => {
                 let reason = "cannot fetch cluster info from peer urls: \
@@ -317,32 +332,24 @@ impl Bootstrap {
         }
     }
 
-    fn matching(
-        &mut self,
-        mut matching: Matching,
-        now: Monotonic,
-        until: Monotonic,
-        out: &mut Vec<Action>,
-    ) {
+    fn matching(&mut self, mut matching: Matching, now: Monotonic, out: &mut Vec<Action>) {
         let mut lines = Vec::new();
-        let progress = matching.advance(&mut lines);
+        let progress = matching.advance(now, &mut lines);
         log(lines, out);
         match progress {
-            Progress::Failed(reason) => self.fail(reason, out),
-            Progress::Blocked(name) => {
-                let (wait, line) = Wait::new(name, now, until);
-                out.push(Action::Log(line));
-                self.phase = Phase::Match(matching, wait);
-            }
-            Progress::Matched => {
+            Progress::Equal => {
                 let Matching { existing, mut listed, .. } = matching;
                 let id = self.local_id(&listed);
                 listed.retain(|member| member.id != id);
                 listed.sort_by_key(|member| member.id);
                 let joining = Joining { id, existing, others: listed, heard: Vec::new() };
-                self.survey_versions(joining, PeerPoll::default(), now, out);
+                return self.survey_versions(joining, PeerPoll::default(), now, out);
             }
+            Progress::Different(reason) => return self.fail(reason, out),
+            Progress::Resolve(host) => out.push(Action::Resolve(host)),
+            Progress::Waiting => {}
         }
+        self.phase = Phase::Match(matching);
     }
 
     fn survey_versions(
@@ -433,35 +440,15 @@ impl Bootstrap {
                     self.survey_downgrade(joining, survey, now, out);
                 }
             },
-            phase @ (Phase::Advertise(_) | Phase::Match(..) | Phase::Over) => self.phase = phase,
+            phase @ (Phase::Advertise(_) | Phase::Match(_) | Phase::Over) => self.phase = phase,
         }
     }
 
-    fn waited(&mut self, now: Monotonic, out: &mut Vec<Action>) {
+    /// Continues a comparison of URLs.
+    fn resume(&mut self, now: Monotonic, out: &mut Vec<Action>) {
         match std::mem::replace(&mut self.phase, Phase::Over) {
-            Phase::Advertise(mut wait) => {
-                let (time, lines) = wait.advance(now);
-                log(lines, out);
-                match time {
-                    Time::Left => self.phase = Phase::Advertise(wait),
-                    Time::Up => {
-                        let listed = self.settings.initial.urls(&self.settings.name);
-                        let listed = listed.expect("it was there at the beginning");
-                        self.fail_mismatch(&listed, &wait.name.cause(), out);
-                    }
-                }
-            }
-            Phase::Match(mut matching, mut wait) => {
-                let (time, lines) = wait.advance(now);
-                log(lines, out);
-                match time {
-                    Time::Left => self.phase = Phase::Match(matching, wait),
-                    Time::Up => {
-                        matching.give_up(&wait.name);
-                        self.matching(matching, now, now, out);
-                    }
-                }
-            }
+            Phase::Advertise(comparison) => self.advertise(comparison, now, out),
+            Phase::Match(matching) => self.matching(matching, now, out),
             phase => self.phase = phase,
         }
     }

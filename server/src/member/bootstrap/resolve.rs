@@ -1,8 +1,8 @@
-//! Compares two lists of URLs after name resolution. IP addresses and `localhost` need no resolver.
-//! Other names never resolve here, and are retried until the timeout, as in etcd. Source:
-//! contract-cluster.md, sections 2.3 and 2.5.
+//! Compares two lists of URLs as etcd does: as text first and, if they differ, by the addresses of
+//! their hosts. Names are resolved one at a time, by whoever drives the comparison, and a name that
+//! does not resolve is retried until a deadline. IP addresses and `localhost` need no resolver.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::config::quote::{quote, quote_list};
@@ -15,120 +15,148 @@ pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether there is time left for a name that does not resolve.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Time {
-    Left,
-    Up,
-}
+/// The first address of a host, or the resolver's reason for having none: `no such host`.
+pub type Resolution = Result<IpAddr, String>;
 
-/// The outcome of a comparison.
+/// How far a comparison got.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Comparison {
+pub(super) enum Progress {
     Equal,
     /// The lists differ for this reason.
     Different(String),
-    /// A host name did not resolve.
-    Unresolved(Unresolved),
+    /// Resolve this host name, and pass the result to `Comparison::resolved`.
+    Resolve(String),
+    /// Nothing happens before a result arrives or `Comparison::deadline` is reached.
+    Waiting,
 }
 
-/// A URL whose host has no address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Unresolved {
-    url: String,
-    host: String,
-    error: String,
-}
-
-impl Unresolved {
-    /// The error to report after the timeout.
-    pub(super) fn cause(&self) -> String {
-        format!("failed to resolve {} ({})", quote(&self.url), self.error)
-    }
-
-    fn line(&self, text: &str) -> LogLine {
-        LogLine::new(Level::Warn, text)
-            .with("url", self.url.as_str())
-            .with("host", self.host.as_str())
-            .with("retry-interval", "1s")
-            .with("error", self.error.as_str())
-    }
-}
-
-/// Retries a host name until the timeout.
+/// A comparison in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Wait {
-    pub(super) name: Unresolved,
+pub(super) struct Comparison {
+    /// The left URLs and then the right ones; none if they are equal as text. `Err` if they differ
+    /// whatever their hosts resolve to.
+    urls: Result<Vec<Url>, String>,
+    /// The first of `urls`, with addresses in place of names.
+    resolved: Vec<String>,
+    /// The lookup of the next URL's host.
+    lookup: Lookup,
     until: Monotonic,
-    retry: Monotonic,
 }
 
-impl Wait {
-    /// Starts waiting after a failed first attempt, and returns the log line for that attempt.
-    pub(super) fn new(name: Unresolved, now: Monotonic, until: Monotonic) -> (Wait, LogLine) {
-        let line = name.line("failed to resolve URL Host");
-        (Wait { name, until, retry: now.after(RETRY_INTERVAL) }, line)
+#[derive(Clone, Debug)]
+enum Lookup {
+    Due,
+    InFlight,
+    Answered(Resolution),
+    Failed { error: String, retry: Monotonic },
+}
+
+impl Comparison {
+    /// Begins to compare two lists, whose order does not matter. Gives up on names at `until`.
+    pub(super) fn new(left: &[String], right: &[String], until: Monotonic) -> Comparison {
+        let urls = to_resolve(left, right);
+        Comparison { urls, resolved: Vec::new(), lookup: Lookup::Due, until }
     }
 
-    /// The time of the next retry or of the timeout.
+    /// Takes the result of `Progress::Resolve`.
+    pub(super) fn resolved(&mut self, resolution: Resolution) {
+        if matches!(self.lookup, Lookup::InFlight) {
+            self.lookup = Lookup::Answered(resolution);
+        }
+    }
+
+    /// When `advance` is due at the latest.
     pub(super) fn deadline(&self) -> Monotonic {
-        self.retry.min(self.until)
+        match self.lookup {
+            Lookup::Failed { retry, .. } => retry.min(self.until),
+            _ => self.until,
+        }
     }
 
-    /// Retries or gives up. Returns whether the wait is over, and the lines to log.
-    pub(super) fn advance(&mut self, now: Monotonic) -> (Time, Vec<LogLine>) {
-        let mut lines = Vec::new();
-        while self.retry < self.until && self.retry <= now {
-            lines.push(self.name.line("failed to resolve URL Host"));
-            self.retry = self.retry.after(RETRY_INTERVAL);
-        }
-        if now < self.until {
-            return (Time::Left, lines);
-        }
-        lines.push(self.name.line("failed to resolve URL Host; returning"));
-        (Time::Up, lines)
-    }
-}
-
-/// Compares two lists of URLs; their order does not matter.
-pub(super) fn compare(
-    left: &[String],
-    right: &[String],
-    time: Time,
-    lines: &mut Vec<LogLine>,
-) -> Comparison {
-    if left.len() != right.len() {
-        let (left, right) = (quote_list(left), quote_list(right));
-        return Comparison::Different(format!("len({left}) != len({right})"));
-    }
-    let (left, right) = match (parse(left), parse(right)) {
-        (Ok(left), Ok(right)) => (left, right),
-        (Err(cause), _) | (_, Err(cause)) => return Comparison::Different(cause),
-    };
-    if left == right {
-        return Comparison::Equal;
-    }
-    let mut resolved = [Vec::new(), Vec::new()];
-    for (urls, resolved) in [left, right].into_iter().zip(&mut resolved) {
-        for url in urls {
-            match resolve(&url, time, lines) {
-                Ok(url) => resolved.push(url.to_string()),
-                Err(unresolved) if time == Time::Up => {
-                    return Comparison::Different(unresolved.cause());
-                }
-                Err(unresolved) => return Comparison::Unresolved(unresolved),
+    /// Continues as far as possible, and appends etcd's log lines to `lines`.
+    pub(super) fn advance(&mut self, now: Monotonic, lines: &mut Vec<LogLine>) -> Progress {
+        let urls = match self.urls.clone() {
+            Ok(urls) => urls,
+            Err(why) => return Progress::Different(why),
+        };
+        for url in &urls[self.resolved.len()..] {
+            match self.resolve(url, now, lines) {
+                Ok(url) => self.resolved.push(url.to_string()),
+                Err(progress) => return progress,
             }
         }
-        resolved.sort_unstable();
-    }
-    let [left, right] = resolved;
-    match left.iter().zip(&right).find(|(left, right)| left != right) {
-        None => Comparison::Equal,
-        Some((left, right)) => {
-            let (left, right) = (quote(left), quote(right));
-            Comparison::Different(format!("resolved urls: {left} != {right}"))
+        let (left, right) = self.resolved.split_at_mut(urls.len() / 2);
+        left.sort_unstable();
+        right.sort_unstable();
+        match left.iter().zip(&*right).find(|(left, right)| left != right) {
+            None => Progress::Equal,
+            Some((left, right)) => {
+                Progress::Different(format!("resolved urls: {} != {}", quote(left), quote(right)))
+            }
         }
     }
+
+    /// The URL with its host's address, or why the comparison stops at it.
+    fn resolve(
+        &mut self,
+        url: &Url,
+        now: Monotonic,
+        lines: &mut Vec<LogLine>,
+    ) -> Result<Url, Progress> {
+        let give_up = |error: &str| {
+            Progress::Different(format!("failed to resolve {} ({error})", quote(&url.to_string())))
+        };
+        let (host, port) = match url.host_port() {
+            _ if url.is_unix() => return Ok(url.clone()),
+            Some(("localhost", _)) => return Ok(url.clone()),
+            Some(parts) => parts,
+            None => return Err(give_up(&format!("address {}: missing port in address", url.host))),
+        };
+        let is_late = self.until <= now;
+        loop {
+            let resolution = match std::mem::replace(&mut self.lookup, Lookup::Due) {
+                Lookup::Due if is_late => return Err(give_up("context deadline exceeded")),
+                Lookup::Due => match parse_ip(host) {
+                    Some(ip) => Ok(ip),
+                    None => {
+                        self.lookup = Lookup::InFlight;
+                        return Err(Progress::Resolve(host.to_owned()));
+                    }
+                },
+                Lookup::Answered(resolution) => resolution,
+                Lookup::InFlight if is_late => Err("i/o timeout".to_owned()),
+                Lookup::Failed { error, .. } if is_late => {
+                    lines.push(failure("failed to resolve URL Host; returning", url, &error));
+                    return Err(give_up(&error));
+                }
+                Lookup::Failed { retry, .. } if retry <= now => continue,
+                pending @ (Lookup::InFlight | Lookup::Failed { .. }) => {
+                    self.lookup = pending;
+                    return Err(Progress::Waiting);
+                }
+            };
+            match address(host, port, resolution) {
+                Ok(address) => {
+                    let resolved = line(Level::Info, "resolved URL Host", url);
+                    lines.push(resolved.with("resolved-addr", address.as_str()));
+                    return Ok(url.with_host(address));
+                }
+                Err(error) => {
+                    lines.push(failure("failed to resolve URL Host", url, &error));
+                    self.lookup = Lookup::Failed { error, retry: now.after(RETRY_INTERVAL) };
+                }
+            }
+        }
+    }
+}
+
+/// See `Comparison::urls`.
+fn to_resolve(left: &[String], right: &[String]) -> Result<Vec<Url>, String> {
+    if left.len() != right.len() {
+        return Err(format!("len({}) != len({})", quote_list(left), quote_list(right)));
+    }
+    let (left, right) = (parse(left)?, parse(right)?);
+    Ok(if left == right { Vec::new() } else { [left, right].concat() })
 }
 
 fn parse(texts: &[String]) -> Result<Vec<Url>, String> {
@@ -141,31 +169,20 @@ fn parse(texts: &[String]) -> Result<Vec<Url>, String> {
     Ok(urls)
 }
 
-fn resolve(url: &Url, time: Time, lines: &mut Vec<LogLine>) -> Result<Url, Unresolved> {
-    if url.is_unix() {
-        return Ok(url.clone());
-    }
-    let fail = |error: String| Unresolved { url: url.to_string(), host: url.host.clone(), error };
-    let Some((host, port)) = url.host_port() else {
-        return Err(fail(format!("address {}: missing port in address", url.host)));
-    };
-    if host == "localhost" {
-        return Ok(url.clone());
-    }
-    if time == Time::Up {
-        return Err(fail("context deadline exceeded".to_owned()));
-    }
+/// `ip:port`, or Go's text for the error.
+fn address(host: &str, port: &str, resolution: Resolution) -> Result<String, String> {
     let port: u16 = match port {
         "" => 0,
-        port => port.parse().map_err(|_| fail(format!("address {port}: invalid port")))?,
+        port => port.parse().map_err(|_| format!("address {port}: invalid port"))?,
     };
-    let ip = parse_ip(host).ok_or_else(|| fail(format!("lookup {host}: no such host")))?;
-    let address = SocketAddr::new(ip.to_canonical(), port).to_string();
-    lines.push(
-        LogLine::new(Level::Info, "resolved URL Host")
-            .with("url", url.to_string())
-            .with("host", url.host.as_str())
-            .with("resolved-addr", address.as_str()),
-    );
-    Ok(url.with_host(address))
+    let ip = resolution.map_err(|why| format!("lookup {host}: {why}"))?;
+    Ok(SocketAddr::new(ip.to_canonical(), port).to_string())
+}
+
+fn line(level: Level, text: &str, url: &Url) -> LogLine {
+    LogLine::new(level, text).with("url", url.to_string()).with("host", url.host.as_str())
+}
+
+fn failure(text: &str, url: &Url, error: &str) -> LogLine {
+    line(Level::Warn, text, url).with("retry-interval", "1s").with("error", error)
 }

@@ -1,12 +1,36 @@
 //! The members of a cluster restored from a snapshot. They are listed and validated as for a new
 //! cluster, except that no peer is contacted. Source: contract-cluster.md, sections 2.3 and 7.5.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
 use super::initial::{InitialCluster, mismatch};
-use super::resolve::{Comparison, Time, compare};
+use super::resolve::{Comparison, Progress, RETRY_TIMEOUT, Resolution};
 use crate::config::url;
 use crate::id::MemberId;
 use crate::membership::MemberInfo;
 use crate::report::LogLine;
+use crate::time::Monotonic;
+
+/// Name resolution for tools, which may block, unlike a member.
+pub trait Resolver {
+    /// Resolves a host name.
+    fn resolve(&self, host: &str) -> Resolution;
+    /// Lets time pass before a failed lookup is retried.
+    fn sleep(&self, time: Duration);
+}
+
+/// A fixed hosts table, for which there is nothing to wait.
+impl Resolver for BTreeMap<String, IpAddr> {
+    fn resolve(&self, host: &str) -> Resolution {
+        // Names ignore case, and may end with the root's dot.
+        let name = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
+        self.get(&name).copied().ok_or_else(|| "no such host".to_owned())
+    }
+
+    fn sleep(&self, _: Duration) {}
+}
 
 /// The members that a snapshot is restored for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,30 +41,42 @@ pub struct RestoredCluster {
     pub members: Vec<MemberInfo>,
 }
 
-/// Parses `--initial-cluster` and `--initial-advertise-peer-urls`. Errors have etcd's text. Fails
-/// if matching the URLs requires a DNS lookup.
+/// Parses `--initial-cluster` and `--initial-advertise-peer-urls`. Errors have etcd's text. Names
+/// are resolved only if the URLs differ as text, and are retried for 30 s.
 pub fn restored_cluster(
     name: &str,
     initial_cluster: &str,
     token: &str,
     advertised: &str,
+    resolver: &dyn Resolver,
     lines: &mut Vec<LogLine>,
 ) -> Result<RestoredCluster, String> {
     let advertised = url::parse_list(advertised.split(',')).map_err(|error| error.to_string())?;
     let advertised = url::print(&advertised);
     let initial = InitialCluster::parse(initial_cluster).map_err(|error| error.to_string())?;
     let listed = initial.urls(name).map_err(|error| error.to_string())?;
-    let why = match compare(&advertised, &listed, Time::Left, lines) {
-        Comparison::Equal => None,
-        Comparison::Different(why) => Some(why),
-        Comparison::Unresolved(unresolved) => Some(unresolved.cause()),
-    };
-    if let Some(why) = why {
-        return Err(mismatch(name, &advertised, &listed, &why));
+    let mut now = Monotonic::ZERO;
+    let mut comparison = Comparison::new(&advertised, &listed, now.after(RETRY_TIMEOUT));
+    loop {
+        match comparison.advance(now, lines) {
+            Progress::Equal => break,
+            Progress::Different(why) => return Err(mismatch(name, &advertised, &listed, &why)),
+            Progress::Resolve(host) => comparison.resolved(resolver.resolve(&host)),
+            Progress::Waiting => {
+                resolver.sleep(comparison.deadline().since(now));
+                now = comparison.deadline();
+            }
+        }
     }
-    initial.check_urls_differ().map_err(|error| error.to_string())?;
-    let members = initial.identify(token).map_err(|error| error.to_string())?;
+    let members = listed_members(initial_cluster, token)?;
     let local = members.iter().find(|member| member.name == name);
     let local = local.expect("the local name is listed").id;
     Ok(RestoredCluster { local, members })
+}
+
+/// The members that `--initial-cluster` lists, ascending by id. Errors have etcd's text.
+pub fn listed_members(initial_cluster: &str, token: &str) -> Result<Vec<MemberInfo>, String> {
+    let initial = InitialCluster::parse(initial_cluster).map_err(|error| error.to_string())?;
+    initial.check_urls_differ().map_err(|error| error.to_string())?;
+    initial.identify(token).map_err(|error| error.to_string())
 }

@@ -70,6 +70,18 @@ fn refused() -> Option<Result<PeerAnswer, PeerCallError>> {
     Some(Err(PeerCallError::Unreachable("connection refused".to_owned())))
 }
 
+/// `late.test` resolves from 2 s on, and the lookup of `silent.test` never ends.
+fn name_server(host: &str, now: Monotonic) -> Option<Resolution> {
+    let is_late = now >= Monotonic::ZERO.after(Duration::from_secs(2));
+    Some(match host {
+        "silent.test" => return None,
+        "here.test" => Ok([127, 0, 0, 1].into()),
+        "late.test" if is_late => Ok([127, 0, 0, 1].into()),
+        "elsewhere.test" => Ok([127, 0, 0, 9].into()),
+        _ => Err("no such host".to_owned()),
+    })
+}
+
 fn show(line: &LogLine) -> String {
     let mut text = format!("{:?}: {}", line.level, line.message);
     for (name, value) in &line.fields {
@@ -97,6 +109,11 @@ fn run(
         };
         match action {
             Action::Log(line) => transcript.push(show(&line)),
+            Action::Resolve(host) => {
+                if let Some(resolution) = name_server(&host, now) {
+                    todo.extend(bootstrap.step(now, Event::Resolved(resolution)));
+                }
+            }
             Action::Ask { id, url, call, timeout } => {
                 transcript.push(format!("ask {url} {call:?} {timeout:?}"));
                 let answer = peers.get(url.as_str()).map_or_else(refused, |peer| peer(&call));
@@ -345,6 +362,30 @@ fn a_name_that_does_not_resolve_is_tried_for_half_a_minute() {
     // The same name on both sides is never looked up.
     let same = new("d", "http://nowhere.invalid:42380", "d=http://nowhere.invalid:42380");
     assert!(decision(&same, &[]).starts_with("new"));
+}
+
+#[test]
+fn urls_are_compared_by_the_addresses_of_their_names() {
+    let listed_as = |host: &str| new("a", URL_A, &format!("a=http://{host}:12380"));
+    for (host, seconds) in [("here.test", 0), ("late.test", 2)] {
+        let (transcript, end) = run(&listed_as(host), None, &[]);
+        assert!(transcript[transcript.len() - 1].starts_with("new"), "{transcript:?}");
+        assert_eq!(end, Monotonic::ZERO.after(Duration::from_secs(seconds)));
+    }
+    for (host, why) in [
+        ("elsewhere.test", r#"urls: "http://127.0.0.1:12380" != "http://127.0.0.9:12380")"#),
+        ("silent.test", "(lookup silent.test: i/o timeout))"),
+    ] {
+        let reason = failure(&listed_as(host), &[]);
+        assert!(reason.ends_with(why), "{reason}");
+    }
+}
+
+#[test]
+fn a_joiner_matches_names_with_the_addresses_of_existing_members() {
+    let listed = "x=http://127.0.0.1:12380,y=http://late.test:22380,d=http://here.test:42380";
+    let joiner = existing("d", "http://here.test:42380", listed);
+    assert!(decision(&joiner, &[(URL_A, grown)]).starts_with("join d of"));
 }
 
 #[test]

@@ -298,6 +298,7 @@ impl Cluster {
             Output::Database(write) => self.database_mut(place).queue(write),
             Output::DatabaseTask { id, task } => self.database_task(place, id, task),
             Output::Snapshot(task) => self.snapshot_task(place, task),
+            Output::Resolve(host) => unreachable!("all flags spell {host} alike"),
             Output::Ready => self.host_mut(place).is_ready = true,
             Output::Stop(stop) => self.host_mut(place).stop = Some(stop),
         }

@@ -20,6 +20,7 @@ use detcd::config::Config;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone, LogJob};
 use detcd::driver::open::OpenError;
 use detcd::driver::peers::READ_TIMEOUT_NS;
+use detcd::member::bootstrap::Resolution;
 use detcd::member::io::{Input, Note, Output, Outputs};
 use detcd::member::work::{Work, WorkDone};
 use detcd::member::{DiskImage, Member};
@@ -64,6 +65,8 @@ pub enum NodeAction {
     CloseLog,
     /// Run slow work that needs neither disk worker, then call `Node::work_done`.
     Work(Box<Work>),
+    /// Resolve a host name, then call `Node::resolved`.
+    Resolve(String),
     /// Write a log line.
     LogLine(LogLine),
     /// Start serving clients.
@@ -488,6 +491,7 @@ impl Node {
                 _ => self.clients.peer_answer(id, &result),
             },
             Output::Work(work) => self.actions.push(NodeAction::Work(work)),
+            Output::Resolve(host) => self.actions.push(NodeAction::Resolve(host)),
             Output::LogLine(line) => self.log(line),
             Output::Stop(stop) => self.stopped(&stop),
             Output::Note(Note::Role { leader, .. }) => self.metrics.follows(leader.0),
@@ -576,6 +580,11 @@ impl Node {
     /// Reports the result of a `NodeAction::Work`.
     pub fn work_done(&mut self, done: WorkDone) {
         self.inputs.push(Input::WorkDone(Box::new(done)));
+    }
+
+    /// Reports the result of a `NodeAction::Resolve`.
+    pub fn resolved(&mut self, resolution: Resolution) {
+        self.inputs.push(Input::Resolved(Box::new(resolution)));
     }
 
     /// Reports the result of closing the log.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_reports::record::{Call, Command, History, Internals, Settings};
+use detsim_reports::record::{Call, Command, ConcurrencyCall, History, Internals, Settings};
 
 use super::steps::each_attempt;
 
@@ -146,6 +146,11 @@ impl Bounds {
     fn work(&self, call: &Call) -> Option<Duration> {
         Some(match call {
             Call::Watch(_) | Call::Foreign { .. } => return None,
+            Call::Concurrency(asked) => match **asked {
+                // A contender waits for as long as another holds the lock or leads.
+                ConcurrencyCall::Lock(_) | ConcurrencyCall::Campaign { .. } => return None,
+                _ => Duration::ZERO,
+            },
             // Compactions run one after another, and sleep after each full batch.
             Call::Compact { physical: true, .. } => {
                 let batches = self.compacted_rows / self.settings.compaction_batch_limit.max(1);

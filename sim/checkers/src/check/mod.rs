@@ -15,6 +15,7 @@ mod answers;
 mod ascending;
 pub mod availability;
 pub mod bounds;
+mod concurrency;
 mod contests;
 mod contrast;
 mod describe;
@@ -53,6 +54,7 @@ use std::collections::BTreeMap;
 
 use detsim_reports::record::{CheckReport, History, Internals};
 
+use self::concurrency::Expanded;
 use self::eras::Era;
 use self::report::Report;
 
@@ -65,6 +67,25 @@ pub(crate) use unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`.
 pub fn all(
+    history: &History,
+    internals: Option<&Internals>,
+    selection: &Selection,
+) -> Vec<CheckReport> {
+    let Some(expanded) = Expanded::of(history, internals) else {
+        return of_each_cluster(history, internals, selection);
+    };
+    // Whether a member answers, and how, is about the requests of clients alone.
+    let is_of_clients = |it| matches!(it, Checker::Headers | Checker::Recovery | Checker::Answers);
+    let of_clients = of_each_cluster(history, internals, &selection.only(is_of_clients));
+    let of_keys = selection.only(|checker| !is_of_clients(checker));
+    let mut reports = of_each_cluster(&expanded.history, expanded.internals.as_ref(), &of_keys);
+    reports.iter_mut().for_each(|report| expanded.attribute(report));
+    reports.extend(of_clients);
+    reports.sort_by_key(|report| Checker::ALL.iter().position(|it| it.name() == report.checker));
+    reports
+}
+
+fn of_each_cluster(
     history: &History,
     internals: Option<&Internals>,
     selection: &Selection,

@@ -156,6 +156,12 @@ impl Selection {
         &self.withheld
     }
 
+    /// Those of the selected checkers that pass a test.
+    pub(super) fn only(&self, is_wanted: impl Fn(Checker) -> bool) -> Selection {
+        let checkers = self.checkers.iter().copied().filter(|it| is_wanted(*it)).collect();
+        Selection { checkers, ..self.clone() }
+    }
+
     /// The step budget of the linearizability search.
     pub(super) fn steps(&self) -> u64 {
         self.search_steps

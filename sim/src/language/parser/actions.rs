@@ -1,6 +1,7 @@
 //! Parses actions on the cluster, immediate or scheduled.
 
-use super::super::ast::{Action, Direction, Sides, StartAction, Target, Targets};
+use super::super::ast::{Action, Address, AlarmOf, Direction, Sides, StartAction, Target, Targets};
+use super::super::flags::host_name;
 use super::super::value::{Kind, Parameter, Value, meant, parameter, words};
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
@@ -8,7 +9,7 @@ use crate::disk::{FileDamage, Missing, OperationTime};
 use crate::fault::{ClockFault, CrashTrigger, DiskFault, MessageClass, Side, Trap};
 
 /// The words that begin an action.
-pub const WORDS: [&str; 16] = [
+pub const WORDS: [&str; 17] = [
     "start",
     "restart",
     "stop",
@@ -25,6 +26,7 @@ pub const WORDS: [&str; 16] = [
     "disk",
     "clock",
     "processor",
+    "resolve",
 ];
 
 /// Parameters of `cut`.
@@ -182,8 +184,35 @@ impl Scope {
                     None => return Err(cursor.unexpected()),
                 }
             }
+            "resolve" => self.resolve(cursor)?,
             _ => unreachable!("every action's word is handled"),
         })
+    }
+
+    /// `p1.test to=n1`, `to=10.0.0.9`, `to=nobody`.
+    fn resolve(&self, cursor: &mut Cursor) -> Parsed<Action> {
+        let column = cursor.column();
+        let written = cursor.free("a host name")?;
+        let Some(name) = host_name(&format!("http://{written}:0")) else {
+            let what = format!("expected a host name like `p1.test`, found `{written}`");
+            return Err((column, super::Problem::Invalid(what)));
+        };
+        let column = cursor.column();
+        let settings = cursor.settings(&[parameter("to", Kind::Text, "what it resolves to")])?;
+        let Some(to) = settings.text("to") else { return Err(cursor.unexpected()) };
+        let address = match (self.find_target(to).filter(Target::is_one), to.parse()) {
+            (Some(target), _) => Address::Of(target),
+            (None, Ok(ip)) => Address::Ip(ip),
+            _ if to == AlarmOf::NOBODY => Address::Nobody,
+            _ => {
+                let known = self.members.join(", ");
+                let what = format!(
+                    "`to=` takes a member ({known}), an IP address or nobody, found `{to}`"
+                );
+                return Err((column, super::Problem::Invalid(what)));
+            }
+        };
+        Ok(Action::Resolve(name, address))
     }
 
     fn start(&self, cursor: &mut Cursor) -> Parsed<StartAction> {

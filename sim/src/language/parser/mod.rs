@@ -278,9 +278,7 @@ impl Scope {
         cursor.must_take("=")?;
         let column = cursor.column();
         let target = self.target(cursor)?;
-        let is_one =
-            matches!(target, Target::Name(_) | Target::Leader | Target::Follower | Target::Any);
-        if !is_one {
+        if !target.is_one() {
             let what = "a name stands for one member: a name, leader, follower or any";
             return Err((column, Problem::Invalid(what.to_owned())));
         }
@@ -394,7 +392,7 @@ impl Scope {
             if given.iter().any(|flag| flag.name == long) {
                 return cursor.invalid(format!("`{name}` is given twice"));
             }
-            self.check_variables(cursor, value)?;
+            self.check_variables(cursor, &value.replace(flags::OWN_NAME, ""))?;
             let choices = match quoted {
                 true => vec![value.clone()],
                 false => value.split('|').map(str::to_owned).collect(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{AuthCall, Blob, DowngradeAction, Right};
+use detsim_reports::record::{AuthCall, Blob, ConcurrencyCall, Contender, DowngradeAction, Right};
 
 use super::super::ast::{AlarmOf, Answer, Compare, Extent, Operation, Request, SORTS, Target};
 use super::super::error::Problem;
@@ -19,21 +19,22 @@ const PREFIX: Parameter = parameter("prefix", Kind::Switch);
 const TO: Parameter = parameter("to", Kind::Text);
 const PREV_KV: Parameter = parameter("prev-kv", Kind::Switch);
 const SERIALIZABLE: Parameter = parameter("serializable", Kind::Switch);
-const REV: Parameter = parameter("rev", Kind::Count);
+const LEASE: Parameter = parameter("lease", Kind::Integer);
+const REV: Parameter = parameter("rev", Kind::Integer);
 
 /// Range options other than the keys, in canonical order.
 const RANGE: [Parameter; 11] = [
     parameter("serializable", Kind::Switch),
     REV,
-    parameter("limit", Kind::Count),
+    parameter("limit", Kind::Integer),
     parameter("count-only", Kind::Switch),
     parameter("keys-only", Kind::Switch),
     parameter("sort", Kind::Words(&words(&SORTS))),
     parameter("descending", Kind::Switch),
-    parameter("min-mod", Kind::Count),
-    parameter("max-mod", Kind::Count),
-    parameter("min-create", Kind::Count),
-    parameter("max-create", Kind::Count),
+    parameter("min-mod", Kind::Integer),
+    parameter("max-mod", Kind::Integer),
+    parameter("min-create", Kind::Integer),
+    parameter("max-create", Kind::Integer),
 ];
 
 /// The requests allowed in a transaction; `(` opens a nested transaction.
@@ -58,9 +59,7 @@ impl Scope {
     /// `via=n1`, at any position.
     pub(super) fn via(&self, cursor: &mut Cursor) -> Parsed<Option<Target>> {
         let Some((column, text)) = cursor.pull("via") else { return Ok(None) };
-        let target = self.find_target(&text).filter(|target| {
-            matches!(target, Target::Name(_) | Target::Leader | Target::Follower | Target::Any)
-        });
+        let target = self.find_target(&text).filter(Target::is_one);
         target.map(Some).ok_or_else(|| {
             let known = self.members.join(", ");
             let what =
@@ -131,9 +130,9 @@ impl Scope {
             "downgrade" => downgrade(cursor)?,
             "login" | "auth" | "user" | "role" => users(word, cursor)?,
             "save" => Request::Save { backup: cursor.free("a name for the snapshot")? },
-            "hash" => {
-                let revision = cursor.settings(&[REV])?.number("rev").unwrap_or(0);
-                Request::Hash { revision: revision as i64 }
+            "hash" => hash(cursor)?,
+            "lock" | "unlock" | "campaign" | "proclaim" | "resign" | "leader" => {
+                Request::Concurrency(concurrency(word, cursor)?)
             }
             word => key_request(word, cursor)?,
         })
@@ -295,14 +294,10 @@ fn key_request(word: &str, cursor: &mut Cursor) -> Parsed<Request> {
     Ok(match word {
         "put" => {
             let value = cursor.free("a value")?;
-            let lease = parameter("lease", Kind::Integer);
             let size = parameter("size", Kind::Size);
-            let settings = cursor.settings(&[size, lease, PREV_KV])?;
+            let settings = cursor.settings(&[size, LEASE, PREV_KV])?;
             let size = settings.number("size").unwrap_or(0);
-            let lease = match settings.get("lease") {
-                Some(Value::Integer(id)) => *id,
-                _ => 0,
-            };
+            let lease = settings.integer("lease").unwrap_or(0);
             Request::Put { key, value, size, lease, prev_kv: settings.has("prev-kv") }
         }
         "get" => {
@@ -329,7 +324,7 @@ fn watch(cursor: &mut Cursor) -> Parsed<Request> {
     let key = cursor.free("a key")?;
     let settings = cursor.settings(&[PREFIX, TO, REV, parameter("for", Kind::Duration)])?;
     let extent = extent(cursor, &settings)?;
-    let revision = settings.number("rev").map(|revision| revision as i64);
+    let revision = settings.integer("rev");
     Ok(Request::Watch { key, extent, revision, lasts: settings.duration("for").unwrap_or(WATCHES) })
 }
 
@@ -357,6 +352,10 @@ fn compact(cursor: &mut Cursor) -> Parsed<Request> {
     Ok(Request::Compact { revision, physical })
 }
 
+fn hash(cursor: &mut Cursor) -> Parsed<Request> {
+    Ok(Request::Hash { revision: cursor.settings(&[REV])?.integer("rev").unwrap_or(0) })
+}
+
 fn downgrade(cursor: &mut Cursor) -> Parsed<Request> {
     let words = DowngradeAction::WORDS.map(|(word, _)| word);
     let word = cursor.one_of("validate, enable or cancel", &words)?;
@@ -366,6 +365,29 @@ fn downgrade(cursor: &mut Cursor) -> Parsed<Request> {
         _ => cursor.free("a version")?,
     };
     Ok(Request::Downgrade { action, version })
+}
+
+/// Parses the requests of the lock and election services.
+fn concurrency(word: &str, cursor: &mut Cursor) -> Parsed<ConcurrencyCall> {
+    let name = Blob::text(&cursor.free("the name of a lock or an election")?);
+    let value = match word {
+        "leader" => return Ok(ConcurrencyCall::Leader { name }),
+        "campaign" | "proclaim" => Blob::text(&cursor.free("a value")?),
+        _ => Blob::default(),
+    };
+    let Some(lease) = cursor.settings(&[LEASE])?.integer("lease").filter(|id| *id != 0) else {
+        let what =
+            format!("`{word}` needs the contender's lease: `lease=7`, after `lease-grant 7`");
+        return cursor.invalid(what);
+    };
+    let (contender, create_revision) = (Contender { name, lease }, 0);
+    Ok(match word {
+        "lock" => ConcurrencyCall::Lock(contender),
+        "unlock" => ConcurrencyCall::Unlock(contender),
+        "campaign" => ConcurrencyCall::Campaign { contender, value },
+        "proclaim" => ConcurrencyCall::Proclaim { contender, create_revision, value },
+        _ => ConcurrencyCall::Resign { contender, create_revision },
+    })
 }
 
 /// Parses `login`, `auth`, `user` and `role`.

@@ -164,7 +164,9 @@ impl Runner<'_> {
         self.in_fault = true;
         let done = self.act(action, Source::Fault);
         self.in_fault = false;
-        let Some(done) = done? else { return Ok(false) };
+        // What is possible at this moment depends on the seed.
+        let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
+        let Some(done) = done else { return Ok(false) };
         let after = at.since(self.schedule.began);
         self.schedule.done.push((after, done));
         Ok(true)

@@ -2,6 +2,7 @@
 
 mod branches;
 mod fake;
+mod idle;
 mod imports;
 
 use std::time::Duration;
@@ -385,7 +386,7 @@ fn a_passing_run_reports_its_omissions() {
     assert_eq!(
         remarks("nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"),
         [
-            "`at 1s kill n1` did nothing: it had no eligible target at that time",
+            "`at 1s kill n1` did nothing: none of these members ran",
             "`nemesis kill every=999ms..9h` never fired in `run 2s`",
         ]
     );

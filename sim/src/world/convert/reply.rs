@@ -62,13 +62,19 @@ pub fn reply(response: Response) -> Option<Reply> {
         Response::Defragment(r) => (r.header, Body::Defragment),
         Response::Downgrade(r) => (r.header, Body::Downgrade { version: r.version }),
         Response::Auth(mut response) => (response.header_mut().take(), auth(response)),
-        Response::Hash(_)
-        | Response::Lock(_)
-        | Response::Unlock(_)
-        | Response::Campaign(_)
-        | Response::Proclaim(_)
-        | Response::Leader(_)
-        | Response::Resign(_) => return None,
+        Response::Lock(r) => {
+            (r.header, Body::Acquired { key: Blob(r.key.into()), create_revision: None })
+        }
+        Response::Campaign(r) => {
+            let leader = r.leader.unwrap_or_default();
+            let (key, create_revision) = (Blob(leader.key.into()), Some(leader.rev));
+            (r.header, Body::Acquired { key, create_revision })
+        }
+        Response::Leader(r) => (r.header, Body::Leader(Box::new(key_value(r.kv?)))),
+        Response::Unlock(r) => (r.header, Body::Concurrency),
+        Response::Proclaim(r) => (r.header, Body::Concurrency),
+        Response::Resign(r) => (r.header, Body::Concurrency),
+        Response::Hash(_) => return None,
     };
     Some(Reply { header: self::header(header), body })
 }

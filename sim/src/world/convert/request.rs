@@ -3,10 +3,11 @@
 use detcd::api::{AuthRequest, Request};
 use detcd::member::io::{StreamKind, StreamMessage};
 use detcd::proto::authpb::{Permission, permission::Type};
-use detcd::proto::etcdserverpb as pb;
+use detcd::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use detcd::proto::{v3electionpb, v3lockpb};
 use detsim_reports::record::{
-    Alarm, AlarmEntry, AuthCall, Call, Compare, DeleteRange, Operator, Put, Range, Right,
-    SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
+    Alarm, AlarmEntry, AuthCall, Call, Compare, ConcurrencyCall, Contender, DeleteRange, Operator,
+    Put, Range, Right, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
 };
 
 /// How a call reaches a member.
@@ -59,10 +60,8 @@ pub fn shape(call: &Call) -> Shape {
         Call::Status => Request::Status(pb::StatusRequest {}),
         &Call::HashKv { revision } => Request::HashKv(pb::HashKvRequest { revision }),
         Call::AlarmList => Request::Alarm(pb::AlarmRequest::default()),
-        Call::AlarmRaise(entry) => alarm_request(*entry, pb::alarm_request::AlarmAction::Activate),
-        Call::AlarmDisarm(entry) => {
-            alarm_request(*entry, pb::alarm_request::AlarmAction::Deactivate)
-        }
+        Call::AlarmRaise(entry) => alarm_request(*entry, AlarmAction::Activate),
+        Call::AlarmDisarm(entry) => alarm_request(*entry, AlarmAction::Deactivate),
         Call::Defragment => Request::Defragment(pb::DefragmentRequest {}),
         Call::Downgrade { action, version } => Request::Downgrade(pb::DowngradeRequest {
             action: *action as i32,
@@ -73,6 +72,7 @@ pub fn shape(call: &Call) -> Shape {
             Request::Authenticate(pb::AuthenticateRequest { name, password })
         }
         Call::Auth(asked) => Request::Auth(Box::new(auth_request(asked))),
+        Call::Concurrency(asked) => concurrency_request(asked),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
         Call::Snapshot { .. } => {
             let message = StreamMessage::Snapshot(pb::SnapshotRequest {});
@@ -88,6 +88,33 @@ pub fn shape(call: &Call) -> Shape {
         }
     };
     Shape::Unary(Box::new(request))
+}
+
+fn concurrency_request(asked: &ConcurrencyCall) -> Request {
+    let name = asked.name().0.to_bytes();
+    let value = asked.value().map(|value| value.0.to_bytes()).unwrap_or_default();
+    let leader = |it: &Contender, rev: i64| {
+        let (name, key, lease) = (it.name.0.to_bytes(), it.key().0.to_bytes(), it.lease);
+        Some(v3electionpb::LeaderKey { name, key, rev, lease })
+    };
+    match asked {
+        ConcurrencyCall::Lock(it) => Request::Lock(v3lockpb::LockRequest { name, lease: it.lease }),
+        ConcurrencyCall::Unlock(it) => {
+            Request::Unlock(v3lockpb::UnlockRequest { key: it.key().0.to_bytes() })
+        }
+        ConcurrencyCall::Campaign { contender, .. } => {
+            Request::Campaign(v3electionpb::CampaignRequest { name, lease: contender.lease, value })
+        }
+        ConcurrencyCall::Proclaim { contender, create_revision, .. } => {
+            let leader = leader(contender, *create_revision);
+            Request::Proclaim(v3electionpb::ProclaimRequest { leader, value })
+        }
+        ConcurrencyCall::Resign { contender, create_revision } => {
+            let leader = leader(contender, *create_revision);
+            Request::Resign(v3electionpb::ResignRequest { leader })
+        }
+        ConcurrencyCall::Leader { .. } => Request::Leader(v3electionpb::LeaderRequest { name }),
+    }
 }
 
 fn auth_request(asked: &AuthCall) -> AuthRequest {
@@ -146,7 +173,7 @@ fn auth_request(asked: &AuthCall) -> AuthRequest {
     }
 }
 
-fn alarm_request(entry: AlarmEntry, action: pb::alarm_request::AlarmAction) -> Request {
+fn alarm_request(entry: AlarmEntry, action: AlarmAction) -> Request {
     let alarm = match entry.alarm {
         Alarm::NoSpace => pb::AlarmType::Nospace,
         Alarm::Corrupt => pb::AlarmType::Corrupt,

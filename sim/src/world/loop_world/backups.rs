@@ -95,7 +95,9 @@ impl LoopWorld {
     pub(super) fn lacks_pages(&self) -> Option<WorldError> {
         (self.options.database != DatabaseKind::Pages).then(|| WorldError::Unsupported {
             world: "loop",
-            what: "save, restore or defragment files without `option database=pages`".to_owned(),
+            what:
+                "save, restore or defragment files unless `option database=` is `pages` or left out"
+                    .to_owned(),
         })
     }
 
@@ -185,7 +187,8 @@ impl LoopWorld {
                 let host = &mut self.hosts[member];
                 let mut lines = Vec::new();
                 let settings = settings(&config, restore, planted);
-                let restored = host.device.restore(self.now, &file, &settings, &mut lines);
+                let names = &self.network.names;
+                let restored = host.device.restore(self.now, &file, &settings, names, &mut lines);
                 self.tool_says(member, lines, restored)
             }
         };

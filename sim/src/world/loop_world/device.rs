@@ -15,6 +15,7 @@ use detcd::driver::disk::{DatabaseDone, DiskEvent, DiskQueue, Lane, LogDone};
 use detcd::driver::open::{self, OpenError, OpenSettings};
 use detcd::driver::workers::DatabaseWorker;
 use detcd::member::DiskImage;
+use detcd::member::bootstrap::Resolver;
 use detcd::report::LogLine;
 use detcd::storage::backend::{Engine, Failure, Layout, LogStore};
 use detcd::storage::database::SnapshotTask;
@@ -313,6 +314,7 @@ impl Device {
         now: u64,
         snapshot: &[u8],
         settings: &RestoreSettings,
+        resolver: &dyn Resolver,
         lines: &mut Vec<LogLine>,
     ) -> Result<(), BackupError> {
         self.begin_anew(now);
@@ -320,7 +322,7 @@ impl Device {
         let copied = put_file(&*disk, &settings.snapshot.path, snapshot);
         let restored = copied
             .map_err(|error| BackupError::io("write", &settings.snapshot)(error))
-            .and_then(|()| backup::restore(&disk, settings, lines));
+            .and_then(|()| backup::restore(&disk, settings, resolver, lines));
         self.busy_alone();
         restored
     }

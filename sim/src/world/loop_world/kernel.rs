@@ -5,6 +5,7 @@ use std::hash::Hasher;
 use detcd::driver::peers::Dialed;
 use detcd::id::MemberId;
 use detcd::member::RaftView;
+use detcd::member::bootstrap::Resolver;
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::time::Monotonic;
 use detcd_wire::node::PeerConnections;
@@ -28,6 +29,9 @@ const SAMPLED: u64 = 1_024;
 
 /// This many events at one instant indicate a livelock: a member keeps asking to be woken.
 const EVENTS_AT_ONCE_MAX: u32 = 1_000_000;
+
+/// How long a name server takes to answer.
+const LOOKUP_NS: u64 = 1_000_000;
 
 impl LoopWorld {
     /// Advances time to the next `WorldEvent`, but not past `until`.
@@ -243,6 +247,11 @@ impl LoopWorld {
                 let at = self.hosts[place].process_ref(place).expect("it was stepped");
                 let done = Box::new(Input::WorkDone(Box::new(work.run())));
                 self.queue.push(self.now + takes, Event::Deliver(at, done));
+            }
+            Output::Resolve(host) => {
+                let at = self.hosts[place].process_ref(place).expect("it was stepped");
+                let answer = Input::Resolved(Box::new(self.network.names.resolve(&host)));
+                self.queue.push(self.now + LOOKUP_NS, Event::Deliver(at, Box::new(answer)));
             }
             Output::LogLine(line) => self.hosts[place].log(self.now, line),
             Output::Ready => self.became_ready(place),

@@ -6,7 +6,7 @@
 //!
 //! Not modelled: thread interleavings within a process; HTTP/2 and encodings, except with
 //! `wire=bytes`; TCP acknowledgements (a link cut in one direction still carries the reverse
-//! traffic of established connections); name resolution, TLS and permissions. See `README.md` in
+//! traffic of established connections); SRV records, TLS and permissions. See `README.md` in
 //! this directory.
 
 mod backups;
@@ -45,6 +45,7 @@ mod writing;
 mod tests;
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -378,6 +379,15 @@ impl World for LoopWorld {
 
     fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
         self.network_fault(fault)
+    }
+
+    fn set_address(&mut self, name: &str, address: Option<IpAddr>) -> Result<(), WorldError> {
+        self.trace.fact(self.now, ("resolve", name, address));
+        match address {
+            Some(address) => self.network.names.insert(name.to_owned(), address),
+            None => self.network.names.remove(name),
+        };
+        Ok(())
     }
 
     fn copy_disk(&mut self, from: usize, to: usize) -> Result<(), WorldError> {

@@ -7,8 +7,10 @@
 //! reverse traffic of established connections.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use detcd::member::bootstrap::Resolver;
 use detcd::proto::raftpb::MessageType;
 
 use super::packet::Packet;
@@ -187,6 +189,8 @@ pub struct Network {
     /// By sender, then receiver; the clients first, then members by place.
     links: Vec<Vec<Link>>,
     listeners: BTreeMap<String, usize>,
+    /// The address of each host name, in lower case. All hosts see the same, and none caches it.
+    pub names: BTreeMap<String, IpAddr>,
 }
 
 fn row(end: End) -> usize {
@@ -200,7 +204,14 @@ impl Network {
     /// A network without members. `peers` and `clients` are the default link qualities.
     pub fn new(streams: Streams, peers: LinkQuality, clients: LinkQuality) -> Network {
         let links = vec![vec![Link::new(&clients, streams.stream("network/clients>clients"))]];
-        Network { streams, peers, clients, links, listeners: BTreeMap::new() }
+        Network {
+            streams,
+            peers,
+            clients,
+            links,
+            listeners: BTreeMap::new(),
+            names: BTreeMap::new(),
+        }
     }
 
     /// Adds the links to and from a new member.
@@ -366,11 +377,19 @@ impl Network {
         Ok(())
     }
 
-    /// The member that listens at a URL.
+    /// The member that listens at a URL, or at the address that its host name has now.
     pub fn resolve(&self, url: &str) -> Option<usize> {
         // Dead peers are dialed ten times a second, mostly at a URL that spells the address.
         let spelled = url.strip_prefix("http://").and_then(|rest| self.listeners.get(rest));
-        spelled.or_else(|| self.listeners.get(&address(url))).copied()
+        let resolved = || {
+            let address = address(url);
+            let (host, port) = address.rsplit_once(':')?;
+            match self.names.resolve(host) {
+                Ok(ip) => self.listeners.get(&SocketAddr::new(ip, port.parse().ok()?).to_string()),
+                Err(_) => self.listeners.get(&address),
+            }
+        };
+        spelled.or_else(resolved).copied()
     }
 }
 

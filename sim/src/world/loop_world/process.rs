@@ -19,8 +19,8 @@ use super::packet::{Event, Packet, ProcessRef};
 use super::panic;
 use super::tcp::PeerSide;
 use crate::fault::{CrashTrigger, MessageClass, Side, Trap};
-use crate::language::flags::SERVER;
-use crate::world::{Exit, Launch, WorldError, WorldEvent};
+use crate::language::flags::{SERVER, host_name};
+use crate::world::{Exit, Launch, WorldError, WorldEvent, host_address};
 
 /// The exit code of a process that was killed.
 const KILLED: i32 = 137;
@@ -97,13 +97,15 @@ impl LoopWorld {
     fn boot(&mut self, place: usize, config: Config) {
         let hosts = &self.hosts;
         let runs = |other: usize| hosts[other].process.is_some();
-        let is_wildcard = |url: &String| url.contains("//0.0.0.0:") || url.contains("//[::]:");
-        let urls = if config.listen_peer_urls.iter().any(is_wildcard) {
-            &config.initial_advertise_peer_urls
-        } else {
-            &config.listen_peer_urls
-        };
-        if let Err(address) = self.network.listen(place, urls, runs) {
+        // A wildcard stands for the host's own address, and for those that it advertises.
+        let own = format!("//{}:", host_address(place));
+        let bound = |url: &String| url.replace("//0.0.0.0:", &own).replace("//[::]:", &own);
+        let mut urls: Vec<String> = config.listen_peer_urls.iter().map(bound).collect();
+        if urls != config.listen_peer_urls {
+            let advertised = config.initial_advertise_peer_urls.iter();
+            urls.extend(advertised.filter(|url| host_name(url).is_none()).cloned());
+        }
+        if let Err(address) = self.network.listen(place, &urls, runs) {
             let reason = format!("listen tcp {address}: bind: address already in use");
             return self.exited_at_start(place, Exit { code: 1, reason });
         }

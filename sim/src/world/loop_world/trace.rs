@@ -178,6 +178,7 @@ fn hash_input(input: &Input, h: &mut TraceHasher) {
         Input::SnapshotStatus { peer, delivered } => (peer, delivered).hash(h),
         Input::PeerCall { id, call } => (id, call).hash(h),
         Input::PeerCallDone { id, result } => (id, result).hash(h),
+        Input::Resolved(resolution) => resolution.hash(h),
         Input::LogDurable(durable) => durable.number().hash(h),
         Input::DatabaseDurable(receipt) => receipt.hash(h),
         Input::SnapshotDone(mark) => mark.hash(h),
@@ -206,6 +207,7 @@ fn hash_output(output: &Output, h: &mut TraceHasher) {
         Output::PeerCall { id, url, call, timeout } => (id, url, call, timeout).hash(h),
         Output::PeerAnswer { id, result } => (id, result).hash(h),
         Output::Work(work) => (work.id, &work.job).hash(h),
+        Output::Resolve(host) => host.hash(h),
         Output::LogLine(line) => line.hash(h),
         Output::Broadcast(broadcast) => broadcast.hash(h),
         Output::Ready => {}

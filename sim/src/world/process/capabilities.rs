@@ -18,6 +18,7 @@ pub const CLOCKS: &str = "change clocks: members read this machine's";
 const METADATA: &str = "require a leader: a watch through the gateway takes no metadata";
 const PIECES: &str = "stream ranges: clients ask for whole ones through the gateway";
 const MOMENTS: &str = "kill a process at a chosen moment";
+const NAMES: &str = "change what a name resolves to: members ask this machine's resolver";
 const PROCESSORS: &str = "slow a processor down";
 
 /// Why a statement is unsupported, as a verb phrase.
@@ -51,6 +52,7 @@ fn of_action(action: &Action) -> Option<&'static str> {
         Action::KillAt(_, Some(_)) => Some(MOMENTS),
         Action::Cut(_, class) if *class != MessageClass::All => Some(CLASSES),
         Action::Clock(..) => Some(CLOCKS),
+        Action::Resolve(..) => Some(NAMES),
         Action::Processor(_, step) if !step.is_zero() => Some(PROCESSORS),
         Action::Disk(_, fault) if !changes_files(fault) && *fault != DiskFault::Full => Some(DISKS),
         _ => None,

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_reports::record::{
-    Blob, Body, Call, Compare, History, KeyValue, Operation, Operator, Range, Reply, SortOrder,
-    SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
+    Blob, Body, Call, Compare, ConcurrencyCall, History, KeyValue, Operation, Operator, Range,
+    Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
 };
 
 use super::{Kind, prefix_of};
-use crate::check::fate::{Fate, fate};
+use crate::check::concurrency::{asked, is_first_to_write};
+use crate::check::fate::{Fate, fate, is_linearizable_read, is_write};
 use crate::check::steps::{Attempt, Step, attempts, each_attempt, has_changes, taken};
 use crate::model::Span;
 
@@ -90,6 +91,7 @@ impl<'a> Facts<'a> {
             }
         }
         facts.observe(history);
+        history.operations.iter().for_each(|operation| facts.served(history, operation));
         facts
     }
 
@@ -205,6 +207,49 @@ impl<'a> Facts<'a> {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Records what a response of the lock or the election service proves absent.
+    fn served(&mut self, history: &History, operation: &'a Operation) {
+        let (Some(asked), Fate::Answered(reply)) = (asked(operation), fate(operation)) else {
+            return;
+        };
+        let prefix = Blob([&asked.name().0, &b"/"[..]].concat().into());
+        let at = reply.header.revision;
+        let ordered = || {
+            history.operations.iter().filter_map(|other| match fate(other) {
+                Fate::Answered(reply)
+                    if is_write(&other.call) || is_linearizable_read(&other.call) =>
+                {
+                    Some((other, reply.header.revision))
+                }
+                _ => None,
+            })
+        };
+        let absent = match (asked, &reply.body) {
+            (ConcurrencyCall::Unlock(it), _) => return self.absent(&it.key(), at, operation),
+            (ConcurrencyCall::Resign { create_revision: own, .. }, _) => Some((*own, *own, at)),
+            (_, Body::Leader(kv)) => Some((0, kv.create_revision - 1, at)),
+            // The header is from when the campaign began. Its rivals are gone in any later reply.
+            (_, Body::Acquired { create_revision: Some(own), .. }) => {
+                let later = ordered().filter(|(other, _)| other.invoked >= operation.completed);
+                later.map(|(_, revision)| revision).min().map(|at| (0, own - 1, at))
+            }
+            // The response lacks the token. A new key's exceeds all revisions before the call.
+            (_, Body::Acquired { key, .. }) if is_first_to_write(history, operation, key) => {
+                let replies =
+                    history.operations.iter().filter(|it| it.completed <= operation.invoked);
+                let before = replies.filter_map(|other| match fate(other) {
+                    Fate::Answered(reply) => Some(reply.header.revision),
+                    _ => None,
+                });
+                before.max().map(|newest| (0, newest, at))
+            }
+            _ => None,
+        };
+        if let Some((from, to, revision)) = absent.filter(|_| self.contests.contains(&prefix)) {
+            self.vacancies.push(Vacancy { prefix, from, to, revision, operation });
         }
     }
 

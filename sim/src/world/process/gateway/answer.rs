@@ -4,8 +4,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detsim_reports::record::{
-    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Event, Header, KeyValue, MemberEntry,
-    RangeReply, Reply, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, ConcurrencyCall, Event, Header, KeyValue,
+    MemberEntry, RangeReply, Reply, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 use serde_json::Value;
 
@@ -39,6 +39,20 @@ pub fn watch_message(result: &Value) -> Result<WatchMessage, Unreadable> {
     };
     message.progress = !message.created && !message.canceled && message.events.is_empty();
     Ok(message)
+}
+
+fn concurrency(asked: &ConcurrencyCall, answer: &Value) -> Result<Body, Unreadable> {
+    Ok(match asked {
+        ConcurrencyCall::Lock(_) => {
+            Body::Acquired { key: blob(&answer["key"])?, create_revision: None }
+        }
+        ConcurrencyCall::Campaign { .. } => Body::Acquired {
+            key: blob(&answer["leader"]["key"])?,
+            create_revision: Some(integer(&answer["leader"], "rev")?),
+        },
+        ConcurrencyCall::Leader { .. } => Body::Leader(Box::new(key_value(&answer["kv"])?)),
+        _ => Body::Concurrency,
+    })
 }
 
 fn body(call: &Call, answer: &Value) -> Result<Body, Unreadable> {
@@ -104,6 +118,7 @@ fn body(call: &Call, answer: &Value) -> Result<Body, Unreadable> {
             revision: unsigned(answer, "authRevision")?,
         },
         Call::Auth(_) => Body::Auth,
+        Call::Concurrency(asked) => concurrency(asked, answer)?,
         Call::Defragment => Body::Defragment,
         Call::Downgrade { .. } => Body::Downgrade { version: text(answer, "version")?.to_owned() },
     })

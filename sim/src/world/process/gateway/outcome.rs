@@ -12,11 +12,15 @@ use detsim_reports::record::{Call, Outcome};
 const REFUSALS: [i64; 9] = [3, 5, 6, 7, 8, 9, 11, 12, 16];
 
 /// Definite rejections that only their text identifies.
-const REFUSAL_TEXTS: [&str; 4] = [
+const REFUSAL_TEXTS: [&str; 7] = [
     "etcdserver: no leader",
     "etcdserver: unhealthy cluster",
     "etcdserver: corrupt cluster",
     "raft proposal dropped",
+    // The lock and election services pass errors on without their codes.
+    "etcdserver: requested lease not found",
+    "election: not leader",
+    "mutex: session is expired",
 ];
 
 /// The outcome of a call that was answered with an error.

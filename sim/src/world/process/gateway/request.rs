@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use detsim_reports::record::{
-    Alarm, AlarmEntry, AuthCall, Blob, Call, Compare, DeleteRange, Operator, Put, Range, SortOrder,
-    SortTarget, Target, Txn, TxnOp, Watch,
+    Alarm, AlarmEntry, AuthCall, Blob, Call, Compare, ConcurrencyCall, DeleteRange, Operator, Put,
+    Range, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
 };
 use serde_json::{Value, json};
 
@@ -36,6 +36,14 @@ pub fn path(call: &Call) -> &'static str {
         Call::Snapshot { .. } => "/v3/maintenance/snapshot",
         Call::Authenticate { .. } => "/v3/auth/authenticate",
         Call::Auth(asked) => auth_path(asked),
+        Call::Concurrency(asked) => match **asked {
+            ConcurrencyCall::Lock(_) => "/v3/lock/lock",
+            ConcurrencyCall::Unlock(_) => "/v3/lock/unlock",
+            ConcurrencyCall::Campaign { .. } => "/v3/election/campaign",
+            ConcurrencyCall::Proclaim { .. } => "/v3/election/proclaim",
+            ConcurrencyCall::Resign { .. } => "/v3/election/resign",
+            ConcurrencyCall::Leader { .. } => "/v3/election/leader",
+        },
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
     }
 }
@@ -57,6 +65,7 @@ pub fn request(call: &Call) -> Value {
         Call::Foreign { .. } => Value::Null,
         Call::Authenticate { user, password } => json!({"name": user, "password": password}),
         Call::Auth(asked) => auth_request(asked),
+        Call::Concurrency(asked) => concurrency_request(asked),
         Call::Watch(watch) => watch_create(watch),
         Call::MemberAdd { peer_urls, is_learner } => {
             json!({"peerURLs": peer_urls, "isLearner": is_learner})
@@ -75,6 +84,25 @@ pub fn request(call: &Call) -> Value {
         Call::AlarmRaise(entry) => alarm_request("ACTIVATE", *entry),
         Call::AlarmDisarm(entry) => alarm_request("DEACTIVATE", *entry),
     }
+}
+
+fn concurrency_request(asked: &ConcurrencyCall) -> Value {
+    let name = base64(asked.name());
+    let Some(contender) = asked.contender() else { return json!({"name": name}) };
+    let (key, lease) = (base64(&contender.key()), contender.lease.to_string());
+    let mut request = match asked {
+        ConcurrencyCall::Unlock(_) => json!({"key": key}),
+        ConcurrencyCall::Proclaim { create_revision, .. }
+        | ConcurrencyCall::Resign { create_revision, .. } => {
+            let rev = create_revision.to_string();
+            json!({"leader": {"name": name, "key": key, "rev": rev, "lease": lease}})
+        }
+        _ => json!({"name": name, "lease": lease}),
+    };
+    if let Some(value) = asked.value() {
+        request["value"] = base64(value).into();
+    }
+    request
 }
 
 fn auth_path(asked: &AuthCall) -> &'static str {

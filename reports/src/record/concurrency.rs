@@ -1,0 +1,79 @@
+//! Requests of etcd's `Lock` and `Election` services.
+
+use serde::{Deserialize, Serialize};
+
+use super::blob::Blob;
+
+/// A lease that contends for a lock or in an election.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contender {
+    /// The name of the lock or the election.
+    pub name: Blob,
+    /// The lease; never 0, for which a member would grant one.
+    pub lease: i64,
+}
+
+impl Contender {
+    /// Its key: the name, a slash, and the lease in hexadecimal.
+    pub fn key(&self) -> Blob {
+        let sign = if self.lease < 0 { "-" } else { "" };
+        let end = format!("/{sign}{:x}", self.lease.unsigned_abs());
+        Blob([&self.name.0, end.as_bytes()].concat().into())
+    }
+}
+
+/// A request, named as in etcd's API. `create_revision` is the leader key's `rev`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum ConcurrencyCall {
+    Lock(Contender),
+    Unlock(Contender),
+    Campaign { contender: Contender, value: Blob },
+    Proclaim { contender: Contender, create_revision: i64, value: Blob },
+    Resign { contender: Contender, create_revision: i64 },
+    Leader { name: Blob },
+}
+
+impl ConcurrencyCall {
+    /// The method's name in lower case.
+    pub const fn word(&self) -> &'static str {
+        match self {
+            ConcurrencyCall::Lock(_) => "lock",
+            ConcurrencyCall::Unlock(_) => "unlock",
+            ConcurrencyCall::Campaign { .. } => "campaign",
+            ConcurrencyCall::Proclaim { .. } => "proclaim",
+            ConcurrencyCall::Resign { .. } => "resign",
+            ConcurrencyCall::Leader { .. } => "leader",
+        }
+    }
+
+    /// The contender that makes the request; `None` for `Leader`.
+    pub const fn contender(&self) -> Option<&Contender> {
+        match self {
+            ConcurrencyCall::Lock(contender)
+            | ConcurrencyCall::Unlock(contender)
+            | ConcurrencyCall::Campaign { contender, .. }
+            | ConcurrencyCall::Proclaim { contender, .. }
+            | ConcurrencyCall::Resign { contender, .. } => Some(contender),
+            ConcurrencyCall::Leader { .. } => None,
+        }
+    }
+
+    /// The name of the lock or the election.
+    pub fn name(&self) -> &Blob {
+        match self {
+            ConcurrencyCall::Leader { name } => name,
+            other => &other.contender().expect("all others have one").name,
+        }
+    }
+
+    /// The value of a campaign or a proclamation.
+    pub const fn value(&self) -> Option<&Blob> {
+        match self {
+            ConcurrencyCall::Campaign { value, .. } | ConcurrencyCall::Proclaim { value, .. } => {
+                Some(value)
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! End-to-end tests of the `detsim` command.
 
+#[cfg(test)]
 mod histories;
 
 use std::io::{BufRead, BufReader, Read};

@@ -40,6 +40,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 pub fn token(bytes: &[u8]) {
     let mut tokens = signed();
     let is_accepted = tokens.touch(bytes, Wall::from_unix_nanos(0)).is_ok();
-    assert_eq!(tokens.caller(bytes).is_some(), is_accepted);
+    assert_eq!(tokens.caller(bytes).is_ok(), is_accepted);
     assert!(Tokens::index(bytes).is_none() || !is_accepted);
 }

@@ -439,6 +439,17 @@ impl Txn {
 }
 
 impl Call {
+    /// Whether the call proposes a configuration change.
+    pub fn is_membership_change(&self) -> bool {
+        matches!(
+            self,
+            Call::MemberAdd { .. }
+                | Call::MemberRemove { .. }
+                | Call::MemberUpdate { .. }
+                | Call::MemberPromote { .. }
+        )
+    }
+
     /// Whether the call is read-only, and so has no effect even if it goes unanswered.
     pub fn is_read(&self) -> bool {
         match self {

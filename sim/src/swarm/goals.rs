@@ -199,22 +199,12 @@ fn conf_change(it: &Evidence<'_>) -> Option<Time> {
 
 fn changes_in_succession(it: &Evidence<'_>) -> Option<Time> {
     let mut until = Time::ZERO;
-    let mut changes = it.operations().filter(|operation| is_conf_change(&operation.call));
+    let mut changes = it.operations().filter(|operation| operation.call.is_membership_change());
     changes.find_map(|operation| {
         let is_under_way = operation.invoked < until;
         until = until.max(operation.completed);
         is_under_way.then_some(operation.invoked)
     })
-}
-
-fn is_conf_change(call: &Call) -> bool {
-    matches!(
-        call,
-        Call::MemberAdd { .. }
-            | Call::MemberRemove { .. }
-            | Call::MemberUpdate { .. }
-            | Call::MemberPromote { .. }
-    )
 }
 
 fn learner_promoted(it: &Evidence<'_>) -> Option<Time> {

@@ -71,6 +71,10 @@ pub fn all(
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
+    // Every run has its exits checked, and one that asks for no more pays for no linearization.
+    if Checker::ALL.iter().all(|it| selection.holds(*it) == (*it == Checker::Process)) {
+        return vec![exits::check(history, selection.withheld())];
+    }
     let Some(expanded) = Expanded::of(history, internals) else {
         return of_each_cluster(history, internals, selection);
     };

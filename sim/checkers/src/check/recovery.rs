@@ -20,7 +20,7 @@ use self::space::SpaceEstimate;
 use super::bounds::TERMS_MAX;
 use super::exemptions::Exemption;
 use super::fate::{Fate, TOO_LARGE, fate, is_client_timeout, is_no_space_error, is_timeout};
-use super::health::{Health, is_membership_change};
+use super::health::Health;
 use super::report::{Evidence, Report};
 use super::{Checker, describe};
 use crate::model::Model;
@@ -162,7 +162,7 @@ impl Recovery<'_> {
             let is_open = if is_early { completed > until } else { invoked <= until };
             let bound = bounds.response(call).filter(|_| is_open && self.is_survivor(*member));
             let Some(bound) = bound else { continue };
-            let may_be_lost = is_early && is_membership_change(call);
+            let may_be_lost = is_early && call.is_membership_change();
             let exemption = (self.health.dead_connection(operation, *until))
                 .or_else(|| self.health.competing_change(operation))
                 .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));

@@ -16,7 +16,7 @@ use detsim_reports::record::{CheckReport, History, Internals, Operation, Outcome
 
 use super::exemptions::Exemption;
 use super::fate::{TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal};
-use super::health::{Health, is_membership_change};
+use super::health::Health;
 use super::replay::takes_space;
 use super::report::{Evidence, Report};
 use super::{Checker, describe};
@@ -108,7 +108,7 @@ fn deadline(
         }
         let may_be_lost = *invoked < span.reliable_since && is_proposal(call);
         // Only its client ends a membership change that was lost.
-        let is_endless = may_be_lost && is_membership_change(call);
+        let is_endless = may_be_lost && call.is_membership_change();
         if let Some(exemption) = health.grant(Exemption::MembershipChange).filter(|_| is_endless) {
             return (None, Some(exemption));
         }

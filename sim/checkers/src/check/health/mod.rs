@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use detsim_reports::record::{History, Internals, Mark, Operation, QuietPeriod, RaftRole, Time};
 
 pub(super) use self::service::Span;
-pub(super) use self::windows::{Scope, Window, is_membership_change};
+pub(super) use self::windows::{Scope, Window};
 use super::bounds::Bounds;
 use super::exemptions::Exemption;
 
@@ -129,7 +129,7 @@ impl<'a> Health<'a> {
 
     /// `MembershipChange`, if the operation is one, and raft may have dropped it for another.
     pub(super) fn competing_change(&self, operation: &Operation) -> Option<Exemption> {
-        if !is_membership_change(&operation.call) {
+        if !operation.call.is_membership_change() {
             return None;
         }
         let election = self.bounds.election();

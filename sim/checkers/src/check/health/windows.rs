@@ -66,17 +66,6 @@ impl Window {
     }
 }
 
-/// Whether the call proposes a configuration change.
-pub fn is_membership_change(call: &Call) -> bool {
-    matches!(
-        call,
-        Call::MemberAdd { .. }
-            | Call::MemberRemove { .. }
-            | Call::MemberUpdate { .. }
-            | Call::MemberPromote { .. }
-    )
-}
-
 /// All windows of a run, ordered by their beginnings.
 pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Window> {
     let mut windows = Vec::new();
@@ -199,7 +188,7 @@ fn requests(history: &History, windows: &mut Vec<Window>) {
                 add(Exemption::LeaderTransfer, operation.invoked, operation.invoked);
                 add(Exemption::LeaderTransfer, operation.completed, operation.completed);
             }
-            (call, _) if is_membership_change(call) => {
+            (call, _) if call.is_membership_change() => {
                 add(Exemption::MembershipChange, operation.invoked, operation.completed);
             }
             _ => {}

@@ -128,6 +128,7 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
 fn change_cause(exemption: Exemption, record: &mut RunRecord) {
     let operations = &mut record.history.operations;
     match exemption {
+        Exemption::ForcedNewCluster => record.internals.discarded = None,
         Exemption::Quota => record.history.settings.quota_bytes = 1 << 30,
         Exemption::SlowReader | Exemption::FutureRevision => {
             for operation in operations {
@@ -209,6 +210,20 @@ fn a_disk_error_excuses_no_exit_until_it_has_occurred_and_no_other_exit() {
         assert_eq!(record.signature, "process/unexpected-exit", "{fault}");
         assert!(fault != "write-error" || record.history.exits[0].causes.is_empty());
     }
+}
+
+#[test]
+fn an_exit_at_the_very_end_of_a_run_is_found() {
+    let text = "cluster n1 n2 n3\nstart all\nput k v\nrestart n1 election-timeout=1\ncheck all\n";
+    assert_eq!(simulate(text, 1).signature, "process/unexpected-exit");
+}
+
+#[test]
+fn a_write_that_a_forced_new_cluster_discards_is_found() {
+    let text = scenario(Exemption::ForcedNewCluster).replace("kill all", "put lost v\nkill all");
+    let record = simulate(&text, 1);
+    assert!(record.internals.discarded.is_some());
+    assert!(record.signature.starts_with("linearizability/"), "{}", record.signature);
 }
 
 #[test]

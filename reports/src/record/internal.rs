@@ -383,6 +383,10 @@ pub struct Internals {
     /// Members that began to serve clients, in order.
     #[serde(default)]
     pub ready: Vec<Ready>,
+    /// When `--force-new-cluster` first discarded committed entries. From then on an index names
+    /// two entries, and `committed` is the log of neither cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub discarded: Option<Time>,
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
 }

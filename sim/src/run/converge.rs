@@ -26,7 +26,7 @@ impl Runner<'_> {
         let within = within.unwrap_or(self.options.recovery()) + self.joining_takes;
         let until = self.world.now().after(self.time_limit(within));
         self.pass_until(until, &mut |runner| runner.asked.is_empty())?;
-        // A membership change that was lost waits for its client's timeout, which may be later.
+        // A slow request, such as a physical compaction, must leave the probes time to succeed.
         let until = until.max(self.world.now().after(self.time_limit(BEYOND)));
         self.history.survivors.clear();
         let clusters = self.clusters();

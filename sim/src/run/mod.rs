@@ -11,6 +11,7 @@ mod calls;
 mod converge;
 mod damage;
 mod detached;
+mod exits;
 mod expectations;
 mod hints;
 mod immediate;
@@ -193,6 +194,7 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
 
 /// Settles the workloads before checking. Returns the best verdict still possible, and its reason.
 fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, String) {
+    let is_complete = stop.is_none();
     let (verdict, reason) = match stop {
         Some(Stop::Skipped(why)) => return (Verdict::Skipped, why),
         Some(Stop::Harness(what) | Stop::Impossible(what)) => {
@@ -202,7 +204,9 @@ fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, Stri
         Some(Stop::Undecided(why)) => (Verdict::Undecided, why),
         None | Some(Stop::Failed | Stop::Ended) => (Verdict::Passed, String::new()),
     };
-    if let Err(Stop::Harness(what)) = runner.settle() {
+    let settled =
+        runner.settle().and_then(|()| if is_complete { runner.await_starts() } else { Ok(()) });
+    if let Err(Stop::Harness(what)) = settled {
         harness_finding(&mut runner.findings, runner.world.now(), &what);
     }
     (verdict, reason)

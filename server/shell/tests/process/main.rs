@@ -88,7 +88,14 @@ fn startup_errors_have_etcds_messages_and_exit_codes() {
     let (code, said) = run(&["--log-outputs=/no/file"]);
     assert_eq!(code, Some(1));
     assert!(said.contains("open /no/file: no such file or directory"), "{said}");
-    let (code, said) = run(&["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA"]);
+    // Without a TLS port, no cipher suite is needed.
+    let scratch = Scratch::new("cipher-suites");
+    let data = format!("--data-dir={}", scratch.path("n1").display());
+    let suites = "--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA";
+    let urls =
+        ["--listen-peer-urls=https://127.0.0.1:0", "--listen-client-urls=http://127.0.0.1:0"];
+    let advertised = "--advertise-client-urls=http://127.0.0.1:0";
+    let (code, said) = run(&[&data, suites, urls[0], urls[1], advertised, "--peer-auto-tls"]);
     assert_eq!(code, Some(1));
     assert!(said.contains("not supported"), "{said}");
 }

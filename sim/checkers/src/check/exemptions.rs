@@ -169,6 +169,12 @@ exemptions! {
         "a bit of a value was flipped in a member's database",
         "that member's digests and hashes, and one bit in one of its values",
         "when its disk is wiped or restored";
+    /// `--force-new-cluster` keeps only the entries that its member's disk knows to be committed.
+    /// A client's write that is lost in this way is still a finding.
+    ForcedNewCluster "forced-new-cluster" &["leader-completeness", "log-matching"],
+        "a forced new cluster has discarded committed entries",
+        "the white-box rules, which need one log: the run is checked as one of real processes is",
+        "with the run";
     /// etcd exits when it cannot write or read its files.
     DiskError "disk-error" &["unexpected-exit"],
         "an injected I/O error has occurred, or the disk was full or read-only",

@@ -75,6 +75,18 @@ pub fn all(
     if Checker::ALL.iter().all(|it| selection.holds(*it) == (*it == Checker::Process)) {
         return vec![exits::check(history, selection.withheld())];
     }
+    let exemption = Exemption::ForcedNewCluster;
+    if internals.is_some_and(|it| it.discarded.is_some())
+        && !selection.withheld().contains(&exemption)
+    {
+        let mut reports = all(history, None, selection);
+        let mut raft = Report::new(Checker::Raft);
+        exemption.definition().rules.iter().for_each(|rule| raft.exempt(rule, exemption));
+        if let Some(report) = reports.iter_mut().find(|it| it.checker == Checker::Raft.name()) {
+            report.append(raft.finish());
+        }
+        return reports;
+    }
     let Some(expanded) = Expanded::of(history, internals) else {
         return of_each_cluster(history, internals, selection);
     };

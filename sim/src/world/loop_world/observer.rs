@@ -84,6 +84,15 @@ impl Observer {
         std::mem::replace(&mut self.internals, Internals { identities, ..Internals::default() })
     }
 
+    /// Notes that a member forces a new cluster from its entries up to index `kept`.
+    pub fn forced(&mut self, now: u64, place: usize, kept: u64) {
+        let Some(last) = self.internals.raft.iter().rfind(|it| it.member == place) else { return };
+        let mut committed = self.internals.committed.iter();
+        if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
+            self.internals.discarded.get_or_insert(Time(now));
+        }
+    }
+
     /// Notes that a member proposed a client operation.
     pub fn proposed(&mut self, seen: Seen, entry_id: u64, op: OpId) {
         self.proposed.insert((seen.log(), entry_id), op);

@@ -169,6 +169,10 @@ impl LoopWorld {
             let index =
                 |image: &DatabaseImage| image.consistent_index().ok().flatten().unwrap_or(0);
             let database = disk.database.as_ref().map(|image| (index(image), damage));
+            if let Some(log) = disk.log.as_ref().filter(|_| config.force_new_cluster) {
+                let consistent = database.as_ref().map_or(0, |(index, _)| *index);
+                self.observer.forced(self.now, at.place, log.hard_state.commit.max(consistent));
+            }
             self.observer.ledger.started(at.place, disk.log.as_ref(), database);
         }
         let beginning = BootState { config, entropy, disk, now: host.clocks.at(self.now) };

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use detsim_reports::record::{
-    Call, Fault, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, OpId,
-    Outcome, Time, lasting_faults,
+    Call, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, OpId, Outcome,
+    Time, lasting_faults,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, STOP};
@@ -90,24 +90,33 @@ fn downtimes(
     let mut add = |from, until| {
         windows.push(Window::new(Exemption::MemberDown, Scope::Member(member), from, until));
     };
-    let times = |mark: Mark| {
-        let incidents = history.incidents.iter().filter(|it| it.marks.contains(&mark));
-        incidents.map(|incident| incident.at).collect::<Vec<Time>>()
+    // Several things may happen at one time, so their order decides.
+    let marks = history.incidents.iter().flat_map(|it| it.marks.iter().map(move |mark| (it, mark)));
+    let marks: Vec<(&Incident, &Mark)> = marks.collect();
+    let next = |wanted: Mark, position: usize| {
+        let found = marks[position..].iter().find(|(_, mark)| **mark == wanted);
+        found.map_or(Time::NEVER, |(incident, _)| incident.at)
     };
-    let (starts, ends) = (times(Mark::Started(member)), times(Mark::Ended(member)));
-    let ready = internals.map(|it| it.ready.iter().filter(|ready| ready.member == member));
-    let ups = ready.map_or_else(|| starts.clone(), |ready| ready.map(|it| it.at).collect());
-    let first = |times: &[Time], from: Time| {
-        times.iter().copied().find(|at| *at >= from).unwrap_or(Time::NEVER)
+    let up = |position: usize| {
+        let started = next(Mark::Started(member), position);
+        let Some(internals) = internals else { return started };
+        let ready = internals.ready.iter().find(|it| it.member == member && it.at >= started);
+        ready.map_or(Time::NEVER, |ready| ready.at)
     };
-    for down in std::iter::once(Time::ZERO).chain(ends.iter().copied()) {
-        add(down, first(&ups, first(&starts, down)));
-    }
-    let is_stop = |it: &Fault| it.kind == FaultKind::Stop && it.members.contains(&member);
-    // `restart` only starts a member that is down.
-    let stops = history.incidents.iter().filter(|it| !it.marks.contains(&Mark::Started(member)));
-    for asked in stops.filter(|incident| incident.faults().any(is_stop)).map(|it| it.at) {
-        add(asked, first(&ends, asked).min(asked.after(STOP)));
+    add(Time::ZERO, up(0));
+    for (position, (incident, mark)) in marks.iter().enumerate() {
+        match mark {
+            Mark::Ended(ended) if *ended == member => add(incident.at, up(position)),
+            // `restart` only starts a member that is down.
+            Mark::Happens { fault, .. }
+                if fault.kind == FaultKind::Stop
+                    && fault.members.contains(&member)
+                    && !incident.marks.contains(&Mark::Started(member)) =>
+            {
+                add(incident.at, next(Mark::Ended(member), position).min(incident.at.after(STOP)));
+            }
+            _ => {}
+        }
     }
 }
 

@@ -95,11 +95,15 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
     rules.sort_by_key(|(_, it)| (it.checked > 0, it.exempted.is_empty()));
     let checked = rules.iter().map(|(_, it)| it.checked).sum();
     let exempted = rules.iter().flat_map(|(_, it)| it.exempted.values()).sum();
-    let idle = rules.iter().filter(|(_, it)| it.checked == 0).count();
+    let idle = match rules.iter().filter(|(_, it)| it.checked == 0).count() {
+        0 => String::new(),
+        idle => format!(", of which {idle} checked nothing"),
+    };
     let mut text = format!(
-        "<section>\n<h2>Obligations</h2>\n<details><summary>{} checked and {} exempted; {idle} of \
-         {} rules checked nothing</summary>\n<table><thead><tr><th>rule<th class=\"n\">checked\
-         <th>exempted (see <code>detsim list exemptions</code>)</tr></thead><tbody>\n",
+        "<section>\n<h2>Obligations</h2>\n<details class=\"rules\"><summary>{} checked and {} \
+         exempted by {} rules{idle}</summary>\n<table><thead><tr><th>rule\
+         <th class=\"n\">checked<th>exempted (see <code>detsim list exemptions</code>)\
+         </tr></thead><tbody>\n",
         grouped(checked),
         grouped(exempted),
         rules.len()

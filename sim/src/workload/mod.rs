@@ -17,7 +17,6 @@ mod pool;
 mod register;
 mod seen;
 mod set;
-#[cfg(any(test, feature = "stage"))]
 pub mod stage;
 mod transactions;
 mod watch;

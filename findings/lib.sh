@@ -1,6 +1,9 @@
 # Sourced by every finding: gets pinned packages, builds a small program around them, runs it, and
 # compares what it says with what the finding states. Not a command.
 #
+# Everything is built and installed in $work, which is removed at the end. Only the package
+# managers' downloads stay, in their own caches.
+#
 # Exit codes of a finding: 0 it shows what it states, 1 it no longer does, 3 its packages could not
 # be had.
 # shellcheck shell=bash
@@ -21,6 +24,11 @@ finish() {
 }
 trap finish EXIT
 
+# What a program writes to its working or temporary directory goes away with the rest.
+mkdir "$work/tmp"
+export TMPDIR=$work/tmp GOCACHE=${GOCACHE:-$work/go-build}
+cd "$work"
+
 # get WHAT COMMAND...: installs or builds quietly; without it there is nothing to show.
 get() {
     local what=$1
@@ -36,7 +44,7 @@ get() {
 build_go() {
     local into=$1 package=$2
     shift 2
-    # `-trimpath` makes builds in folders of different names share what is compiled.
+    # With `-trimpath`, scripts that are lent one GOCACHE share what is compiled.
     export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -mod=mod" GOWORK=off
     [ -e go.mod ] || go mod init finding.invalid
     go get "$@" && nice go build -trimpath -o "$into" "$package"
@@ -90,11 +98,9 @@ END
     go_program "go.etcd.io/etcd/client/v3@v$1"
 }
 
-# cluster_program VERSION DEPENDENCY...: the same with etcd's server within, and a cluster of two
+# cluster_program VERSION: the same with etcd's server within, and a cluster of two
 # that it founds below its argument: `configs` and `members`, and a client of each by `client`.
 cluster_program() {
-    local version=$1
-    shift
     mkdir "$work/go"
     cat >"$work/go/cluster.go" <<'END'
 package main
@@ -147,15 +153,13 @@ func client(member int) *clientv3.Client {
 	return must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}}))
 }
 END
-    go_program "go.etcd.io/etcd/server/v3@v$version" "go.etcd.io/etcd/client/v3@v$version" "$@"
+    go_program "go.etcd.io/etcd/server/v3@v$1" "go.etcd.io/etcd/client/v3@v$1"
 }
 
-# rust_program DEPENDENCY...: the same for Rust; a dependency is a line of Cargo.toml. What is
-# compiled is kept between runs, in one folder for each set of dependencies.
+# rust_program DEPENDENCY...: the same for Rust; a dependency is a line of Cargo.toml.
 rust_program() {
-    local cache
-    cache=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-findings/rust-$(cksum <<<"$*" | cut -d' ' -f1)
-    program=$cache/debug/finding
+    local target=$work/rust/target
+    program=$target/debug/finding
     mkdir -p "$work/rust/src"
     cat >"$work/rust/src/main.rs"
     {
@@ -163,12 +167,12 @@ rust_program() {
         printf '[dependencies]\n'
         printf '%s\n' "$@"
     } >"$work/rust/Cargo.toml"
-    get "$*" nice cargo build --manifest-path "$work/rust/Cargo.toml" --target-dir "$cache"
+    get "$*" nice cargo build --manifest-path "$work/rust/Cargo.toml" --target-dir "$target"
 }
 
 # node_packages PACKAGE@VERSION...: installs them where programs in $work find them.
 node_packages() {
-    get "$*" npm install --prefix "$work" --ignore-scripts --no-audit --no-fund "$@"
+    get "$*" npm install --prefix "$work" --ignore-scripts --no-audit --no-fund --logs-max=0 "$@"
 }
 
 # python_packages PACKAGE==VERSION...: installs them for the interpreter $python.
@@ -456,19 +460,16 @@ END
     python_packages --no-deps "pyraft==$1"
 }
 
-# etcd_tool NAME VERSION: sets $tool to etcd, etcdctl or etcdutl of that version, built once.
+# etcd_tool NAME VERSION: sets $tool to etcd, etcdctl or etcdutl of that version.
 etcd_tool() {
     local module=go.etcd.io/etcd/$1/v3
     [ "$1" != etcd ] || module=go.etcd.io/etcd/server/v3
-    tool=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-findings/etcd-$2/$1
+    tool=$work/$1-$2/$1
     [ ! -x "$tool" ] || return 0
-    mkdir -p "$(dirname "$tool")" "$work/$1"
-    cd "$work/$1"
-    get "$1 $2" build_go "$work/$1/built" "$module" "$module@v$2"
+    mkdir -p "$work/$1-$2"
+    cd "$work/$1-$2"
+    get "$1 $2" build_go "$tool" "$module" "$module@v$2"
     cd "$work"
-    # Whole or not at all, also where two findings build it at once.
-    mv "$work/$1/built" "$tool.$$"
-    mv "$tool.$$" "$tool"
 }
 
 # start_etcd VERSION FLAG...: a cluster of one member that serves at $endpoint.

@@ -1,5 +1,6 @@
-//! Format rules for `findings/`, whose scripts CI cannot run: each script's header must explain
-//! what it demonstrates, and the directory's index must list it.
+//! Format rules for `findings/`, whose scripts CI cannot run: each script lies in the folder of its
+//! subject, finds the shared code from there, says in its header what it demonstrates, and is
+//! listed in the index.
 
 use super::{Finding, Tree};
 
@@ -25,6 +26,13 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             push(findings, path, format!("list it in {LIST}"));
         }
         let text = tree.texts.get(path).map_or("", |source| &source.text);
+        let depth = name.matches('/').count();
+        let source = format!("source \"$(dirname \"$0\")/{}lib.sh\"", "../".repeat(depth));
+        if depth == 0 {
+            push(findings, path, "move it into the folder of its subject".to_owned());
+        } else if !text.lines().any(|line| line == source) {
+            push(findings, path, format!("get its temporary folder with `{source}`"));
+        }
         let header: Vec<&str> = text.lines().take_while(|line| line.starts_with('#')).collect();
         for answer in ANSWERS {
             if !header.iter().any(|line| line.starts_with(answer)) {

@@ -1,57 +1,87 @@
-//! Escaping for HTML and embedded scripts. All text from a run goes through this module.
+//! What all pages share: the document around a body, scripts and their data, links, numbers.
+//!
+//! Markup is written with `maud`, which escapes every value. Only this module bypasses that, for
+//! styles and scripts that are compiled in, and for JSON.
 
+use std::fmt::Write;
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde::Serialize;
 
-/// Escapes text for an element or a quoted attribute. Control and invisible characters are shown as
-/// code points.
-pub fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for it in text.chars() {
-        match it {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            '\n' | '\t' => escaped.push(it),
-            it if is_hidden(it) => escaped.push_str(&format!("\\u{{{:x}}}", u32::from(it))),
-            it => escaped.push(it),
+const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
+                      img-src data:; base-uri 'none'; form-action 'none'";
+
+/// A self-contained HTML document. Its content security policy forbids external resources. Control
+/// and invisible characters are shown as code points.
+pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta http-equiv="Content-Security-Policy" content=(POLICY);
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { (title) }
+                style { (PreEscaped(style)) }
+            }
+            body { (body) }
         }
-    }
-    escaped
+        "\n"
+    };
+    replace_hidden(&page.0, |code| format!("\\u{{{code:x}}}"))
 }
 
-/// The inverse of `escape`, except for characters shown as code points.
+/// One `script` element in which `sources` share a scope.
+pub fn script(sources: &[&'static str]) -> Markup {
+    let sources = sources.concat();
+    html! { script { (PreEscaped(format!("\n(() => {{\n\"use strict\";\n{sources}}})();\n"))) } }
+}
+
+/// A `script` element with `data` as JSON, escaped so that it cannot close the element.
+pub fn embedded(id: &str, data: &impl Serialize) -> Markup {
+    let json = serde_json::to_string(data).expect("a view is plain data with text for keys");
+    let json = replace_hidden(&json.replace('<', "\\u003c"), |code| format!("\\u{code:04x}"));
+    html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
+}
+
+/// The text that `maud` escaped as `escaped`.
 pub fn unescape(escaped: &str) -> String {
-    let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&#39;", "'"), ("&amp;", "&")];
+    let entities = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&amp;", "&")];
     entities.iter().fold(escaped.to_owned(), |text, (entity, it)| text.replace(entity, it))
 }
 
-/// Control characters, noncharacters, and characters that reorder or hide the surrounding text.
-fn is_hidden(it: char) -> bool {
-    it.is_control()
-        || matches!(u32::from(it), 0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
-        || matches!(u32::from(it), 0xfdd0..=0xfdef | 0xfffe | 0xffff)
+/// Replaces control characters, noncharacters, and characters that reorder or hide the text around
+/// them. All are in the Basic Multilingual Plane.
+fn replace_hidden(text: &str, spell: fn(u32) -> String) -> String {
+    let mut visible = String::with_capacity(text.len());
+    for it in text.chars() {
+        match u32::from(it) {
+            code @ (0..=0x08 | 0x0b..=0x1f | 0x7f..=0x9f)
+            | code @ (0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
+            | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&spell(code)),
+            _ => visible.push(it),
+        }
+    }
+    visible
 }
 
-/// Serializes data as JSON for a `script` element, escaped so that it cannot close the element.
-pub fn embedded(data: &impl Serialize) -> String {
-    let json = serde_json::to_string(data).expect("a view is plain data with text for keys");
-    json.replace('<', "\\u003c").replace("\u{2028}", "\\u2028").replace("\u{2029}", "\\u2029")
+/// Encodes a path as a URL, so that no part is read as a scheme, query or fragment.
+pub fn address(path: &str) -> String {
+    let mut address = String::from(if path.starts_with('/') { "" } else { "./" });
+    for byte in path.bytes() {
+        if byte.is_ascii_alphanumeric() || b"/.-_~".contains(&byte) {
+            address.push(char::from(byte));
+        } else {
+            let _ = write!(address, "%{byte:02X}");
+        }
+    }
+    address
 }
 
-/// A self-contained HTML document. Its content security policy forbids external resources.
-pub fn document(title: &str, style: &str, body: &str) -> String {
-    let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
-                  img-src data:; base-uri 'none'; form-action 'none'";
-    format!(
-        "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <meta http-equiv=\"Content-Security-Policy\" content=\"{policy}\">\n\
-         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-         <meta name=\"color-scheme\" content=\"light dark\">\n\
-         <title>{}</title>\n<style>\n{style}</style>\n</head>\n<body>\n{body}</body>\n</html>\n",
-        escape(title)
-    )
+/// Named figures, as in a page's header.
+pub fn figures(figures: &[(&str, String)]) -> Markup {
+    html! { dl { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
 }
 
 /// A whole number with thin spaces between thousands.
@@ -84,15 +114,18 @@ mod tests {
 
     #[test]
     fn markup_and_bidi_controls_are_escaped() {
-        assert_eq!(escape("<b a='\"'>&"), "&lt;b a=&#39;&quot;&#39;&gt;&amp;");
-        assert_eq!(escape("a\u{202e}b\u{0}"), "a\\u{202e}b\\u{0}");
+        let page = document("<b a=\"\">&", "", &html! { p { "a\u{202e}b\u{0}\n" } });
+        assert!(page.contains("<title>&lt;b a=&quot;&quot;&gt;&amp;</title>"), "{page}");
+        assert!(page.contains("<p>a\\u{202e}b\\u{0}\n</p>"), "{page}");
     }
 
     #[test]
-    fn embedded_data_cannot_end_its_element() {
-        let text = embedded(&"</script><!--\u{2028}");
-        assert!(!text.contains('<'), "{text}");
-        assert_eq!(serde_json::from_str::<String>(&text).unwrap(), "</script><!--\u{2028}");
+    fn embedded_data_cannot_end_its_element_and_stays_json() {
+        let data = "</script><!--\u{2028}\u{202e}\u{7f}";
+        let page = document("", "", &embedded("data", &data));
+        let (_, rest) = page.split_once("id=\"data\">").unwrap();
+        let (json, _) = rest.split_once('<').unwrap();
+        assert_eq!(serde_json::from_str::<String>(json).unwrap(), data);
     }
 
     #[test]

@@ -20,6 +20,9 @@ pub mod sizing;
 pub mod story;
 pub mod summary;
 pub mod sweep;
+pub mod table;
 #[cfg(test)]
 mod tests;
 pub mod words;
+
+pub use maud::Markup;

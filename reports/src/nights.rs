@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use maud::{Markup, PreEscaped, Render};
 use serde::{Deserialize, Serialize};
 
-use crate::html::{escape, grouped, seconds};
+use crate::html::{grouped, seconds};
 use crate::junit;
 use crate::plot::{Line, Plot, Point};
 use crate::record::Verdict;
@@ -338,7 +339,7 @@ fn trends(text: &mut String, nights: &[Night]) {
         ("CPU seconds per seed, by night", vec![line("", nights, cost)]),
     ] {
         if !lines.is_empty() {
-            let _ = writeln!(text, "<h2>{what}</h2>\n{}", trend(what, nights, lines).svg());
+            let _ = writeln!(text, "<h2>{what}</h2>\n{}", trend(what, nights, lines).svg().0);
         }
     }
 }
@@ -375,7 +376,7 @@ fn trend<'a>(label: &'a str, nights: &[Night], mut lines: Vec<Line>) -> Plot<'a>
 }
 
 /// The nights as tables for a page, the newest first.
-pub fn section(nights: &[Night]) -> String {
+pub fn section(nights: &[Night]) -> Markup {
     let mut text = "<section>\n<h2>Nights</h2>\n<table><thead><tr><th class=\"n\">night<th>build\
                     <th class=\"n\">seeds<th class=\"n\">cpu s per seed<th>failures \
                     (seeds)</tr></thead><tbody>\n"
@@ -401,7 +402,11 @@ pub fn section(nights: &[Night]) -> String {
         text.extend(tonight.remarks.iter().map(|it| format!("<p>{}</p>\n", escape(it))));
     }
     text.push_str("</section>\n");
-    text
+    PreEscaped(text)
+}
+
+fn escape(text: &str) -> String {
+    text.render().0
 }
 
 #[cfg(test)]
@@ -444,7 +449,7 @@ mod tests {
     fn the_page_names_commits_and_what_was_not_checked() {
         let mut nights = nights(&[&[]]);
         (nights[0].commit, nights[0].remarks) = ("abc123".to_owned(), vec!["a <plan>".to_owned()]);
-        let page = section(&nights);
+        let page = section(&nights).0;
         assert!(page.contains("commit abc123") && page.contains("<p>a &lt;plan&gt;</p>"), "{page}");
     }
 
@@ -518,7 +523,7 @@ mod tests {
         let line: serde_json::Value = serde_json::from_str(&json(&nights)).unwrap();
         assert_eq!(line["night"]["seeds"], 1_000);
         assert_eq!(line["failures"][0]["fails_the_night"], true);
-        let section = section(&nights);
+        let section = section(&nights).0;
         assert!(section.contains("<td>old<td>ongoing<td class=\"n\">500<td class=\"n\">500"));
         assert!(section.contains("<title>night 2, binary : 500.00</title>"), "{section}");
         assert_eq!(section.matches("<svg").count(), 2);

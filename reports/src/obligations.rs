@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use internment::Intern;
+use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
-use crate::html::{escape, grouped};
+use crate::cells;
+use crate::html::grouped;
 use crate::record::{Obligations, RunRecord};
+use crate::table::{Cell, Column, Table};
 
 /// A run's counts in little memory: `checker/rule` with those checked, and `checker/rule exemption`
 /// with those exempted.
@@ -81,44 +84,41 @@ impl Totals {
     }
 
     /// The section of a sweep's page.
-    pub fn section(&self) -> String {
+    pub fn section(&self) -> Markup {
         section(self.0.iter().map(|(rule, it)| (rule.as_str(), it)))
     }
 }
 
 /// A folded table with a row for each rule; those that checked nothing come first.
-pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> String {
+pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> Markup {
     let mut rules: Vec<_> = rules.collect();
     if rules.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     rules.sort_by_key(|(_, it)| (it.checked > 0, it.exempted.is_empty()));
     let checked = rules.iter().map(|(_, it)| it.checked).sum();
     let exempted = rules.iter().flat_map(|(_, it)| it.exempted.values()).sum();
-    let idle = match rules.iter().filter(|(_, it)| it.checked == 0).count() {
-        0 => String::new(),
-        idle => format!(", of which {idle} checked nothing"),
-    };
-    let mut text = format!(
-        "<section>\n<h2>Obligations</h2>\n<details class=\"rules\"><summary>{} checked and {} \
-         exempted by {} rules{idle}</summary>\n<table><thead><tr><th>rule\
-         <th class=\"n\">checked<th>exempted (see <code>detsim list exemptions</code>)\
-         </tr></thead><tbody>\n",
-        grouped(checked),
-        grouped(exempted),
-        rules.len()
-    );
-    for (rule, obligations) in rules {
-        let class = if obligations.checked == 0 { " class=\"never\"" } else { "" };
-        let _ = writeln!(
-            text,
-            "<tr{class}><td>{}<td class=\"n\">{}<td>{}</tr>",
-            escape(rule),
-            grouped(obligations.checked),
-            escape(&obligations.exemptions())
-        );
+    let idle = rules.iter().filter(|(_, it)| it.checked == 0).count();
+    let mut table =
+        Table::new([Column::text("rule"), Column::number("checked"), Column::text("exempted")]);
+    for (rule, it) in &rules {
+        let row = cells![Cell::from(*rule).class("name"), it.checked, it.exemptions()];
+        table.row_with_class((it.checked == 0).then_some("never"), row);
     }
-    text + "</tbody></table></details>\n</section>\n"
+    html! {
+        section {
+            h2 { "Obligations" }
+            details.rules {
+                summary {
+                    (grouped(checked)) " checked and " (grouped(exempted)) " exempted by "
+                    (rules.len()) @if rules.len() == 1 { " rule" } @else { " rules" }
+                    @if idle > 0 { ", of which " (idle) " checked nothing" }
+                }
+                p { code { "detsim list exemptions" } " explains the exemptions." }
+                (table)
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -145,7 +145,7 @@ mod tests {
         let expected =
             "1 of 3 rules checked something\n  checked nothing: watch: undelivered, unique\n";
         assert_eq!(totals.summary(), expected);
-        assert!(totals.section().contains("<tr class=\"never\"><td>watch/unique<"));
+        assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
         assert_eq!(Totals::of(&rules[..1], [run(0, 9)].iter()).idle(), ["answers/hangs"]);
     }

@@ -1,13 +1,13 @@
 //! Line plots as inline SVG.
 
-use std::fmt::Write;
-
-use crate::html::escape;
+use maud::{Markup, html};
 
 /// The plot's size, and the margins for axis labels.
 const SIZE: (f64, f64) = (1_000.0, 170.0);
 const MARGIN: (f64, f64) = (52.0, 22.0);
 const TOP: f64 = 8.0;
+/// The most that a character of a label takes, in width and height.
+const CHARACTER: (f64, f64) = (7.0, 15.0);
 
 /// A plot. Coordinates are fractions of an axis: (0, 0) is bottom left, (1, 1) top right.
 #[derive(Clone, Debug, Default)]
@@ -43,78 +43,74 @@ pub struct Point {
 }
 
 impl Plot<'_> {
-    /// Renders the plot and its legend.
-    pub fn svg(&self) -> String {
-        let mut text = format!(
-            "<svg class=\"plot\" viewBox=\"0 0 {} {}\" role=\"img\" aria-label=\"{}\">\n",
-            SIZE.0,
-            SIZE.1,
-            escape(self.label)
-        );
-        let (left, right) = (MARGIN.0, SIZE.0 - 8.0);
-        for (place, label) in &self.y_labels {
-            let y = y(*place);
-            let _ = writeln!(
-                text,
-                "<line x1=\"{left}\" x2=\"{right}\" y1=\"{y:.1}\" y2=\"{y:.1}\" class=\"grid\"/>\
-                 <text x=\"{}\" y=\"{:.1}\" class=\"left\">{}</text>",
-                left - 6.0,
-                y + 4.0,
-                escape(label)
-            );
-        }
-        if let Some((from, to)) = self.marked {
-            let (from, to) = (x(from), x(to).max(x(from) + 2.0));
-            let (width, height) = (to - from, y(0.0) - TOP);
-            let _ = writeln!(
-                text,
-                "<rect x=\"{from:.1}\" y=\"{TOP}\" width=\"{width:.1}\" height=\"{height:.1}\" \
-                 class=\"marked\"/>"
-            );
-        }
-        for (number, line) in self.lines.iter().enumerate() {
-            let points = line.points.iter().map(|Point { at, .. }| (x(at.0), y(at.1)));
-            let points: Vec<String> = points.map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
-            let colour = number % COLOURS;
-            let _ =
-                writeln!(text, "<polyline class=\"c{colour}\" points=\"{}\"/>", points.join(" "));
-            for Point { at, tooltip } in
-                line.points.iter().filter(|point| !point.tooltip.is_empty())
-            {
-                let _ = writeln!(
-                    text,
-                    "<circle class=\"c{colour}\" cx=\"{:.1}\" cy=\"{:.1}\" r=\"3.5\"><title>{}\
-                     </title></circle>",
-                    x(at.0),
-                    y(at.1),
-                    escape(tooltip)
-                );
+    /// Renders the plot and its legend. A label that would overprint the one before is left out.
+    pub fn svg(&self) -> Markup {
+        let named = self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty());
+        let named: Vec<(usize, &Line)> = named.collect();
+        let x_labels = self.x_labels.iter().map(|(place, label)| {
+            let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
+            (x(*place).min(SIZE.0 - half), half + 3.0, label)
+        });
+        let y_labels = self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER.1 / 2.0, label));
+        html! {
+            div.scrolls {
+                svg.plot viewBox={ "0 0 " (SIZE.0) " " (SIZE.1) } role="img"
+                    aria-label=(self.label) {
+                    @for (y, label) in spaced(y_labels) {
+                        line.grid x1=(MARGIN.0) x2=(x(1.0)) y1=(short(y)) y2=(short(y)) {}
+                        text.left x=(MARGIN.0 - 6.0) y=(short(y + 4.0)) { (label) }
+                    }
+                    @if let Some((from, to)) = self.marked {
+                        rect.marked x=(short(x(from))) y=(TOP) height=(y(0.0) - TOP)
+                            width=(short((x(to) - x(from)).max(2.0))) {}
+                    }
+                    @for (number, line) in self.lines.iter().enumerate() { (line.svg(number)) }
+                    @for (x, label) in spaced(x_labels) {
+                        text x=(short(x)) y=(SIZE.1 - 4.0) { (label) }
+                    }
+                }
+            }
+            @if !named.is_empty() {
+                p.legend {
+                    @for (number, line) in named { i class=(colour(number)) {} (line.name) " " }
+                }
             }
         }
-        for (place, label) in &self.x_labels {
-            // Right-align a label at the end of the axis.
-            let (at, class) = match *place > 0.96 {
-                true => (SIZE.0 - 2.0, " class=\"left\""),
-                false => (x(*place), ""),
-            };
-            let below = SIZE.1 - 4.0;
-            let label = escape(label);
-            let _ = writeln!(text, "<text x=\"{at:.1}\" y=\"{below}\"{class}>{label}</text>");
-        }
-        text.push_str("</svg>\n");
-        self.legend(&mut text);
-        text
     }
+}
 
-    fn legend(&self, text: &mut String) {
-        let named = self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty());
-        let names: Vec<String> = named
-            .map(|(at, line)| format!("<i class=\"c{}\"></i>{}", at % COLOURS, escape(&line.name)))
-            .collect();
-        if !names.is_empty() {
-            let _ = writeln!(text, "<p class=\"legend\">{}</p>", names.join(" "));
+impl Line {
+    fn svg(&self, number: usize) -> Markup {
+        let point = |Point { at, .. }: &Point| format!("{:.1},{:.1}", x(at.0), y(at.1));
+        let points: Vec<String> = self.points.iter().map(point).collect();
+        html! {
+            polyline class=(colour(number)) points=(points.join(" ")) {}
+            @for Point { at, tooltip } in self.points.iter().filter(|it| !it.tooltip.is_empty()) {
+                circle class=(colour(number)) cx=(short(x(at.0))) cy=(short(y(at.1))) r="3.5" {
+                    title { (tooltip) }
+                }
+            }
         }
     }
+}
+
+/// Of labels given as centre, half their extent and text, those that touch no earlier one.
+fn spaced<'a>(labels: impl Iterator<Item = (f64, f64, &'a String)>) -> Vec<(f64, &'a String)> {
+    let mut kept: Vec<(f64, f64, &String)> = Vec::new();
+    for (centre, half, label) in labels {
+        if kept.iter().all(|(other, reach, _)| (centre - other).abs() >= half + reach) {
+            kept.push((centre, half, label));
+        }
+    }
+    kept.into_iter().map(|(centre, _, label)| (centre, label)).collect()
+}
+
+fn short(coordinate: f64) -> String {
+    format!("{coordinate:.1}")
+}
+
+fn colour(line: usize) -> String {
+    format!("c{}", line % COLOURS)
 }
 
 /// The number of line colours in `page.css`.
@@ -172,7 +168,7 @@ mod tests {
         let point = |x, y, tooltip: &str| Point { at: (x, y), tooltip: tooltip.to_owned() };
         let plot = Plot {
             label: "how often",
-            x_labels: vec![(0.5, "1 s".to_owned())],
+            x_labels: vec![(0.5, "1 s".to_owned()), (0.51, "2 s".to_owned())],
             y_labels: vec![(1.0, "100 %".to_owned())],
             lines: vec![Line {
                 name: "<b>".to_owned(),
@@ -180,10 +176,11 @@ mod tests {
             }],
             marked: Some((0.5, 0.5)),
         };
-        let svg = plot.svg();
+        let svg = plot.svg().into_string();
         assert!(svg.contains("points=\"52.0,148.0 992.0,8.0\""), "{svg}");
+        assert!(svg.contains(">1 s<") && !svg.contains(">2 s<"), "it would overprint");
         assert_eq!(svg.matches("<circle").count(), 1);
-        assert!(svg.contains("</i>&lt;b&gt;</p>") && !svg.contains("<b>"));
+        assert!(svg.contains("</i>&lt;b&gt; </p>") && !svg.contains("<b>"));
         assert!(svg.contains("width=\"2.0\""), "what is marked can be seen");
     }
 }

@@ -1,11 +1,14 @@
 //! Compares real servers under the same loads, as a table, a page and CSV. Each figure is the
 //! median of the rounds; ratios are to the first server.
 
-use std::fmt::Write;
 use std::time::Duration;
 
-use crate::html::{document, escape};
+use maud::{Markup, html};
+
+use crate::cells;
+use crate::html::document;
 use crate::plot::{Line, Plot, Point, Scale};
+use crate::table::{Cell, Column, Table};
 
 const STYLE: &str = concat!(include_str!("page.css"), include_str!("measured.css"));
 
@@ -63,11 +66,11 @@ pub struct Report {
     pub loads: Vec<Load>,
 }
 
-/// A column: heading, CSV name, decimal places, and its value for a round.
-type Column = (&'static str, &'static str, usize, fn(&Round) -> f64);
+/// A metric: heading, CSV name, decimal places, and its value for a round.
+type Metric = (&'static str, &'static str, usize, fn(&Round) -> f64);
 
 /// The metrics compared between servers.
-const COLUMNS: [Column; 5] = [
+const COMPARED: [Metric; 5] = [
     ("calls/s", "calls_per_s", 0, |it| it.calls() / it.took.as_secs_f64()),
     ("CPU µs/call", "cpu_us", 1, |it| it.cpu.as_secs_f64() * 1e6 / it.calls()),
     ("median ms", "median_ms", 3, |it| it.quantile(500)),
@@ -75,14 +78,17 @@ const COLUMNS: [Column; 5] = [
     ("memory MB", "resident_mb", 1, |it| it.resident as f64 / 1e6),
 ];
 
+/// Those of them in the summary: throughput, p99 latency and CPU time.
+const SUMMARY: [&Metric; 3] = [&COMPARED[0], &COMPARED[3], &COMPARED[1]];
+
 /// Load generator metrics. At 100% CPU, the generator is the bottleneck.
-const GENERATOR: [Column; 2] = [
+const GENERATOR: [Metric; 2] = [
     ("load CPU %", "generator_percent", 0, |it| 100.0 * it.generator_cpu.div_duration_f64(it.took)),
     ("load MB", "generator_mb", 0, |it| it.generator_resident as f64 / 1e6),
 ];
 
-fn columns() -> impl Iterator<Item = &'static Column> {
-    COLUMNS.iter().chain(&GENERATOR)
+fn metrics() -> impl Iterator<Item = &'static Metric> {
+    COMPARED.iter().chain(&GENERATOR)
 }
 
 fn median(rounds: &[Round], of: fn(&Round) -> f64) -> f64 {
@@ -91,30 +97,51 @@ fn median(rounds: &[Round], of: fn(&Round) -> f64) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
+/// A table for `Load::add_rows`.
+fn detailed() -> Table {
+    let metrics = metrics().map(|metric| Column::number(metric.0));
+    Table::new([Column::text("")].into_iter().chain(metrics))
+}
+
 impl Load {
     fn title(&self) -> String {
         format!("{}; members: {}, clients: {}", self.name, self.members, self.clients)
     }
 
-    /// A row per server, each but the first followed by a row of ratios.
-    fn rows<'a>(&self, servers: &'a [String]) -> Vec<(&'a str, Vec<String>)> {
-        let mut rows = Vec::new();
-        for (place, (server, rounds)) in servers.iter().zip(&self.rounds).enumerate() {
-            let figure = |(_, _, digits, of): &Column| format!("{:.digits$}", median(rounds, *of));
-            rows.push((server.as_str(), columns().map(figure).collect()));
-            let ratio = |(.., of): &Column| median(rounds, *of) / median(&self.rounds[0], *of);
-            let shown = |it: f64| if it.is_finite() { format!("{it:.3}") } else { "-".to_owned() };
-            if place > 0 {
-                rows.push(("ratio", COLUMNS.iter().map(ratio).map(shown).collect()));
+    /// The median of a metric for the server with this index.
+    fn figure(&self, server: usize, (_, _, digits, of): &Metric) -> String {
+        format!("{:.digits$}", median(&self.rounds[server], *of))
+    }
+
+    /// That median divided by the first server's.
+    fn ratio(&self, server: usize, (.., of): &Metric, digits: usize) -> String {
+        let ratio = median(&self.rounds[server], *of) / median(&self.rounds[0], *of);
+        if ratio.is_finite() { format!("{ratio:.digits$}") } else { "-".to_owned() }
+    }
+
+    /// Adds a row per server, each but the first followed by a row of ratios.
+    fn add_rows(&self, table: &mut Table, servers: &[String]) {
+        for (index, server) in servers.iter().enumerate() {
+            let figures = metrics().map(|metric| self.figure(index, metric));
+            table.row([format!("  {server}")].into_iter().chain(figures).map(Cell::from));
+            if index > 0 {
+                let ratios = COMPARED.iter().map(|metric| self.ratio(index, metric, 3));
+                let ratios = ratios.chain(GENERATOR.map(|_| String::new()));
+                table.row(["  ratio".to_owned()].into_iter().chain(ratios).map(Cell::from));
             }
         }
-        rows
+    }
+
+    fn section(&self, servers: &[String]) -> Markup {
+        let mut table = detailed();
+        self.add_rows(&mut table, servers);
+        html! { details { summary { (self.title()) } (table) (self.histogram(servers)) } }
     }
 
     /// The latency histogram over all rounds.
-    fn histogram(&self, servers: &[String]) -> String {
+    fn histogram(&self, servers: &[String]) -> Markup {
         let all = || self.rounds.iter().flatten().flat_map(|round| &round.latencies);
-        let Some((least, most)) = all().min().zip(all().max()) else { return String::new() };
+        let Some((least, most)) = all().min().zip(all().max()) else { return Markup::default() };
         let scale = Scale::new(*least, *most);
         let shares = |rounds: &Vec<Round>| {
             let (mut bins, calls) = ([0.0; BINS], rounds.iter().map(Round::calls).sum::<f64>());
@@ -145,58 +172,79 @@ impl Load {
 impl Report {
     /// A table for a terminal.
     pub fn text(&self) -> String {
-        let line = |name: &str, cells: Vec<String>| {
-            let cells: String = cells.iter().map(|cell| format!("{cell:>12}")).collect();
-            format!("  {name:<10}{cells}\n")
-        };
-        let mut text = line("", columns().map(|it| it.0.to_owned()).collect());
+        let mut table = detailed();
         for load in &self.loads {
-            let _ = writeln!(text, "{}", load.title());
-            text.extend(load.rows(&self.servers).into_iter().map(|(name, it)| line(name, it)));
+            table.heading(load.title());
+            load.add_rows(&mut table, &self.servers);
         }
-        text
+        table.text()
     }
 
     /// The figures of every round.
     pub fn csv(&self) -> String {
-        let names: Vec<&str> = columns().map(|it| it.1).collect();
-        let mut text = format!("members,load,clients,server,round,{}\n", names.join(","));
+        let names = ["members", "load", "clients", "server", "round"];
+        let names = names.into_iter().chain(metrics().map(|metric| metric.1));
+        let mut table = Table::new(names.map(Column::text));
         for Load { members, name, clients, rounds } in &self.loads {
             for (server, rounds) in self.servers.iter().zip(rounds) {
-                for (number, round) in (1..).zip(rounds) {
-                    let _ = write!(text, "{members},\"{name}\",{clients},{server},{number}");
-                    for (_, _, digits, of) in columns() {
-                        let _ = write!(text, ",{:.digits$}", of(round));
-                    }
-                    text.push('\n');
+                for (number, round) in (1_u64..).zip(rounds) {
+                    let which = cells![u64::from(*members), name, *clients as u64, server, number];
+                    let figure = |(_, _, digits, of): &Metric| format!("{:.digits$}", of(round));
+                    table.row(which.into_iter().chain(metrics().map(figure).map(Cell::from)));
                 }
             }
         }
-        text
+        table.csv()
     }
 
-    /// The page: for each load its table, and a histogram of latencies.
+    /// A row for each load, with the servers side by side.
+    fn summary(&self) -> Table {
+        let servers = |metric| (0..self.servers.len()).map(move |server| (server, metric));
+        let compared = || SUMMARY.into_iter().flat_map(servers);
+        let heading = |(server, metric): (usize, &Metric)| {
+            Column::number(format!("{} {}", self.servers[server], metric.0))
+        };
+        let which = [Column::text("load"), Column::number("members"), Column::number("clients")];
+        let mut table = Table::new(which.into_iter().chain(compared().map(heading)));
+        for load in &self.loads {
+            let figure = |(server, metric): (usize, &Metric)| match server {
+                0 => load.figure(0, metric),
+                _ => {
+                    format!("{} (× {})", load.figure(server, metric), load.ratio(server, metric, 2))
+                }
+            };
+            let name = Cell::from(&load.name).class("name");
+            let which = cells![name, u64::from(load.members), load.clients as u64];
+            table.row(which.into_iter().chain(compared().map(figure).map(Cell::from)));
+        }
+        table
+    }
+
+    /// The page: a summary, then for each load all its figures and a histogram of latencies.
     pub fn page(&self, command: &str) -> String {
         let title = "detsim bench process";
-        let mut body = format!(
-            "<header>\n<h1>{title}</h1>\n<p class=\"command\"><code>{}</code></p>\n\
-             <p class=\"advice\">Medians of the rounds; ratios are to the first server. CPU is \
-             summed over all members, memory is the largest member's; the last two columns are \
-             the load generator's. Plots show the latency distribution.</p>\n</header>\n<main>\n",
-            escape(command)
-        );
-        for load in &self.loads {
-            let _ = write!(body, "<section>\n<h2>{}</h2>\n", escape(&load.title()));
-            body.push_str("<table><thead><tr><th>");
-            body.extend(columns().map(|it| format!("<th class=\"n\">{}", it.0)));
-            body.push_str("</thead><tbody>");
-            for (name, cells) in load.rows(&self.servers) {
-                let _ = write!(body, "\n<tr><td>{}", escape(name));
-                body.extend(cells.iter().map(|cell| format!("<td class=\"n\">{cell}")));
+        let body = html! {
+            header { h1 { (title) } p.command { code { (command) } } }
+            main {
+                section.summary {
+                    h2 { "Summary" }
+                    (self.summary())
+                    p.rest {
+                        "Medians of the rounds; ratios are to the first server. "
+                        "CPU time is summed over all members."
+                    }
+                }
+                section {
+                    h2 { "Each load, with its latency distribution" }
+                    p.rest {
+                        "Memory is the largest member's. The last two columns are the load "
+                        "generator's: at 100 % CPU it is the bottleneck."
+                    }
+                    @for load in &self.loads { (load.section(&self.servers)) }
+                }
             }
-            let _ = writeln!(body, "</tbody></table>\n{}</section>", load.histogram(&self.servers));
-        }
-        document(title, STYLE, &(body + "</main>\n"))
+        };
+        document(title, STYLE, &body)
     }
 }
 
@@ -234,11 +282,22 @@ mod tests {
     }
 
     #[test]
+    fn the_page_opens_with_the_servers_side_by_side() {
+        let summary = report().summary().csv_rows();
+        assert_eq!(
+            summary,
+            "put,3,8,100,100 (× 1.00),100.000,100.000 (× 1.00),200.0,40.0 (× 0.20)\n"
+        );
+        let page = report().page("detsim");
+        assert!(page.find("(× 0.20)").unwrap() < page.find("<svg").unwrap());
+    }
+
+    #[test]
     fn the_page_has_a_histogram_for_each_server_and_the_csv_a_line_for_each_round() {
         let (page, csv) = (report().page("detsim"), report().csv());
         assert_eq!(page.matches("<polyline").count(), 2);
         assert!(page.contains(">50 ms<") && !page.contains("<other>"));
         assert_eq!(csv.lines().count(), 7);
-        assert_eq!(csv.lines().nth(2), Some("3,\"put\",8,one,2,100,900.0,51.000,100.000,0.0,25,0"));
+        assert_eq!(csv.lines().nth(2), Some("3,put,8,one,2,100,900.0,51.000,100.000,0.0,25,0"));
     }
 }

@@ -4,7 +4,12 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
-use crate::record::{Call, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time};
+use crate::record::{
+    Call, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
+};
+
+/// A request is stalled when it has waited this many times the p95 latency of writes.
+const STALLED: u64 = 3;
 
 /// The measurements of one run; times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +17,11 @@ pub struct Measurements {
     /// Time from the fault until a write invoked after it first succeeds; `None` without a fault or
     /// such a write.
     pub recovers: Option<u64>,
+    /// Whether, in that time, a remaining member stalled or failed a request. If not, the time is
+    /// that of an ordinary write, and no outage.
+    pub is_interrupted: bool,
+    /// Whether the fault hit the leader, if observable.
+    pub hits_leader: bool,
     /// Time from the failed member's restart until it first serves a write or linearizable read.
     pub returns: Option<u64>,
     /// Latencies of successful writes before the fault.
@@ -31,8 +41,8 @@ pub struct Measurements {
 impl Measurements {
     /// Measures a run with at most one fault.
     pub fn of(run: &RunRecord) -> Measurements {
-        let fault = broken_at(run);
-        let until = fault.unwrap_or(Time::NEVER);
+        let fault = first_fault(run);
+        let until = fault.map_or(Time::NEVER, |fault| fault.at);
         let mut figures = Measurements { events: events(run, until), ..Measurements::default() };
         let returned = returned(run, until);
         for operation in run.history.operations.iter().filter(|it| succeeded(it)) {
@@ -68,12 +78,49 @@ impl Measurements {
         figures.syncs = cost(run, until, writes, |it| it.syncs);
         let led = run.internals.raft.iter();
         let led = led.filter(|state| state.role == RaftRole::Leader && state.at < until);
+        if let Some(fault) = fault {
+            let leader = led.clone().max_by_key(|state| state.term);
+            figures.hits_leader = leader.is_some_and(|it| fault.members.contains(&it.member));
+            figures.is_interrupted =
+                figures.recovers.is_none_or(|after| is_interrupted(run, fault, after));
+        }
         let mut terms: Vec<u64> = led.map(|state| state.term).collect();
         terms.sort_unstable();
         terms.dedup();
         figures.elections = terms.len().saturating_sub(1) as u64;
         figures
     }
+
+    /// The write outage after the fault: 0 if there was none, `None` if writes never resumed.
+    pub fn outage(&self) -> Option<u64> {
+        self.recovers.map(|after| if self.is_interrupted { after } else { 0 })
+    }
+}
+
+/// Whether a request that needs a quorum stalled or failed within `recovers` nanoseconds of the
+/// fault. Requests to the members that the fault hit say nothing about the cluster, unless it hit
+/// all. Writes may be slower after the fault for good, if the new quorum is farther away.
+fn is_interrupted(run: &RunRecord, fault: &Incident, recovers: u64) -> bool {
+    let (from, to) = (fault.at, Time(fault.at.0 + recovers));
+    let operations = &run.history.operations;
+    let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
+        let writes = operations.iter().filter(|it| matches!(it.call, Call::Put(_)));
+        let writes = writes.filter(|it| succeeded(it) && is_within(it));
+        let latencies = writes.map(|it| it.completed.0 - it.invoked.0).collect();
+        Percentiles::of(latencies).map_or(0, |it| it.p95)
+    };
+    let usual = p95(&|it| it.completed < from).max(p95(&|it| it.invoked >= to));
+    let hits_all = fault.members.len() == run.history.members.len();
+    let pending = operations.iter().filter(|it| it.invoked < to && it.completed > from);
+    pending.filter(|it| hits_all || !fault.members.contains(&it.member)).any(|it| {
+        let needs_quorum = match &it.call {
+            Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) => true,
+            Call::Range(range) => !range.serializable,
+            _ => false,
+        };
+        let waited = it.completed.min(to).0 - it.invoked.max(from).0;
+        needs_quorum && (waited > STALLED * usual || it.completed <= to && !succeeded(it))
+    })
 }
 
 /// Keeps in `soonest` the shortest time from `since` to an operation's completion.
@@ -138,14 +185,14 @@ fn succeeded(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_)))
 }
 
-/// The time of the first fault after the first request. Earlier faults are part of the setup.
-fn broken_at(run: &RunRecord) -> Option<Time> {
+/// The first fault after the first request. Earlier faults are part of the setup.
+fn first_fault(run: &RunRecord) -> Option<&Incident> {
     let asked = run.history.operations.first()?.invoked;
     let breaks = |mark: &Mark| {
         matches!(mark, Mark::Ended(_) | Mark::PowerLost(_) | Mark::Begins(_) | Mark::Happens { .. })
     };
     let mut later = run.history.incidents.iter().filter(|incident| incident.at > asked);
-    later.find(|incident| incident.marks.iter().any(breaks)).map(|incident| incident.at)
+    later.find(|incident| incident.marks.iter().any(breaks))
 }
 
 /// Median, 95th percentile and maximum.
@@ -173,7 +220,7 @@ impl Percentiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Event, Incident, KeyValue, WatchMessage, Watched};
+    use crate::record::{Event, KeyValue, WatchMessage, Watched};
     use crate::tests::{History, ms};
 
     #[test]
@@ -189,6 +236,28 @@ mod tests {
         run.history.incidents.push(Incident { at, members: vec![0], what: String::new(), marks });
         let figures = Measurements::of(&run);
         assert_eq!((figures.recovers, figures.writes), (Some(1_000_000_000), vec![4_000_000]));
+    }
+
+    #[test]
+    fn only_a_stalled_request_at_a_remaining_member_makes_an_outage() {
+        let measured = |killed: usize, latency: u64, later: u64| {
+            let mut history = History::new(3);
+            history.raft(500, 1, RaftRole::Leader, 2, 2);
+            let before = history.put(0, 1_000, "k", "before");
+            history.wrote(before, 1_004, 2);
+            history.stops(2_000, &[killed], "kill");
+            let lost = history.put(killed as u32, 2_001, "k", "lost");
+            history.unknown(lost, 2_002);
+            for (at, latency) in [(2_030, latency), (4_000, later)] {
+                let after = history.put(0, at, "k", "after");
+                history.wrote(after, at + latency, 3);
+            }
+            let figures = Measurements::of(&history.run);
+            (figures.outage(), figures.hits_leader)
+        };
+        assert_eq!(measured(2, 5, 4), (Some(0), false));
+        assert_eq!(measured(2, 60, 60), (Some(0), false), "the quorum is farther away");
+        assert_eq!(measured(1, 970, 4), (Some(1_000_000_000), true));
     }
 
     #[test]

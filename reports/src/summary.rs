@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use crate::cells;
 use crate::html::seconds;
 use crate::outline::Outline;
 use crate::record::Verdict;
+use crate::table::{Cell, Column, Table};
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,12 +18,6 @@ pub enum Colours {
     /// ANSI sequences.
     Ansi,
 }
-
-const HEADINGS: [&str; 8] =
-    ["scenario", "world", "seeds", "runs", "verdict", "operations", "simulated s", "cpu s"];
-/// Which columns hold text; the numeric ones are right-aligned.
-const WORDS: [bool; 8] = [true, true, true, false, true, false, false, false];
-const VERDICT: usize = 4;
 
 /// Totals of a scenario's runs in one world.
 #[derive(Clone, Debug, Default)]
@@ -71,14 +67,15 @@ impl<'a> Figures<'a> {
         }
     }
 
-    fn cells(&self, scenario: &str, world: &str, seeds: String) -> [String; 8] {
-        [
-            scenario.to_owned(),
-            world.to_owned(),
+    fn cells(&self, [scenario, world, seeds]: [&str; 3], colours: Colours) -> [Cell; 8] {
+        let colour = (colours == Colours::Ansi).then(|| colour(self.worst()));
+        cells![
+            scenario,
+            world,
             seeds,
-            self.runs().to_string(),
-            verdicts(&self.verdicts),
-            self.operations.to_string(),
+            self.runs(),
+            Cell::from(verdicts(&self.verdicts)).colour(colour),
+            self.operations,
             seconds(self.simulated_ns, 1),
             seconds(self.cpu_ns, 2),
         ]
@@ -123,50 +120,25 @@ pub fn table(runs: &[Outline], colours: Colours) -> String {
         rows.entry((&run.scenario, &run.world)).or_default().add(run);
         all.add(run);
     }
-    let mut lines = vec![(HEADINGS.map(str::to_owned), None, Vec::new())];
+    let mut table = Table::new([
+        Column::text("scenario"),
+        Column::text("world"),
+        Column::text("seeds"),
+        Column::number("runs"),
+        Column::text("verdict"),
+        Column::number("operations"),
+        Column::number("simulated s"),
+        Column::number("cpu s"),
+    ]);
     for ((scenario, world), figures) in &rows {
-        let reasons = figures.reasons.iter().take(3).map(|it| (*it).to_owned());
-        let remarks = remarks(&figures.passed).into_iter().map(|it| format!("passed, but {it}"));
-        let reasons = reasons.chain(remarks).collect();
-        let cells = figures.cells(scenario, world, figures.seeds());
-        lines.push((cells, Some(figures.worst()), reasons));
-    }
-    lines.push((all.cells("all", "", String::new()), Some(all.worst()), Vec::new()));
-    let mut widths = [0; 8];
-    for (cells, _, _) in &lines {
-        for (width, cell) in widths.iter_mut().zip(cells) {
-            *width = cell.chars().count().max(*width);
+        table.row(figures.cells([scenario, world, &figures.seeds()], colours));
+        figures.reasons.iter().take(3).for_each(|reason| table.note(*reason));
+        for remark in remarks(&figures.passed) {
+            table.note(format!("passed, but {remark}"));
         }
     }
-    let mut text = String::new();
-    for (cells, worst, reasons) in &lines {
-        text.push_str(row(cells, &widths, worst.filter(|_| colours == Colours::Ansi)).trim_end());
-        text.push('\n');
-        for reason in reasons {
-            let _ = writeln!(text, "  {reason}");
-        }
-    }
-    text
-}
-
-fn row(cells: &[String; 8], widths: &[usize; 8], paint: Option<Verdict>) -> String {
-    let mut text = String::new();
-    for (place, (cell, width)) in cells.iter().zip(widths).enumerate() {
-        if place > 0 {
-            text.push_str("  ");
-        }
-        let padded = match WORDS[place] {
-            true => format!("{cell:width$}"),
-            false => format!("{cell:>width$}"),
-        };
-        match paint.filter(|_| place == VERDICT) {
-            Some(verdict) => {
-                let _ = write!(text, "\u{1b}[{}m{padded}\u{1b}[0m", colour(verdict));
-            }
-            None => text.push_str(&padded),
-        }
-    }
-    text
+    table.row(all.cells(["all", "", ""], colours));
+    table.text()
 }
 
 const fn colour(verdict: Verdict) -> u8 {

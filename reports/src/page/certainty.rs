@@ -1,30 +1,39 @@
 //! The page's certainty analysis: probability curve, deciding random source, and nearby events.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
-use crate::html::{escape, seconds};
+use super::sections::event;
+use crate::cells;
+use crate::html::seconds;
 use crate::plot::{Line, Plot, Point};
 use crate::record::{Certainty, RunRecord};
-use crate::story::{Event, Story, certainty};
+use crate::story::{Story, certainty};
+use crate::table::{Column, Table};
 
 /// The HTML section; empty if the analysis was not run.
-pub fn section(run: &RunRecord, story: &Story) -> String {
-    let Some(found) = &run.certainty else { return String::new() };
-    let mut text =
-        String::from("<section class=\"certainty\">\n<h2>When did it become certain?</h2>\n");
-    for line in certainty::verdict(found) {
-        let _ = writeln!(text, "<p>{}</p>", escape(&line));
+pub fn section(run: &RunRecord, story: &Story) -> Markup {
+    let Some(found) = &run.certainty else { return Markup::default() };
+    let around = certainty::around(story, found);
+    html! {
+        section.certainty {
+            h2 { "When did it become certain?" }
+            @for line in certainty::verdict(found) { p { (line) } }
+            (plot(found))
+            div.why {
+                (kinds(found))
+                @if !around.is_empty() {
+                    div.story {
+                        h3 { "What happened around that moment" }
+                        ol { @for it in around { (event(it)) } }
+                    }
+                }
+            }
+        }
     }
-    text.push_str(&plot(found));
-    text.push_str("<div class=\"why\">\n");
-    kinds(&mut text, found);
-    around(&mut text, &certainty::around(story, found));
-    text.push_str("</div>\n</section>\n");
-    text
 }
 
 /// Plots the percentage of failing branches against branch time.
-fn plot(found: &Certainty) -> String {
+fn plot(found: &Certainty) -> Markup {
     let ended = found.moments.last().map_or(1, |odds| odds.at).max(1);
     let place = |at: u64| at as f64 / ended as f64;
     let points = found.moments.iter().map(|odds| Point {
@@ -48,31 +57,12 @@ fn plot(found: &Certainty) -> String {
     .svg()
 }
 
-fn kinds(text: &mut String, found: &Certainty) {
-    let Some((_, first)) = found.kinds.first() else { return };
-    let _ = writeln!(
-        text,
-        "<div><h3>Reseeding one source at {} s</h3>\n<table><thead><tr><th>source<th>same failure\
-         <th></tr></thead><tbody>",
-        seconds(first.at, 3)
-    );
+fn kinds(found: &Certainty) -> Markup {
+    let Some((_, first)) = found.kinds.first() else { return Markup::default() };
+    let mut table =
+        Table::new([Column::text("source"), Column::number("same failure"), Column::text("")]);
     for (kind, odds) in &found.kinds {
-        let _ = writeln!(
-            text,
-            "<tr><td>{}<td class=\"n\">{}<td>{}</tr>",
-            escape(kind),
-            certainty::share(*odds),
-            certainty::meaning(kind)
-        );
+        table.row(cells![kind, certainty::share(*odds), certainty::meaning(kind)]);
     }
-    text.push_str("</tbody></table></div>\n");
-}
-
-fn around(text: &mut String, events: &[&Event]) {
-    if events.is_empty() {
-        return;
-    }
-    text.push_str("<div class=\"story\"><h3>What happened around that moment</h3>\n<ol>\n");
-    events.iter().for_each(|event| super::sections::event(text, event));
-    text.push_str("</ol></div>\n");
+    html! { div { h3 { "Reseeding one source at " (seconds(first.at, 3)) " s" } (table) } }
 }

@@ -16,8 +16,10 @@ mod view;
 
 use std::collections::BTreeSet;
 
+use maud::{PreEscaped, html};
+
 use crate::command;
-use crate::html::{document, embedded};
+use crate::html::{document, embedded, script};
 use crate::record::{OpId, RunRecord};
 use crate::story::Story;
 
@@ -47,22 +49,18 @@ pub fn page_with(run: &RunRecord, command: &str) -> String {
     let proving: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
     let keys = keys::keys(run, &proving);
     let view = view::View::of(run, &story, &keys, &proving);
-    let mut body = sections::header(run, command);
-    body.push_str("<div class=\"first\">\n");
-    body.push_str(&sections::story(&story));
-    body.push_str(&sections::findings(run, &story));
-    body.push_str("</div>\n");
-    body.push_str(&certainty::section(run, &story));
-    body.push_str(include_str!("frame.html"));
-    body.push_str(&sections::checks(run));
-    body.push_str(&sections::plan(run));
-    body.push_str("</main>\n<script type=\"application/json\" id=\"run\">");
-    body.push_str(&embedded(&view));
-    body.push_str("</script>\n<script>\n(() => {\n\"use strict\";\n");
-    for script in SCRIPTS {
-        body.push_str(script);
-    }
-    body.push_str("})();\n</script>\n");
+    let body = html! {
+        (sections::header(run, command))
+        main {
+            div.first { (sections::story(&story)) (sections::findings(run, &story)) }
+            (certainty::section(run, &story))
+            (PreEscaped(include_str!("frame.html")))
+            (sections::checks(run))
+            (sections::plan(run))
+        }
+        (embedded("run", &view))
+        (script(&SCRIPTS))
+    };
     let title = format!("{} {} seed {}", run.verdict.name(), run.scenario, run.seed);
     document(&title, STYLE, &body)
 }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::html::{escape, grouped, seconds, unescape};
-use crate::obligations;
+use maud::{Markup, html};
+
+use crate::html::{self, grouped, seconds, unescape};
 use crate::record::{Call, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
-use crate::story::{Band, Event, State, Story, rules};
-use crate::words;
+use crate::story::{Band, Event, Rule, State, Story, rules};
+use crate::table::{Cell, Column, Table};
+use crate::{cells, obligations, words};
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;
@@ -17,12 +19,8 @@ const AGAIN_MAX: usize = 50;
 const PROOF_ROWS: usize = 30;
 
 /// Scenario, seed, verdict, figures, and the command that replays the run.
-pub fn header(run: &RunRecord, command: &str) -> String {
+pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
-    let mut text = format!(
-        "<header>\n<p class=\"verdict {verdict}\">{verdict}</p>\n<h1>{}</h1>\n<dl>\n",
-        escape(&run.scenario)
-    );
     let mut figures = vec![
         ("seed", run.seed.to_string()),
         ("world", run.world.clone()),
@@ -38,23 +36,16 @@ pub fn header(run: &RunRecord, command: &str) -> String {
     if !run.binary.is_empty() {
         figures.push(("binary", run.binary.clone()));
     }
-    for (name, value) in figures {
-        let _ = writeln!(text, "<div><dt>{name}</dt><dd>{}</dd></div>", escape(&value));
+    html! {
+        header {
+            p class={ "verdict " (verdict) } { (verdict) }
+            h1 { (run.scenario) }
+            (html::figures(&figures))
+            p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
+            @for remark in &run.remarks { p.reason { "passed, but " (remark) } }
+            @if !run.reason.is_empty() { p.reason { (run.reason) } }
+        }
     }
-    let command = escape(command);
-    let _ = write!(
-        text,
-        "</dl>\n<p class=\"command\"><code id=\"command\">{command}</code>\
-         <button type=\"button\" id=\"copy\">copy</button></p>\n"
-    );
-    for remark in &run.remarks {
-        let _ = writeln!(text, "<p class=\"reason\">passed, but {}</p>", escape(remark));
-    }
-    if !run.reason.is_empty() {
-        let _ = writeln!(text, "<p class=\"reason\">{}</p>", escape(&run.reason));
-    }
-    text.push_str("</header>\n<main>\n");
-    text
 }
 
 /// Operation counts by outcome.
@@ -74,110 +65,104 @@ fn outcomes(run: &RunRecord) -> String {
 }
 
 /// The story in chronological order. Clicking a line shows its time in the timeline.
-pub fn story(story: &Story) -> String {
-    let mut text = String::from("<section class=\"story\">\n<h2>What happened</h2>\n<ol>\n");
-    story.lines.iter().for_each(|line| event(&mut text, line));
-    text.push_str("</ol>\n");
-    match story.left_out {
-        0 if story.lines.is_empty() => text.push_str("<p class=\"rest\">Nothing.</p>\n"),
-        0 => {}
-        many => {
-            let _ = writeln!(
-                text,
-                "<p class=\"rest\">{} less relevant events below</p>",
-                grouped(many as u64)
-            );
+pub fn story(story: &Story) -> Markup {
+    html! {
+        section.story {
+            h2 { "What happened" }
+            ol { @for line in &story.lines { (event(line)) } }
+            @match story.left_out {
+                0 => @if story.lines.is_empty() { p.rest { "Nothing." } },
+                1 => p.rest { "1 less relevant event below" },
+                count => p.rest { (grouped(count as u64)) " less relevant events below" },
+            }
         }
     }
-    text.push_str("</section>\n");
-    text
 }
 
 /// Renders one story line.
-pub fn event(text: &mut String, event: &Event) {
-    let to = event.to.map_or(String::new(), |to| to.to_string());
-    let _ = writeln!(
-        text,
-        "<li class=\"{}\"><button type=\"button\" data-from=\"{}\" data-to=\"{to}\">{} s\
-         </button><span>{}</span></li>",
-        event.topic.name(),
-        event.from,
-        seconds(event.from, 3),
-        escape(&event.describe())
-    );
+pub fn event(event: &Event) -> Markup {
+    html! {
+        li class=(event.topic.name()) {
+            button type="button" data-from=(event.from) data-to=[event.to] {
+                (seconds(event.from, 3)) " s"
+            }
+            span { (event.describe()) }
+        }
+    }
 }
 
 /// The findings: one box per rule, with its first finding in full. The first box is expanded.
-pub fn findings(run: &RunRecord, story: &Story) -> String {
-    let mut text = String::from("<section class=\"findings\">\n");
-    if run.findings.is_empty() {
-        let what = match run.expected.len() {
-            0 => "Nothing was found.",
-            _ => "Only expected findings.",
-        };
-        let _ = writeln!(text, "<p class=\"nothing\">{what}</p>");
+pub fn findings(run: &RunRecord, story: &Story) -> Markup {
+    html! {
+        section.findings {
+            @if run.findings.is_empty() {
+                p.nothing {
+                    @if run.expected.is_empty() { "Nothing was found." }
+                    @else { "Only expected findings." }
+                }
+            }
+            @for (number, rule) in rules(run).iter().enumerate() {
+                @let class = if rule.is_expected { "finding expected" } else { "finding found" };
+                details class=(class) id={ "finding-" (rule.found[0].0) }
+                    open[number == 0 && !rule.is_expected] {
+                    (finding(run, rule, story))
+                }
+            }
+        }
     }
-    for (number, rule) in rules(run).iter().enumerate() {
-        let (place, first) = rule.found[0];
-        let (class, word) =
-            if rule.is_expected { ("expected", "expected: ") } else { ("found", "") };
-        let open = if number == 0 && !rule.is_expected { " open" } else { "" };
-        let count = match rule.found.len() {
-            1 => String::new(),
-            many => format!(" <b>× {}</b>", grouped(many as u64)),
-        };
-        let _ = writeln!(
-            text,
-            "<details class=\"finding {class}\" id=\"finding-{place}\"{open}>\n\
-             <summary><h2>{word}{}<span> / {}</span>{count}</h2>\n\
-             <p class=\"what\">{}</p></summary>\n\
-             <p class=\"explanation\">{}</p>",
-            escape(&first.checker),
-            escape(&first.rule),
-            what(run, first, place),
-            escape(&story.names.replace_ids(&first.explanation))
-        );
-        proof(&mut text, run, first, story);
-        let moment = escape(&moment(run, first.at, story));
-        let _ = writeln!(text, "<p class=\"moment\">{moment}</p>");
-        again(&mut text, run, &rule.found[1..], story);
-        text.push_str("</details>\n");
+}
+
+/// The content of a rule's box.
+fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+    let (place, first) = rule.found[0];
+    html! {
+        summary {
+            h2 {
+                @if rule.is_expected { "expected: " }
+                (first.checker) span { " / " (first.rule) }
+                @if rule.found.len() > 1 { " " b { "× " (grouped(rule.found.len() as u64)) } }
+            }
+            " " p.what { (what(run, first, place)) }
+        }
+        p.explanation { (story.names.replace_ids(&first.explanation)) }
+        (proof(run, first, story))
+        p.moment { (moment(run, first.at, story)) }
+        (again(run, &rule.found[1..], story))
     }
-    text.push_str("</section>\n");
-    text
 }
 
 /// Further findings of a rule, each in a line.
-fn again(text: &mut String, run: &RunRecord, found: &[(usize, &Finding)], story: &Story) {
+fn again(run: &RunRecord, found: &[(usize, &Finding)], story: &Story) -> Markup {
     if found.is_empty() {
-        return;
+        return Markup::default();
     }
-    let _ = writeln!(text, "<details class=\"again\"><summary>{} more</summary><ul>", found.len());
-    for (place, finding) in found.iter().take(AGAIN_MAX) {
-        let proof = finding.operations.iter().take(PROOF_ROWS);
-        let proof: Vec<String> =
-            proof.filter(|op| is_known(run, **op)).map(|op| link(*op)).collect();
-        let _ = writeln!(
-            text,
-            "<li>{} {} {}</li>",
-            moment_link(run, finding, *place),
-            escape(&story.names.replace_ids(&finding.explanation)),
-            proof.join(" ")
-        );
+    html! {
+        details.again {
+            summary { (found.len()) " more" }
+            ul {
+                @for (place, finding) in found.iter().take(AGAIN_MAX) {
+                    li {
+                        (moment_link(run, finding, *place)) " "
+                        (story.names.replace_ids(&finding.explanation))
+                        @for op in finding.operations.iter().take(PROOF_ROWS) {
+                            @if is_known(run, *op) { " " (link(*op)) }
+                        }
+                    }
+                }
+                @if found.len() > AGAIN_MAX {
+                    li { "and " (found.len() - AGAIN_MAX) " more, in the list of events" }
+                }
+            }
+        }
     }
-    if found.len() > AGAIN_MAX {
-        let _ =
-            writeln!(text, "<li>and {} more, in the list of events</li>", found.len() - AGAIN_MAX);
-    }
-    text.push_str("</ul></details>\n");
 }
 
 fn is_known(run: &RunRecord, op: OpId) -> bool {
     run.history.operations.len() > op.0 as usize
 }
 
-/// A finding's severity, time and members, as HTML.
-fn what(run: &RunRecord, finding: &Finding, place: usize) -> String {
+/// A finding's severity, time and members.
+fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
         Severity::Liveness => "the cluster did not recover though it could have",
@@ -187,67 +172,63 @@ fn what(run: &RunRecord, finding: &Finding, place: usize) -> String {
     };
     let members: BTreeSet<usize> = finding.members.iter().copied().collect();
     let members: Vec<&str> = members.into_iter().map(|place| name(run, place)).collect();
-    let members = match members.as_slice() {
-        [] => String::new(),
-        names => format!(" · {}", escape(&names.join(", "))),
-    };
-    format!("{severity} · {}{members}", moment_link(run, finding, place))
+    html! {
+        (severity) " · " (moment_link(run, finding, place))
+        @if !members.is_empty() { " · " (members.join(", ")) }
+    }
 }
 
 /// A finding's time, as a link into the timeline.
-fn moment_link(run: &RunRecord, finding: &Finding, place: usize) -> String {
+fn moment_link(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
     let at = seconds(finding.at.0.min(run.history.ended.0), 3);
-    format!("<a href=\"#finding-{place}\" data-finding=\"{place}\">at {at} s</a>")
+    html! { a href={ "#finding-" (place) } data-finding=(place) { "at " (at) " s" } }
 }
 
 /// The operations that prove a finding.
-fn proof(text: &mut String, run: &RunRecord, finding: &Finding, story: &Story) {
+fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
     let operations = finding.operations.iter();
     let known: Vec<&Operation> =
         operations.filter_map(|op| run.history.operations.get(op.0 as usize)).collect();
-    if known.is_empty() {
-        return;
-    }
-    text.push_str(
-        "<div class=\"proof\"><table><thead><tr><th>op<th>client<th>start (s)<th>end (s)<th>call\
-         <th>outcome</tr></thead><tbody>\n",
-    );
-    for operation in known.iter().take(PROOF_ROWS) {
-        row(text, run, operation, story);
-    }
-    text.push_str("</tbody></table></div>\n");
-    if known.len() > PROOF_ROWS {
-        let rest = known[PROOF_ROWS..].iter().map(|operation| link(operation.id));
-        let rest: Vec<String> = rest.collect();
-        let _ = writeln!(text, "<p class=\"rest\">and {}</p>", rest.join(" "));
+    let (listed, rest) = known.split_at(known.len().min(PROOF_ROWS));
+    let mut table = Table::new([
+        Column::text("op"),
+        Column::text("client"),
+        Column::number("start (s)"),
+        Column::number("end (s)"),
+        Column::text("call"),
+        Column::text("outcome"),
+    ]);
+    listed.iter().for_each(|operation| table.row(row(run, operation, story)));
+    html! {
+        @if !table.is_empty() { div.proof { (table) } }
+        @if !rest.is_empty() { p.rest { "and" @for it in rest { " " (link(it.id)) } } }
     }
 }
 
-fn link(op: OpId) -> String {
-    format!("<a href=\"#op-{0}\" data-op=\"{0}\">#{0}</a>", op.0)
+fn link(op: OpId) -> Markup {
+    html! { a href={ "#op-" (op.0) } data-op=(op.0) { "#" (op.0) } }
 }
 
-fn row(text: &mut String, run: &RunRecord, operation: &Operation, story: &Story) {
+fn row(run: &RunRecord, operation: &Operation, story: &Story) -> [Cell; 6] {
     let class = match operation.outcome {
-        Some(Outcome::Ok(_)) => "ok",
-        Some(Outcome::Fail(_)) => "fail",
-        Some(Outcome::Unknown(_)) | None => "unknown",
+        Some(Outcome::Ok(_)) => "v ok",
+        Some(Outcome::Fail(_)) => "v fail",
+        Some(Outcome::Unknown(_)) | None => "v unknown",
     };
     let completed = match operation.outcome {
         Some(_) => seconds(operation.completed.0, DIGITS),
         None => "never".to_owned(),
     };
-    let _ = writeln!(
-        text,
-        "<tr><td>{}<td class=\"who\">{} → {}<td class=\"n\">{}<td class=\"n\">{completed}\
-         <td class=\"v\">{}<td class=\"v {class}\">{}</tr>",
-        link(operation.id),
-        operation.client.0,
-        escape(name(run, operation.member)),
+    let named = |text: String| Cell::from(&*story.names.replace_ids(&text));
+    cells![
+        Cell::default().markup(link(operation.id)),
+        Cell::from(format!("{} → {}", operation.client.0, name(run, operation.member)))
+            .class("name"),
         seconds(operation.invoked.0, DIGITS),
-        escape(&story.names.replace_ids(&words::call(&operation.call))),
-        escape(&story.names.replace_ids(&words::outcome(operation)))
-    );
+        completed,
+        named(words::call(&operation.call)).class("v"),
+        named(words::outcome(operation)).class(class),
+    ]
 }
 
 fn name(run: &RunRecord, place: usize) -> &str {
@@ -289,45 +270,36 @@ fn lasts(band: &Band, at: u64) -> bool {
 }
 
 /// What was checked, and what was not.
-pub fn checks(run: &RunRecord) -> String {
-    let mut text = String::from("<section class=\"checks\">\n");
+pub fn checks(run: &RunRecord) -> Markup {
     let undecided = run.checks.iter().filter(|check| check.undecided);
     let undecided: Vec<String> = undecided
         .map(|check| format!("{}: search limit reached, neither passed nor failed", check.checker))
         .collect();
     let not_checked = [run.not_checked.as_slice(), &undecided].concat();
-    for (title, class, lines) in
-        [("Checked", "yes", &run.checked), ("Not checked", "no", &not_checked)]
-    {
-        let _ = writeln!(text, "<div class=\"{class}\"><h2>{title}</h2>");
-        if lines.is_empty() {
-            text.push_str("<p>Nothing.</p>\n");
-        } else {
-            text.push_str("<ul>\n");
-            for line in lines {
-                let _ = writeln!(text, "<li>{}</li>", escape(line));
-            }
-            text.push_str("</ul>\n");
-        }
-        text.push_str("</div>\n");
-    }
-    text.push_str("</section>\n");
+    let lists = [("Checked", "yes", &run.checked), ("Not checked", "no", &not_checked)];
     let rules = run.obligations();
-    text + &obligations::section(rules.iter().map(|(rule, it)| (rule.as_str(), *it)))
+    html! {
+        section.checks {
+            @for (title, class, lines) in lists {
+                div class=(class) {
+                    h2 { (title) }
+                    @if lines.is_empty() { p { "Nothing." } }
+                    @else { ul { @for line in lines { li { (line) } } } }
+                }
+            }
+        }
+        (obligations::section(rules.iter().map(|(rule, it)| (rule.as_str(), *it))))
+    }
 }
 
-/// The markup around the plan, which `plan_of` searches for.
-const PLAN: [&str; 2] = ["<section class=\"plan\">\n<h2>Plan</h2>\n<pre>", "</pre>\n</section>\n"];
-
 /// The plan's text.
-pub fn plan(run: &RunRecord) -> String {
-    let [before, behind] = PLAN;
-    format!("{before}{}{behind}", escape(&run.plan))
+pub fn plan(run: &RunRecord) -> Markup {
+    html! { section.plan { h2 { "Plan" } pre { (run.plan) } } }
 }
 
 /// Extracts the plan from a run's page; `None` for any other page.
 pub fn plan_of(page: &str) -> Option<String> {
-    let [before, behind] = PLAN;
-    let (_, rest) = page.split_once(before)?;
-    rest.split_once(behind).map(|(plan, _)| unescape(plan))
+    let (_, section) = page.split_once("<section class=\"plan\">")?;
+    let (_, rest) = section.split_once("<pre>")?;
+    rest.split_once("</pre>").map(|(plan, _)| unescape(plan))
 }

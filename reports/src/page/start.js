@@ -88,7 +88,7 @@ for (const button of document.querySelectorAll("[data-view]")) {
 // Clicking a story line zooms to its time span, with a margin on both sides.
 for (const line of document.querySelectorAll(".story button")) {
   line.addEventListener("click", () => {
-    const from = +line.dataset.from, to = line.dataset.to === "" ? from : +line.dataset.to;
+    const from = +line.dataset.from, to = +(line.dataset.to ?? from);
     showWithMargin(from, Math.max(to, from + Math.min(2e9, run.ended / 10)));
     canvas.scrollIntoView({ block: "nearest" });
   });

@@ -21,7 +21,7 @@ fn band_texts(run: &RunRecord) -> Vec<(String, Option<u64>, String)> {
 #[test]
 fn a_page_is_self_contained() {
     let text = page(&stale_read());
-    assert!(text.starts_with("<!doctype html>"));
+    assert!(text.starts_with("<!DOCTYPE html>"));
     for outside in ["http://", "https://", "src=", "@import", "url(", "<link"] {
         assert!(!text.contains(outside), "{outside}");
     }

@@ -5,14 +5,20 @@ use std::fmt::Write;
 use std::io;
 use std::time::Duration;
 
+use maud::{Markup, html};
+
 use super::{Measurements, Percentiles};
-use crate::html::{document, escape, seconds};
+use crate::cells;
+use crate::html::{document, seconds};
 use crate::plot::{Line, Plot, Point, Scale};
+use crate::table::{Cell, Column, Table};
 
 const STYLE: &str = concat!(include_str!("../page.css"), include_str!("../measured.css"));
 
 /// Points of a curve.
 const POINTS: usize = 100;
+/// The fewest samples for a p95 or a curve. Of fewer, the p95 would be the maximum.
+const SAMPLES_MIN: usize = 20;
 
 /// A cluster's timing configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +34,33 @@ pub struct Setting {
 pub struct Fault {
     /// A description: `the leader is killed`.
     pub description: String,
-    /// A member goes down and returns, so the metric is its catch-up time.
-    pub is_absence: bool,
+    /// What it hits, which decides what is measured.
+    pub kind: FaultKind,
+}
+
+/// What a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// A member with a given role. The metric is the write outage.
+    Member,
+    /// A zone. The write outage is reported apart for the runs in which the zone had the leader.
+    Zone,
+    /// A member that goes down and returns. The metric is its catch-up time.
+    Absence,
+}
+
+impl Fault {
+    /// The names of its metrics. Each run gives a sample of one, see `Run::metric`.
+    fn metrics(&self) -> Vec<String> {
+        let description = &self.description;
+        match self.kind {
+            FaultKind::Member => vec![format!("write outage after {description}")],
+            FaultKind::Zone => ["with", "without"]
+                .map(|it| format!("write outage after {description}, {it} the leader"))
+                .to_vec(),
+            FaultKind::Absence => vec![format!("catch-up of {description}")],
+        }
+    }
 }
 
 /// The result of one run.
@@ -48,10 +79,15 @@ pub struct Run {
 impl Run {
     /// The outage or catch-up time after the fault; `None` if service never resumed.
     fn after(&self, fault: &Fault) -> Option<u64> {
-        match fault.is_absence {
-            true => self.figures.returns,
-            false => self.figures.recovers,
+        match fault.kind {
+            FaultKind::Absence => self.figures.returns,
+            FaultKind::Member | FaultKind::Zone => self.figures.outage(),
         }
+    }
+
+    /// An index into `Fault::metrics`.
+    fn metric(&self, fault: &Fault) -> usize {
+        usize::from(fault.kind == FaultKind::Zone && !self.figures.hits_leader)
     }
 }
 
@@ -80,14 +116,18 @@ enum Unit {
 struct Row {
     what: String,
     unit: Unit,
-    values: Vec<u64>,
-    /// Runs in which service never resumed.
-    never: usize,
+    /// In ascending order.
+    samples: Vec<u64>,
 }
+
+/// The sample of a run in which service never resumed. It ranks above all others.
+const NEVER: u64 = u64::MAX;
 
 impl Unit {
     fn show(self, value: u64) -> String {
         match self {
+            _ if value == NEVER => "never".to_owned(),
+            Unit::Nanoseconds if value == 0 => "none".to_owned(),
             Unit::Nanoseconds if value >= 1_000_000_000 => format!("{} s", seconds(value, 2)),
             Unit::Nanoseconds => format!("{} ms", seconds(value.saturating_mul(1_000), 1)),
             Unit::Milli => seconds(value.saturating_mul(1_000_000), 2),
@@ -110,6 +150,18 @@ impl Setting {
     }
 }
 
+/// What the cells of a table may say besides a figure.
+const LEGEND: [&str; 2] = [
+    "none: the remaining members stalled and failed no request. never: service did not resume.",
+    "A p95 needs 20 samples; more seeds give more.",
+];
+
+/// A table for `Row::cells`.
+fn distributions(heading: &str) -> Table {
+    let numbers = ["samples", "median", "p95", "max"].map(Column::number);
+    Table::new([Column::text(heading)].into_iter().chain(numbers))
+}
+
 /// A metric of every run: name, unit, accessor.
 type Measure = (&'static str, Unit, fn(&Measurements) -> &[u64]);
 
@@ -129,29 +181,23 @@ impl Report {
         self.runs.iter().filter(move |run| run.setting == setting)
     }
 
-    /// `Run::after` for each run with the given setting and fault index.
-    fn after(&self, setting: usize, place: usize) -> Vec<Option<u64>> {
-        let runs = self.of(setting).filter(|run| run.fault == place);
-        runs.map(|run| run.after(&self.faults[place])).collect()
-    }
-
     /// What was measured with one setting. All settings have the same rows.
     fn rows(&self, setting: usize) -> Vec<Row> {
         let all = |(what, unit, of): &Measure| {
-            let values = self.of(setting).flat_map(|run| of(&run.figures)).copied().collect();
-            Row { what: (*what).to_owned(), unit: *unit, values, never: 0 }
+            let samples = self.of(setting).flat_map(|run| of(&run.figures)).copied();
+            Row::new((*what).to_owned(), *unit, samples)
         };
-        let faults = self.faults.iter().enumerate().map(|(place, fault)| {
-            let after = self.after(setting, place);
-            let what = match fault.is_absence {
-                true => format!("catch-up of {}", fault.description),
-                false => format!("write outage after {}", fault.description),
-            };
-            let never = after.iter().filter(|it| it.is_none()).count();
-            let values = after.into_iter().flatten().collect();
-            Row { what, unit: Unit::Nanoseconds, values, never }
-        });
-        REQUESTS.iter().map(all).chain(faults).chain(COSTS.iter().map(all)).collect()
+        let mut rows: Vec<Row> = REQUESTS.iter().map(all).collect();
+        for (index, fault) in self.faults.iter().enumerate() {
+            for (metric, what) in fault.metrics().into_iter().enumerate() {
+                let runs = self.of(setting).filter(|run| run.fault == index);
+                let runs = runs.filter(|run| run.metric(fault) == metric);
+                let samples = runs.map(|run| run.after(fault).unwrap_or(NEVER));
+                rows.push(Row::new(what, Unit::Nanoseconds, samples));
+            }
+        }
+        rows.extend(COSTS.iter().map(all));
+        rows
     }
 
     fn elections(&self, setting: usize) -> u64 {
@@ -159,58 +205,61 @@ impl Report {
     }
 
     fn describe_elections(&self, setting: usize) -> String {
-        let many = self.of(setting).count();
-        let fault_free = show_time(self.fault_free);
+        let plural = |count: u64| if count == 1 { "" } else { "s" };
+        let (elections, periods) = (self.elections(setting), self.of(setting).count() as u64);
         format!(
-            "{} spurious elections in {many} fault-free periods of {fault_free}",
-            self.elections(setting)
+            "{elections} spurious election{} in {periods} fault-free period{} of {}",
+            plural(elections),
+            plural(periods),
+            show_time(self.fault_free)
         )
+    }
+
+    /// All that was measured with one setting.
+    fn table(&self, setting: usize, rows: &[Row]) -> Table {
+        let mut table = distributions(&self.settings[setting].describe());
+        for row in rows.iter().filter(|row| !row.samples.is_empty()) {
+            table.row(row.cells(&row.what));
+        }
+        table.note(self.describe_elections(setting));
+        table
     }
 
     /// A table for each setting, for a terminal.
     pub fn text(&self) -> String {
-        let mut text = String::new();
-        for (place, setting) in self.settings.iter().enumerate() {
-            let _ = writeln!(
-                text,
-                "\n{:<56}{:>11}{:>13}{:>11}",
-                setting.describe(),
-                "median",
-                "p95",
-                "max"
-            );
-            for row in self.rows(place) {
-                let cells = row.cells();
-                if let Some([median, p95, all]) = cells {
-                    let _ = writeln!(text, "  {:<54}{median:>11}{p95:>13}{all:>11}", row.what);
-                }
-            }
-            let _ = writeln!(text, "  {}", self.describe_elections(place));
-        }
-        if let Some(advice) = self.advice() {
-            let _ = writeln!(text, "\n{advice}");
-        }
-        text
+        let table = |setting| self.table(setting, &self.rows(setting)).text();
+        let mut parts: Vec<String> = (0..self.settings.len()).map(table).collect();
+        parts.push(LEGEND.map(|line| format!("{line}\n")).concat());
+        parts.extend(self.advice().map(|advice| advice + "\n"));
+        parts.join("\n")
     }
 
-    /// Writes all values as CSV: times in nanoseconds, counts in thousandths. A thousand seeds give
-    /// half a gigabyte.
+    /// Writes all samples as CSV: times in nanoseconds, counts in thousandths. An outage of 0 is
+    /// none; one that never ended has no value. A thousand seeds give half a gigabyte.
+    ///
+    /// # Errors
+    ///
+    /// If `out` fails.
     pub fn write_csv(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        writeln!(out, "what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value")?;
+        let names =
+            ["what", "election_timeout_ms", "heartbeat_interval_ms", "seed", "unit", "value"];
+        let empty = Table::new(names.map(Column::text));
+        out.write_all(empty.csv().as_bytes())?;
         for run in &self.runs {
             let Setting { election, heartbeat } = self.settings[run.setting];
-            let (election, heartbeat) = (election.as_millis(), heartbeat.as_millis());
-            let mut lines = |what: &str, unit: Unit, values: &[u64]| {
-                let what = what.replace(", ", "; ");
+            let [election, heartbeat] = [election, heartbeat].map(|it| it.as_millis().to_string());
+            let (seed, mut table) = (run.seed.to_string(), empty.clone());
+            let mut add = |what: &str, unit: Unit, value: Option<u64>| {
                 let unit = if unit == Unit::Milli { "thousandths" } else { "ns" };
-                let head = format!("{what},{election},{heartbeat},{},{unit}", run.seed);
-                values.iter().try_for_each(|value| writeln!(out, "{head},{value}"))
+                let value = value.map(|it| it.to_string()).unwrap_or_default();
+                table.row(cells![what, &election, &heartbeat, &seed, unit, value]);
             };
             let fault = &self.faults[run.fault];
-            lines(&fault.description, Unit::Nanoseconds, run.after(fault).as_slice())?;
+            add(&fault.metrics()[run.metric(fault)], Unit::Nanoseconds, run.after(fault));
             for (what, unit, of) in REQUESTS.iter().chain(&COSTS) {
-                lines(what, *unit, of(&run.figures))?;
+                of(&run.figures).iter().for_each(|value| add(what, *unit, Some(*value)));
             }
+            out.write_all(table.csv_rows().as_bytes())?;
         }
         Ok(())
     }
@@ -221,10 +270,12 @@ impl Report {
         if self.settings.len() < 2 {
             return None;
         }
-        let fault = &self.faults.first()?.description;
+        let first = self.faults.first()?;
+        let fault = &first.description;
         let outage = |place: usize| {
-            let after = self.after(place, 0).into_iter().flatten().collect();
-            Percentiles::of(after).map(|spread| spread.median)
+            let runs = self.of(place).filter(|run| run.fault == 0);
+            let after = runs.map(|run| run.after(first).unwrap_or(NEVER)).collect();
+            Percentiles::of(after).map(|spread| spread.median).filter(|it| *it != NEVER)
         };
         let messages = |place: usize| {
             let many = self.of(place).filter_map(|run| run.figures.messages).collect();
@@ -265,72 +316,78 @@ impl Report {
         Some(text)
     }
 
-    /// The page: a table and a plot for each metric.
+    /// The page: a summary, then for each metric its distribution under each setting.
     pub fn page(&self, command: &str) -> String {
-        let mut body = format!(
-            "<header>\n<h1>detsim size</h1>\n<p class=\"command\"><code>{}</code></p>\n",
-            escape(command)
-        );
-        if let Some(advice) = self.advice() {
-            let _ = writeln!(body, "<p class=\"advice\">{}</p>", escape(&advice));
-        }
-        body.push_str("</header>\n<main>\n");
-        let by_setting: Vec<Vec<Row>> =
-            (0..self.settings.len()).map(|place| self.rows(place)).collect();
-        let rows = by_setting.first().map_or(0, Vec::len);
-        for place in 0..rows {
-            let rows: Vec<&Row> = by_setting.iter().map(|rows| &rows[place]).collect();
-            self.measure(&mut body, &rows);
-        }
-        body.push_str("<section>\n<h2>Without a fault</h2>\n<ul>\n");
-        for (place, setting) in self.settings.iter().enumerate() {
-            let (setting, elections) = (setting.describe(), self.describe_elections(place));
-            let _ = writeln!(body, "<li>{setting}: {elections}");
-        }
-        body.push_str("</ul>\n</section>\n</main>\n");
+        let by_setting: Vec<Vec<Row>> = (0..self.settings.len()).map(|it| self.rows(it)).collect();
+        let metrics = (0..by_setting.first().map_or(0, Vec::len))
+            .map(|index| by_setting.iter().map(|rows| &rows[index]).collect::<Vec<&Row>>())
+            .filter(|rows| rows.iter().any(|row| !row.samples.is_empty()));
+        let metrics: Vec<Vec<&Row>> = metrics.collect();
+        let summary = match by_setting.as_slice() {
+            [only] => self.table(0, only),
+            _ => self.comparison(&metrics),
+        };
+        let body = html! {
+            header { h1 { "detsim size" } p.command { code { (command) } } }
+            main {
+                section.summary {
+                    h2 { "Summary" }
+                    @if let Some(advice) = self.advice() { p.advice { (advice) } }
+                    (summary)
+                    p.rest { (LEGEND.join(" ")) }
+                }
+                section {
+                    h2 { "Distributions" }
+                    p.rest {
+                        "A curve shows the share of samples up to a value. It needs "
+                        (SAMPLES_MIN) " samples."
+                    }
+                    @for rows in &metrics { (self.distribution(rows)) }
+                }
+            }
+        };
         document("detsim size", STYLE, &body)
     }
 
-    /// Renders one metric for all settings.
-    fn measure(&self, text: &mut String, rows: &[&Row]) {
-        let Some(first) = rows.first().filter(|_| rows.iter().any(|row| row.cells().is_some()))
-        else {
-            return;
-        };
-        let _ = writeln!(
-            text,
-            "<section>\n<h2>{}</h2>\n<table><thead><tr><th><th class=\"n\">median\
-             <th class=\"n\">p95<th class=\"n\">max</tr></thead><tbody>",
-            escape(&first.what)
-        );
-        for (setting, row) in self.settings.iter().zip(rows) {
-            let [median, p95, all] = row.cells().unwrap_or_default();
-            let _ = writeln!(
-                text,
-                "<tr><td>{}<td class=\"n\">{median}<td class=\"n\">{p95}<td class=\"n\">{all}</tr>",
-                setting.describe()
-            );
+    /// The settings side by side: a row for each metric, with its median and maximum.
+    fn comparison(&self, metrics: &[Vec<&Row>]) -> Table {
+        let settings = self.settings.iter().map(|setting| Column::number(setting.describe()));
+        let mut table = Table::new([Column::text("median (max)")].into_iter().chain(settings));
+        for rows in metrics {
+            let figures = rows.iter().map(|row| match Percentiles::of(row.samples.clone()) {
+                Some(it) => format!("{} ({})", row.unit.show(it.median), row.unit.show(it.all)),
+                None => "-".to_owned(),
+            });
+            table.row([rows[0].what.clone()].into_iter().chain(figures).map(Cell::from));
         }
-        let _ = writeln!(text, "</tbody></table>\n{}</section>", self.curves(rows));
+        let elections = (0..self.settings.len()).map(|it| Cell::from(self.elections(it)));
+        table.row([Cell::from("spurious elections")].into_iter().chain(elections));
+        table
     }
 
-    /// Plots a metric's cumulative distribution for each setting.
-    fn curves(&self, rows: &[&Row]) -> String {
-        let values = || rows.iter().flat_map(|row| &row.values).map(|it| (*it).max(1));
+    /// One metric under all settings.
+    fn distribution(&self, rows: &[&Row]) -> Markup {
+        let mut table = distributions("");
+        for (setting, row) in self.settings.iter().zip(rows) {
+            table.row(row.cells(&setting.describe()));
+        }
+        html! { details { summary { (rows[0].what) } (table) (self.curves(rows)) } }
+    }
+
+    /// Plots a metric's cumulative distribution for each setting that has enough samples.
+    fn curves(&self, rows: &[&Row]) -> Markup {
+        let drawn = || self.settings.iter().zip(rows).filter(|(_, row)| row.has_enough_samples());
+        let is_measured = |value: &u64| (1..NEVER).contains(value);
+        let values = || drawn().flat_map(|(_, row)| &row.samples).copied().filter(is_measured);
         let Some((least, largest)) = values().min().zip(values().max()) else {
-            return String::new();
+            return Markup::default();
         };
         let scale = Scale::new(least, largest);
         let line = |(setting, row): (&Setting, &&Row)| {
-            let mut sorted = row.values.clone();
-            sorted.sort_unstable();
-            let all = sorted.len() + row.never;
-            let shares = (0..=POINTS).filter_map(|step| {
-                let at = (sorted.len().checked_sub(1)?) * step / POINTS;
-                Some((sorted[at], (at + 1) as f64 / all as f64))
-            });
-            let points = shares.map(|(value, share)| Point {
-                at: (scale.place(value), share),
+            let samples = &row.samples;
+            let ranks = (0..=POINTS).map(|step| (samples.len() - 1) * step / POINTS);
+            let points = ranks.filter(|rank| is_measured(&samples[*rank])).map(|rank| Point {
+                at: (scale.place(samples[rank]), (rank + 1) as f64 / samples.len() as f64),
                 tooltip: String::new(),
             });
             Line { name: setting.describe(), points: points.collect() }
@@ -343,7 +400,7 @@ impl Report {
             y_labels: [(0.0, "0 %"), (0.5, "50 %"), (0.95, "95 %")]
                 .map(|(place, label)| (place, label.to_owned()))
                 .to_vec(),
-            lines: self.settings.iter().zip(rows).map(line).collect(),
+            lines: drawn().map(line).collect(),
             marked: None,
         }
         .svg()
@@ -351,17 +408,27 @@ impl Report {
 }
 
 impl Row {
-    /// The formatted median, p95 and maximum; `None` without measurements.
-    fn cells(&self) -> Option<[String; 3]> {
-        // Runs that never recovered rank above all measured values.
-        let never = std::iter::repeat_n(u64::MAX, self.never);
-        let Percentiles { median, p95, all } =
-            Percentiles::of(self.values.iter().copied().chain(never).collect())?;
-        let show = |value| match value {
-            u64::MAX => "never".to_owned(),
-            value => self.unit.show(value),
-        };
-        Some([median, p95, all].map(show))
+    fn new(what: String, unit: Unit, samples: impl Iterator<Item = u64>) -> Row {
+        let mut samples: Vec<u64> = samples.collect();
+        samples.sort_unstable();
+        Row { what, unit, samples }
+    }
+
+    fn has_enough_samples(&self) -> bool {
+        self.samples.len() >= SAMPLES_MIN
+    }
+
+    /// `name`, the number of samples, and their median, p95 and maximum.
+    fn cells(&self, name: &str) -> [Cell; 5] {
+        let spread = Percentiles::of(self.samples.clone());
+        let show = |value: Option<u64>| value.map_or("-".to_owned(), |it| self.unit.show(it));
+        cells![
+            name,
+            self.samples.len() as u64,
+            show(spread.map(|it| it.median)),
+            show(spread.filter(|_| self.has_enough_samples()).map(|it| it.p95)),
+            show(spread.map(|it| it.all)),
+        ]
     }
 }
 
@@ -377,16 +444,14 @@ mod tests {
             election: Duration::from_millis(ms),
             heartbeat: Duration::from_millis(ms / 10),
         };
-        let fault = |description: &str, is_absence| Fault {
-            description: description.to_owned(),
-            is_absence,
-        };
+        let fault = |description: &str, kind| Fault { description: description.to_owned(), kind };
         let mut runs = Vec::new();
         for (setting, fault) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
             for seed in 1..=10 {
                 let is_first = setting == 0 && seed == 1;
                 let figures = Measurements {
                     recovers: Some((setting as u64 + 1) * 500 * MS + seed * MS),
+                    is_interrupted: true,
                     returns: (fault == 1 && seed < 10).then_some(40 * MS),
                     writes: vec![3 * MS, 4 * MS],
                     messages: Some(3_000 - 1_000 * setting as u64),
@@ -396,24 +461,41 @@ mod tests {
                 runs.push(Run { setting, fault, seed, figures });
             }
         }
-        let faults = vec![fault("the leader ends", false), fault("a follower, away 1m", true)];
+        let faults = vec![
+            fault("the leader ends", FaultKind::Member),
+            fault("a follower, away 1m", FaultKind::Absence),
+        ];
         let settings = vec![setting(500), setting(1_000)];
         Report { settings, faults, runs, fault_free: Duration::from_secs(5) }
     }
 
+    /// The figures in the first line of the report's text that contains `what`.
+    fn figures(report: &Report, what: &str) -> Vec<String> {
+        let text = report.text();
+        let line = text.lines().find(|line| line.contains(what)).expect("it is there");
+        let cells = line.split("  ").map(str::trim).filter(|it| !it.is_empty());
+        cells.skip(1).map(str::to_owned).collect()
+    }
+
     #[test]
-    fn never_recovering_ranks_worse_than_any_value() {
-        let text = report(0).text();
-        let line = |what: &str| -> Vec<String> {
-            let line = text.lines().find(|line| line.contains(what)).expect("it is there");
-            line.split("  ").map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
-        };
-        assert_eq!(
-            line("write outage")[1..],
-            ["505.0 ms".to_owned(), "510.0 ms".to_owned(), "510.0 ms".to_owned()]
-        );
-        assert_eq!(line("catch-up")[1..], ["40.0 ms", "never", "never"]);
-        assert!(!text.contains("linearizable read"), "none was measured");
+    fn never_recovering_ranks_worst_and_few_samples_have_no_p95() {
+        let report = report(0);
+        assert_eq!(figures(&report, "a write"), ["40", "3.0 ms", "4.0 ms", "4.0 ms"]);
+        assert_eq!(figures(&report, "write outage"), ["10", "505.0 ms", "-", "510.0 ms"]);
+        assert_eq!(figures(&report, "catch-up"), ["10", "40.0 ms", "-", "never"]);
+        assert!(!report.text().contains("linearizable read"), "none was measured");
+    }
+
+    #[test]
+    fn a_zone_that_had_the_leader_is_reported_apart() {
+        let mut report = report(0);
+        report.faults[0].kind = FaultKind::Zone;
+        for run in &mut report.runs {
+            run.figures.hits_leader = run.seed <= 3;
+            run.figures.is_interrupted = run.seed <= 3;
+        }
+        assert_eq!(figures(&report, "with the leader"), ["3", "502.0 ms", "-", "503.0 ms"]);
+        assert_eq!(figures(&report, "without the leader"), ["7", "none", "-", "none"]);
     }
 
     #[test]
@@ -431,15 +513,16 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_a_curve_for_each_measure_and_the_csv_a_line_for_each_figure() {
+    fn the_page_has_a_summary_then_curves_of_enough_samples_and_the_csv_every_sample() {
         let report = report(0);
         let page = report.page("detsim size --seeds 1..10");
-        assert_eq!(page.matches("<svg").count(), 4, "writes, two faults, messages");
-        assert_eq!(page.matches("<polyline").count(), 8);
+        assert_eq!(page.matches("<svg").count(), 2, "writes and messages, but no fault");
+        assert!(page.find("505.0 ms (510.0 ms)").unwrap() < page.find("<details").unwrap());
+        assert_eq!(page.matches("<polyline").count(), 4);
         let mut csv = Vec::new();
         report.write_csv(&mut csv).unwrap();
         let csv = String::from_utf8(csv).unwrap();
-        assert_eq!(csv.lines().count(), 1 + 20 + 18 + 80 + 40);
-        assert!(csv.lines().all(|line| line.split(',').count() == 6), "{csv}");
+        assert_eq!(csv.lines().count(), 1 + 20 + 20 + 80 + 40);
+        assert!(csv.contains("\n\"catch-up of a follower, away 1m\",500,50,10,ns,\n"), "{csv}");
     }
 }

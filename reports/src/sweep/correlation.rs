@@ -4,8 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use maud::{Markup, html};
+
 use super::swarm::SeedResult;
-use crate::html::{escape, grouped};
+use crate::cells;
+use crate::html::grouped;
+use crate::table::{Cell, Column, Table};
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
@@ -112,32 +116,32 @@ pub fn summary(runs: &[SeedResult]) -> String {
 }
 
 /// The HTML section.
-pub fn section(runs: &[SeedResult]) -> String {
-    let shared = shared(runs);
-    if shared.is_empty() {
-        return String::new();
-    }
-    let mut text = "<section>\n<h2>What failures share</h2>\n<p class=\"rest\">Features that are \
-                    significantly more common in failing runs than in passing runs.</p>\n<table>\
-                    <thead><tr><th>failure<th>feature<th class=\"n\">failing runs\
-                    <th class=\"n\">passing runs</tr></thead><tbody>\n"
-        .to_owned();
-    for Correlation { signature, failed, passed, common } in &shared {
+pub fn section(runs: &[SeedResult]) -> Markup {
+    let mut table = Table::new([
+        Column::text("failure"),
+        Column::text("feature"),
+        Column::number("failing runs"),
+        Column::number("passing runs"),
+    ]);
+    let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
+    for Correlation { signature, failed, passed, common } in shared(runs) {
         for (number, it) in common.iter().enumerate() {
-            let _ = writeln!(
-                text,
-                "<tr><td>{}<td>{}<td class=\"n\">{} of {}<td class=\"n\">{} of {}</tr>",
-                if number == 0 { escape(signature) } else { String::new() },
-                escape(it.name),
-                grouped(it.failed),
-                grouped(*failed),
-                grouped(it.passed),
-                grouped(*passed)
-            );
+            let failure = Cell::from(if number == 0 { signature } else { "" }).class("name");
+            table.row(cells![failure, it.name, share(it.failed, failed), share(it.passed, passed)]);
         }
     }
-    text.push_str("</tbody></table>\n</section>\n");
-    text
+    html! {
+        @if !table.is_empty() {
+            section {
+                h2 { "What failures share" }
+                p.rest {
+                    "Features that are significantly more common in failing runs than in "
+                    "passing runs."
+                }
+                (table)
+            }
+        }
+    }
 }
 
 #[cfg(test)]
@@ -181,7 +185,7 @@ mod tests {
             "linearizability/stale-read: 10 of 10 runs have `nemesis pause`, and 0 of 90 that \
              passed\n"
         );
-        assert!(section(&runs).contains("<td>pre-vote false<td class=\"n\">10 of 10"));
+        assert!(section(&runs).0.contains("<td>pre-vote false</td><td class=\"n\">10 of 10"));
     }
 
     #[test]

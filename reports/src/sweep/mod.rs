@@ -6,12 +6,15 @@ pub mod requests;
 pub mod swarm;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 
-use crate::html::{document, escape, grouped, seconds};
+use maud::{Markup, html};
+
+use crate::cells;
+use crate::html::{self, address, document, grouped, script, seconds};
 use crate::outline::Outline;
 use crate::record::Verdict;
 use crate::summary::{Group, groups, verdicts};
+use crate::table::{Cell, Column, Table};
 
 const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sweep.css"));
 const SCRIPT: &str = include_str!("sweep.js");
@@ -24,8 +27,8 @@ const LISTED_MAX: usize = 25;
 const SLOWEST: usize = 10;
 
 /// The page of many runs, ending with the sections in `last`. Links are the outlines' page paths.
-pub fn index(title: &str, runs: &[Outline], last: &str) -> String {
-    document(title, STYLE, &body(title, runs, &[], ("", last)))
+pub fn index(title: &str, runs: &[Outline], last: &Markup) -> String {
+    document(title, STYLE, &body(title, runs, &[], (&Markup::default(), last)))
 }
 
 /// The page body, with extra header `figures`, and extra sections after the failures (`second`) and
@@ -34,21 +37,16 @@ fn body(
     title: &str,
     runs: &[Outline],
     figures: &[(&str, String)],
-    (second, last): (&str, &str),
-) -> String {
-    let mut body = header(title, runs, figures);
-    body.push_str("<main>\n");
-    failures(&mut body, runs);
-    body.push_str(second);
-    scenarios(&mut body, runs);
-    slowest(&mut body, runs);
-    body.push_str(last);
-    let _ =
-        write!(body, "</main>\n<script>\n(() => {{\n\"use strict\";\n{SCRIPT}}})();\n</script>\n");
-    body
+    (second, last): (&Markup, &Markup),
+) -> Markup {
+    html! {
+        (header(title, runs, figures))
+        main { (failures(runs)) (second) (scenarios(runs)) (slowest(runs)) (last) }
+        (script(&[SCRIPT]))
+    }
 }
 
-fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> String {
+fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> Markup {
     let worst = runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped).name();
     let sum = |of: fn(&Outline) -> u64| runs.iter().map(of).sum::<u64>();
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
@@ -59,16 +57,13 @@ fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> String {
         ("simulated", format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
         ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
     ];
-    let mut text = format!(
-        "<header>\n<h1>{}</h1>\n<p class=\"verdict {worst}\">{}</p>\n<dl>\n",
-        escape(title),
-        verdicts(&counts(runs.iter()))
-    );
-    for (name, value) in figures.iter().chain(more) {
-        let _ = writeln!(text, "<div><dt>{name}</dt><dd>{value}</dd></div>");
+    html! {
+        header {
+            h1 { (title) }
+            p class={ "verdict " (worst) } { (verdicts(&counts(runs.iter()))) }
+            (html::figures(&[&figures[..], more].concat()))
+        }
     }
-    text.push_str("</dl>\n</header>\n");
-    text
 }
 
 fn counts<'a>(runs: impl Iterator<Item = &'a Outline>) -> BTreeMap<Verdict, u64> {
@@ -79,203 +74,150 @@ fn counts<'a>(runs: impl Iterator<Item = &'a Outline>) -> BTreeMap<Verdict, u64>
     counts
 }
 
-fn failures(text: &mut String, runs: &[Outline]) {
+fn failures(runs: &[Outline]) -> Markup {
     let groups = groups(runs);
-    if groups.is_empty() {
-        text.push_str("<p class=\"nothing\">No run failed.</p>\n");
-        return;
-    }
-    text.push_str("<section>\n<h2>Failures</h2>\n");
-    for group in &groups {
-        failure(text, group);
-    }
-    text.push_str("</section>\n");
-}
-
-fn failure(text: &mut String, group: &Group<'_>) {
-    let Some(shortest) = group.runs.first() else { return };
-    let verdict = group.verdict.name();
-    let many = group.runs.len();
-    let runs = if many == 1 { "run" } else { "runs" };
-    let _ = writeln!(
-        text,
-        "<article class=\"failure\">\n<h3><span class=\"verdict {verdict}\">{verdict}</span> {} \
-         <span class=\"many\">{many} {runs}</span></h3>",
-        escape(group.name)
-    );
-    if !shortest.explanation.is_empty() {
-        let _ = writeln!(text, "<p class=\"explanation\">{}</p>", escape(&shortest.explanation));
-    }
-    if let Some(small) = &shortest.small {
-        let _ = writeln!(
-            text,
-            "<p class=\"explanation\">needs <a href=\"{}\">{}</a>: <a href=\"{}\">scenario</a></p>",
-            escape(&small.page),
-            escape(&small.needs),
-            escape(&small.scenario)
-        );
-    }
-    let _ = writeln!(text, "<p class=\"command\"><code>{}</code></p>", escape(&shortest.command));
-    text.push_str(
-        "<table><thead><tr><th>scenario<th>world<th class=\"n\">seed<th class=\"n\">operations\
-         <th class=\"n\">simulated s</tr></thead><tbody>\n",
-    );
-    for run in group.runs.iter().take(LISTED_MAX) {
-        let _ = writeln!(
-            text,
-            "<tr><td>{}<td>{}<td class=\"n\">{}<td class=\"n\">{}<td class=\"n\">{}</tr>",
-            linked(run, &escape(&run.scenario)),
-            escape(&run.world),
-            linked(run, &run.seed_label()),
-            grouped(run.operations),
-            seconds(run.simulated_ns, 1)
-        );
-    }
-    text.push_str("</tbody></table>\n");
-    if many > LISTED_MAX {
-        let seeds: Vec<String> = group.runs[LISTED_MAX..]
-            .iter()
-            .take(200)
-            .map(|run| linked(run, &run.seed_label()))
-            .collect();
-        let rest = many - LISTED_MAX;
-        let _ = writeln!(text, "<p class=\"rest\">and {rest} more: {}</p>", seeds.join(" "));
-    }
-    text.push_str("</article>\n");
-}
-
-/// Links `text`, which must be escaped already, to the run's page if it has one.
-fn linked(run: &Outline, text: &str) -> String {
-    match &run.page {
-        Some(page) => format!("<a href=\"{}\">{text}</a>", escape(&address(page))),
-        None => text.to_owned(),
+    html! {
+        @if groups.is_empty() {
+            p.nothing { "No run failed." }
+        } @else {
+            section { h2 { "Failures" } @for group in &groups { (failure(group)) } }
+        }
     }
 }
 
-/// Encodes a path as a URL, so that no part is read as a scheme, query or fragment.
-fn address(path: &str) -> String {
-    let mut address = String::from(if path.starts_with('/') { "" } else { "./" });
-    for byte in path.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' | b'~' => {
-                address.push(char::from(byte));
+fn failure(group: &Group<'_>) -> Markup {
+    let Some(shortest) = group.runs.first() else { return Markup::default() };
+    let (verdict, count) = (group.verdict.name(), group.runs.len());
+    let (listed, rest) = group.runs.split_at(count.min(LISTED_MAX));
+    html! {
+        article.failure {
+            h3 {
+                span class={ "verdict " (verdict) } { (verdict) } " " (group.name) " "
+                span.many { (count) @if count == 1 { " run" } @else { " runs" } }
             }
-            other => {
-                let _ = write!(address, "%{other:02X}");
+            @if !shortest.explanation.is_empty() { p.explanation { (shortest.explanation) } }
+            @if let Some(small) = &shortest.small {
+                p.explanation {
+                    "needs " a href=(address(&small.page)) { (small.needs) } ": "
+                    a href=(address(&small.scenario)) { "scenario" }
+                }
+            }
+            p.command { code { (shortest.command) } }
+            (failed_runs(listed))
+            @if !rest.is_empty() {
+                p.rest {
+                    "and " (rest.len()) " more:"
+                    @for run in rest.iter().take(200) {
+                        " " a href=[run.page.as_deref().map(address)] { (run.seed_label()) }
+                    }
+                }
             }
         }
     }
-    address
 }
 
-fn scenarios(text: &mut String, runs: &[Outline]) {
+fn failed_runs(runs: &[&Outline]) -> Table {
+    let names = ["scenario", "world"].map(Column::text);
+    let numbers = ["seed", "operations", "simulated s"].map(Column::number);
+    let mut table = Table::new(names.into_iter().chain(numbers));
+    for run in runs {
+        let seed = Cell::from(run.seed_label()).link(run.page.as_deref());
+        let simulated = seconds(run.simulated_ns, 1);
+        table.row(cells![scenario(run), &run.world, seed, run.operations, simulated]);
+    }
+    table
+}
+
+/// A run's scenario, linked to the run's page if it has one.
+fn scenario(run: &Outline) -> Cell {
+    Cell::from(&run.scenario).class("name").link(run.page.as_deref())
+}
+
+fn scenarios(runs: &[Outline]) -> Markup {
     let mut rows: BTreeMap<(&str, &str), Vec<&Outline>> = BTreeMap::new();
     for run in runs {
         rows.entry((&run.scenario, &run.world)).or_default().push(run);
     }
-    text.push_str(
-        "<section>\n<div class=\"bar\"><h2>Scenarios</h2><input type=\"search\" id=\"by-name\" \
-         placeholder=\"name\" aria-label=\"name\"><label><input type=\"checkbox\" \
-         id=\"only-failed\"> hide passed</label></div>\n<table class=\"scenarios\"><thead><tr>\
-         <th>scenario<th>world<th>verdict<th>seeds<th class=\"n\">runs<th class=\"n\">operations\
-         <th class=\"n\">simulated s<th class=\"n\">cpu s</tr></thead><tbody>\n",
-    );
+    let names = ["scenario", "world", "verdict", "seeds"].map(Column::text);
+    let numbers = ["runs", "operations", "simulated s", "cpu s"].map(Column::number);
+    let mut table = Table::new(names.into_iter().chain(numbers));
     for ((scenario, world), mut runs) in rows {
         runs.sort_by_key(|run| run.seed);
         let counts = counts(runs.iter().copied());
         let worst = counts.last_key_value().map_or(Verdict::Skipped, |(it, _)| *it);
         let sum = |of: fn(&Outline) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
-        let _ = writeln!(
-            text,
-            "<tr data-name=\"{name}\" class=\"{}\"><td>{name}<td>{}<td class=\"{}\">{}<td>{}\
-             <td class=\"n\">{}<td class=\"n\">{}<td class=\"n\">{}<td class=\"n\">{}</tr>",
-            if worst == Verdict::Passed { "all-passed" } else { "" },
-            escape(world),
-            worst.name(),
-            verdicts(&counts),
-            seeds(&runs, &counts),
-            grouped(runs.len() as u64),
-            grouped(sum(|run| run.operations)),
+        let row = cells![
+            Cell::from(scenario).class("name"),
+            world,
+            Cell::from(verdicts(&counts)).class(worst.name()),
+            Cell::default().markup(seeds(&runs, &counts)),
+            runs.len() as u64,
+            sum(|run| run.operations),
             seconds(sum(|run| run.simulated_ns), 1),
             seconds(sum(|run| run.cpu_ns), 2),
-            name = escape(scenario),
-        );
+        ];
+        table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
         let quiet = runs.iter().filter(|run| run.signature.is_empty());
         let reasons: BTreeSet<&str> = quiet.map(|run| run.explanation.as_str()).collect();
-        for reason in reasons.into_iter().filter(|it| !it.is_empty()).take(3) {
-            let name = escape(scenario);
-            let reason = escape(reason);
-            let _ = writeln!(
-                text,
-                "<tr data-name=\"{name}\" class=\"reason\"><td colspan=\"8\">{reason}</tr>"
-            );
+        reasons.into_iter().filter(|it| !it.is_empty()).take(3).for_each(|it| table.note(it));
+    }
+    html! {
+        section.scenarios {
+            div.bar {
+                h2 { "Scenarios" }
+                input type="search" id="by-name" placeholder="name" aria-label="name";
+                label { input type="checkbox" id="only-failed"; " hide passed" }
+            }
+            (table)
         }
     }
-    text.push_str("</tbody></table>\n</section>\n");
 }
 
 /// A cell for each seed, or proportions where there are too many.
-fn seeds(runs: &[&Outline], counts: &BTreeMap<Verdict, u64>) -> String {
-    let mut text = String::from("<span class=\"cells\">");
-    if runs.len() > CELLS_MAX {
-        for (verdict, many) in counts.iter().rev() {
-            let verdict = verdict.name();
-            let _ = write!(
-                text,
-                "<i class=\"part {verdict}\" style=\"flex-grow:{many}\" title=\"{many} {verdict}\">\
-                 </i>"
-            );
-        }
-    } else {
-        for run in runs {
-            let verdict = run.verdict.name();
-            let label = format!("seed {}: {verdict}", run.seed_label());
-            match &run.page {
-                Some(page) => {
-                    let page = escape(&address(page));
-                    let _ = write!(
-                        text,
-                        "<a class=\"{verdict}\" href=\"{page}\" title=\"{label}\"></a>"
-                    );
+fn seeds(runs: &[&Outline], counts: &BTreeMap<Verdict, u64>) -> Markup {
+    html! {
+        span.cells {
+            @if runs.len() > CELLS_MAX {
+                @for (verdict, count) in counts.iter().rev() {
+                    i class={ "part " (verdict.name()) } style={ "flex-grow:" (count) }
+                        title={ (count) " " (verdict.name()) } {}
                 }
-                None => {
-                    let _ = write!(text, "<i class=\"{verdict}\" title=\"{label}\"></i>");
+            } @else {
+                @for run in runs {
+                    a class=(run.verdict.name()) href=[run.page.as_deref().map(address)]
+                        title={ "seed " (run.seed_label()) ": " (run.verdict.name()) } {}
                 }
             }
         }
     }
-    text.push_str("</span>");
-    text
 }
 
-fn slowest(text: &mut String, runs: &[Outline]) {
+fn slowest(runs: &[Outline]) -> Markup {
     let mut costly: Vec<&Outline> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
     costly.sort_by_key(|run| std::cmp::Reverse(run.cpu_ns));
-    costly.truncate(SLOWEST);
-    if costly.is_empty() {
-        return;
-    }
-    text.push_str(
-        "<section>\n<h2>Slowest</h2>\n<table><thead><tr><th>scenario<th>world<th class=\"n\">seed\
-         <th>verdict<th class=\"n\">cpu s<th class=\"n\">simulated s<th class=\"n\">operations\
-         <th>replay</tr></thead><tbody>\n",
-    );
-    for run in costly {
-        let verdict = run.verdict.name();
-        let _ = writeln!(
-            text,
-            "<tr><td>{}<td>{}<td class=\"n\">{}<td class=\"{verdict}\">{verdict}\
-             <td class=\"n\">{}<td class=\"n\">{}<td class=\"n\">{}<td class=\"v\">{}</tr>",
-            linked(run, &escape(&run.scenario)),
-            escape(&run.world),
+    let mut table = Table::new([
+        Column::text("scenario"),
+        Column::text("world"),
+        Column::number("seed"),
+        Column::text("verdict"),
+        Column::number("cpu s"),
+        Column::number("simulated s"),
+        Column::number("operations"),
+        Column::text("replay"),
+    ]);
+    for run in costly.into_iter().take(SLOWEST) {
+        table.row(cells![
+            scenario(run),
+            &run.world,
             run.seed_label(),
+            Cell::from(run.verdict.name()).class(run.verdict.name()),
             seconds(run.cpu_ns, 2),
             seconds(run.simulated_ns, 1),
-            grouped(run.operations),
-            escape(&run.command)
-        );
+            run.operations,
+            Cell::from(&run.command).class("v name"),
+        ]);
     }
-    text.push_str("</tbody></table>\n</section>\n");
+    html! { @if !table.is_empty() { section { h2 { "Slowest" } (table) } } }
 }
 
 #[cfg(test)]
@@ -295,7 +237,7 @@ mod tests {
 
     #[test]
     fn failures_are_grouped_with_links_to_their_pages() {
-        let text = index("nightly", &runs(3), "");
+        let text = index("nightly", &runs(3), &html! {});
         assert_eq!(text.matches("<article").count(), 1);
         assert!(text.contains("linearizability/stale-read <span class=\"many\">2 runs</span>"));
         assert!(text.contains("<a href=\"./partition/leader%20%237.html\">7</a>"));
@@ -306,7 +248,7 @@ mod tests {
 
     #[test]
     fn many_seeds_become_proportions() {
-        let text = index("nightly", &runs(500), "");
+        let text = index("nightly", &runs(500), &html! {});
         assert!(text.contains("style=\"flex-grow:500\" title=\"500 passed\""));
         assert!(!text.contains("title=\"seed 3: passed\""));
     }
@@ -316,7 +258,7 @@ mod tests {
         let scenario = "<img src=x onerror=alert(1)>\"".to_owned();
         let page = Some("javascript:alert(1)\"".to_owned());
         let run = Outline { scenario, page, ..Outline::of(&stale_read()) };
-        let text = index("<script>", &[run], "");
+        let text = index("<script>", &[run], &html! {});
         assert!(!text.contains("<img"));
         assert!(text.contains("<h1>&lt;script&gt;</h1>"));
         assert!(text.contains("href=\"./javascript%3Aalert%281%29%22\""));
@@ -324,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_page_says_when_no_run_failed() {
-        assert!(index("run", &[Outline::of(&healthy())], "").contains("No run failed."));
-        assert!(index("run", &[], "").contains("No run failed."));
+        assert!(index("run", &[Outline::of(&healthy())], &html! {}).contains("No run failed."));
+        assert!(index("run", &[], &html! {}).contains("No run failed."));
     }
 }

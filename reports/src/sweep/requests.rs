@@ -1,10 +1,11 @@
 //! Request coverage over many runs: a table of requests by outcome. Empty cells are untested.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
-use crate::html::{escape, grouped};
+use maud::{Markup, html};
+
 use crate::outline::Outline;
+use crate::table::{self, Cell, Column};
 
 /// The table's rows and columns.
 #[derive(Clone, Debug, Default)]
@@ -48,36 +49,29 @@ impl RequestCoverage {
     }
 
     /// The table for a page.
-    pub fn section(&self, table: &Table<'_>) -> String {
-        if table.requests.is_empty() {
-            return String::new();
-        }
-        let mut text =
-            "<section>\n<h2>Requests</h2>\n<p class=\"rest\">Requests by outcome: the number of \
-                        runs, and the first such run. An outcome that never occurred was not \
-                        tested.</p>\n<table><thead><tr><th>request"
-                .to_owned();
-        for ending in &table.endings {
-            let _ = write!(text, "<th class=\"n\">{}", escape(ending));
-        }
-        text.push_str("</tr></thead><tbody>\n");
+    pub fn section(&self, table: &Table<'_>) -> Markup {
+        let endings = table.endings.iter().map(|ending| Column::number(*ending));
+        let mut shown = table::Table::new([Column::text("request")].into_iter().chain(endings));
         for request in &table.requests {
-            let _ = write!(text, "<tr><td>{}", escape(request));
-            for ending in &table.endings {
-                match self.0.get(&format!("{request}: {ending}")) {
-                    Some((many, (seed, scenario))) => {
-                        let (many, first) = (grouped(*many), escape(scenario));
-                        let _ = write!(
-                            text,
-                            "<td class=\"n\" title=\"{first} with seed {seed}\">{many}"
-                        );
+            let cell = |ending: &&str| match self.0.get(&format!("{request}: {ending}")) {
+                Some((runs, (seed, scenario))) => {
+                    Cell::from(*runs).tooltip(format!("{scenario} with seed {seed}"))
+                }
+                None => Cell::from("never").class("rest"),
+            };
+            shown.row([Cell::from(*request)].into_iter().chain(table.endings.iter().map(cell)));
+        }
+        html! {
+            @if !shown.is_empty() {
+                section {
+                    h2 { "Requests" }
+                    p.rest {
+                        "Requests by outcome: the number of runs, and the first such run. "
+                        "An outcome that never occurred was not tested."
                     }
-                    None => text.push_str("<td class=\"n rest\">never"),
+                    (shown)
                 }
             }
-            text.push_str("</tr>\n");
         }
-        text.push_str("</tbody></table>\n</section>\n");
-        text
     }
 }

@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use internment::Intern;
+use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
-use super::requests::{RequestCoverage, Table};
+use super::requests::{self, RequestCoverage};
 use super::{body, correlation, counts};
-use crate::html::{document, escape, grouped};
+use crate::cells;
+use crate::html::{document, grouped, seconds};
 use crate::obligations::{Counts, Totals};
 use crate::outline::Outline;
 use crate::record::Verdict;
+use crate::table::{Cell, Column, Table};
 
 /// A name that many runs share. A night keeps some eighty for each of its seeds.
 pub type Label = Intern<String>;
@@ -87,7 +90,7 @@ pub struct CoverageGoals<'a> {
     /// Goals, in display order.
     pub goals: Vec<CoverageGoal<'a>>,
     /// Requests, and how each can end.
-    pub asked: Table<'a>,
+    pub asked: requests::Table<'a>,
     /// All rules, as `checker/rule`.
     pub rules: Vec<String>,
 }
@@ -198,7 +201,12 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
 }
 
 /// The page of a sweep, with more sections at its end.
-pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last: &str) -> String {
+pub fn page(
+    title: &str,
+    runs: &[SeedResult],
+    coverage: &CoverageGoals<'_>,
+    last: &Markup,
+) -> String {
     let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
     let mut more = Vec::new();
     if let many @ 1.. = branches(runs) {
@@ -209,38 +217,41 @@ pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>, last
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;
     more.extend((repeated > 0).then(|| ("repeated", grouped(repeated))));
     more.push(("nothing new since seed no.", grouped(last_new_coverage(runs) as u64)));
-    let mut own = correlation::section(runs);
-    own.push_str("<div class=\"pair\">\n");
-    goals(&mut own, &reached(runs, &coverage.goals), seeds(runs).count());
-    features(&mut own, runs);
-    own.push_str("</div>\n");
-    own.push_str(&asked(runs).section(&coverage.asked));
-    own.push_str(&obligations(runs, coverage).section());
+    let own = html! {
+        (correlation::section(runs))
+        div.pair { (goals(&reached(runs, &coverage.goals), seeds(runs).count())) (features(runs)) }
+        (asked(runs).section(&coverage.asked))
+        (obligations(runs, coverage).section())
+    };
     document(title, super::STYLE, &body(title, &outlines, &more, (&own, last)))
 }
 
-fn goals(text: &mut String, reached: &[(CoverageGoal<'_>, u64)], seeds: usize) {
-    if reached.is_empty() {
-        return;
+fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
+    let mut table = Table::new([
+        Column::text("goal"),
+        Column::text("meaning"),
+        Column::number("seeds"),
+        Column::number("per 1000"),
+    ]);
+    for (goal, count) in reached {
+        let never = (*count == 0).then_some("never");
+        let shown = never.map_or_else(|| Cell::from(*count), Cell::from);
+        let share = count * 1_000 / (seeds.max(1) as u64);
+        let name = Cell::from(goal.name).class("name");
+        table.row_with_class(never, cells![name, goal.meaning, shown, share]);
     }
-    text.push_str(
-        "<section>\n<h2>Goals</h2>\n<p class=\"rest\">Conditions that a long sweep should \
-         sometimes reach. A goal that no seed reaches is a coverage gap, not a failure.</p>\n\
-         <table><thead><tr><th>goal<th>meaning<th class=\"n\">seeds<th class=\"n\">per \
-         1000</tr></thead><tbody>\n",
-    );
-    for (aim, many) in reached {
-        let class = if *many == 0 { " class=\"never\"" } else { "" };
-        let share = many * 1_000 / (seeds.max(1) as u64);
-        let shown = if *many == 0 { "never".to_owned() } else { grouped(*many) };
-        let _ = writeln!(
-            text,
-            "<tr{class}><td>{}<td>{}<td class=\"n\">{shown}<td class=\"n\">{share}</tr>",
-            escape(aim.name),
-            escape(aim.meaning)
-        );
+    html! {
+        @if !table.is_empty() {
+            section {
+                h2 { "Goals" }
+                p.rest {
+                    "Conditions that a long sweep should sometimes reach. "
+                    "A goal that no seed reaches is a coverage gap, not a failure."
+                }
+                (table)
+            }
+        }
     }
-    text.push_str("</tbody></table>\n</section>\n");
 }
 
 /// A feature's sort key: the text before its trailing number, then the number.
@@ -254,7 +265,7 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
 }
 
 /// How many seeds had a feature, how many of these failed, and what they cost.
-fn features(text: &mut String, runs: &[SeedResult]) {
+fn features(runs: &[SeedResult]) -> Markup {
     let mut rows: BTreeMap<(&str, u64, &str), (u64, u64, u64)> = BTreeMap::new();
     for run in seeds(runs) {
         for feature in &run.features {
@@ -264,27 +275,21 @@ fn features(text: &mut String, runs: &[SeedResult]) {
             row.2 += run.outline.cpu_ns;
         }
     }
-    if rows.is_empty() {
-        return;
+    let numbers = ["seeds", "failed", "per 1000", "cpu s per seed"].map(Column::number);
+    let mut table = Table::new([Column::text("feature")].into_iter().chain(numbers));
+    for ((.., feature), (count, failed, cpu_ns)) in rows {
+        let cost = seconds(cpu_ns / count, 2);
+        table.row(cells![feature, count, failed, failed * 1_000 / count, cost]);
     }
-    text.push_str(
-        "<section>\n<h2>Features</h2>\n<p class=\"rest\">Failure rate by feature. Look at the \
-         outliers first.</p>\n<table><thead><tr><th>feature<th class=\"n\">seeds\
-         <th class=\"n\">failed<th class=\"n\">per 1000<th class=\"n\">cpu s per \
-         seed</tr></thead><tbody>\n",
-    );
-    for ((.., feature), (many, failed, cpu_ns)) in rows {
-        let _ = writeln!(
-            text,
-            "<tr><td>{}<td class=\"n\">{}<td class=\"n\">{failed}<td class=\"n\">{}\
-             <td class=\"n\">{}</tr>",
-            escape(feature),
-            grouped(many),
-            failed * 1_000 / many,
-            crate::html::seconds(cpu_ns / many, 2)
-        );
+    html! {
+        @if !table.is_empty() {
+            section {
+                h2 { "Features" }
+                p.rest { "Failure rate by feature. Look at the outliers first." }
+                (table)
+            }
+        }
     }
-    text.push_str("</tbody></table>\n</section>\n");
 }
 
 /// The worst verdict of a sweep.
@@ -303,7 +308,10 @@ mod tests {
                 CoverageGoal { name: "split-vote", meaning: "a vote was split" },
                 CoverageGoal { name: "torn-tail", meaning: "a tail was torn <off>" },
             ],
-            asked: Table { requests: vec!["get", "put"], endings: vec!["succeeds", "is lost"] },
+            asked: requests::Table {
+                requests: vec!["get", "put"],
+                endings: vec!["succeeds", "is lost"],
+            },
             rules: Vec::new(),
         }
     }
@@ -342,17 +350,19 @@ mod tests {
     #[test]
     fn the_page_counts_branches_apart_from_seeds() {
         let mut runs = runs();
-        assert!(!page("", &runs, &coverage(), "").contains("<dt>branches"));
+        assert!(!page("", &runs, &coverage(), &html! {}).contains("<dt>branches"));
         runs[0].outline.branch = 1;
-        let text = page("", &runs, &coverage(), "");
-        assert!(text.contains("<dt>seeds</dt><dd>2</dd></div>\n<div><dt>branches</dt><dd>1<"));
-        assert!(text.contains("<td>nemesis kill<td class=\"n\">2<"));
+        let text = page("", &runs, &coverage(), &html! {});
+        assert!(text.contains("<dt>seeds</dt><dd>2</dd></div><div><dt>branches</dt><dd>1<"));
+        assert!(text.contains("<td>nemesis kill</td><td class=\"n\">2<"));
     }
 
     #[test]
     fn the_page_has_goals_features_and_failures() {
-        let text = page("detsim sweep", &runs(), &coverage(), "");
-        assert!(text.contains("<tr class=\"never\"><td>torn-tail<td>a tail was torn &lt;off&gt;"));
+        let text = page("detsim sweep", &runs(), &coverage(), &html! {}).replace("</td>", "");
+        assert!(text.contains(
+            "<tr class=\"never\"><td class=\"name\">torn-tail<td>a tail was torn &lt;off&gt;"
+        ));
         assert!(
             text.contains("<td>nemesis kill<td class=\"n\">3<td class=\"n\">1<td class=\"n\">333")
         );

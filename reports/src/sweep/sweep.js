@@ -4,9 +4,14 @@ const onlyFailed = document.getElementById("only-failed");
 const rows = document.querySelectorAll(".scenarios tbody tr");
 function filter() {
   const wanted = byName.value.trim().toLowerCase();
+  let hidden = false;
   for (const row of rows) {
-    row.hidden = !row.dataset.name.toLowerCase().includes(wanted)
-      || onlyFailed.checked && row.classList.contains("all-passed");
+    // A note goes with the row before it.
+    if (!row.classList.contains("note")) {
+      hidden = !row.cells[0].textContent.toLowerCase().includes(wanted)
+        || onlyFailed.checked && row.classList.contains("all-passed");
+    }
+    row.hidden = hidden;
   }
 }
 byName.addEventListener("input", filter);

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_reports::outline::Outline;
 use detsim_reports::record::RunRecord;
-use detsim_reports::{junit, page, sweep};
+use detsim_reports::{Markup, junit, page, sweep};
 
 use super::Usage;
 use super::library::shown;
@@ -180,7 +180,7 @@ impl Folder {
     }
 
     /// Writes the index of all runs, with extra sections, and returns its path.
-    pub fn index(&self, runs: &[Outline], sections: &str) -> io::Result<PathBuf> {
+    pub fn index(&self, runs: &[Outline], sections: &Markup) -> io::Result<PathBuf> {
         self.put("index.html", sweep::index("detsim run", runs, sections))
     }
 }

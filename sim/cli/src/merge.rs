@@ -31,7 +31,7 @@ pub fn merge(command: &Merge) -> Result<u8, Usage> {
     }
     let recorder = sweep::SweepRecorder::merged(&command.folders, folder)?;
     let worst = detsim_reports::sweep::swarm::worst(&recorder.runs);
-    Ok(recorder.conclude(&command.report, (sweep::TITLE, ""), worst.exit_code()))
+    Ok(recorder.conclude(&command.report, (sweep::TITLE, &Default::default()), worst.exit_code()))
 }
 
 /// Copies the pages, plans and records of failed runs, but not the sweep's own files.

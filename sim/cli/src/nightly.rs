@@ -90,7 +90,7 @@ pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let new = failure_histories.iter().filter(|it| it.state.is_regression());
     let code = new.map(|it| it.failure.verdict).max().map_or(0, Verdict::exit_code);
     let code = if is_blind && code == 0 { HARNESS } else { code };
-    let page = (&*nights::heading(&nights), &*nights::section(&nights));
+    let page = (&*nights::heading(&nights), &nights::section(&nights));
     let code = recorder.conclude(&sweep.report, page, code);
     if std::env::var_os("GITHUB_ACTIONS").is_some() {
         print!("{}", nights::annotations(&nights));

@@ -10,7 +10,7 @@ use clap::Args;
 use detsim_reports::outline::Outline;
 use detsim_reports::record::Verdict;
 use detsim_reports::sizing::Measurements;
-use detsim_reports::sizing::report::{Fault, Report, Run, Setting};
+use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
 
 use super::campaign::{Job, Keep, run_one};
 use super::folder::{Folder, write_with};
@@ -157,19 +157,21 @@ impl Plan<'_> {
         let all: usize = self.members.iter().map(|(_, names)| names.len()).sum();
         // A cluster of fewer than three members survives only a restart.
         let of_members = FAULTS.iter().filter(|(_, said)| all > 2 || *said == "restart leader");
-        let of_members =
-            of_members.map(|(description, said)| ((*description).to_owned(), (*said).to_owned()));
+        let fault = |description, kind| Fault { description, kind };
+        let of_members = of_members.map(|(description, statement)| {
+            (fault((*description).to_owned(), FaultKind::Member), (*statement).to_owned())
+        });
         let of_zones =
             self.members.iter().filter(|_| self.members.len() > 1).map(|(zone, names)| {
-                (format!("zone {zone} loses power"), format!("power-loss {}", names.join(" ")))
+                let statement = format!("power-loss {}", names.join(" "));
+                (fault(format!("zone {zone} loses power"), FaultKind::Zone), statement)
             });
-        let outage = |(description, said)| (Fault { description, is_absence: false }, said);
-        let mut faults: Vec<(Fault, String)> = of_members.chain(of_zones).map(outage).collect();
+        let mut faults: Vec<(Fault, String)> = of_members.chain(of_zones).collect();
         if all > 2 {
             let away = show_duration(self.command.absence);
             let description = format!("a follower that was down for {away}");
             let script = format!("kill follower\nrun {away}\nstart all");
-            faults.push((Fault { description, is_absence: true }, script));
+            faults.push((fault(description, FaultKind::Absence), script));
         }
         faults
     }

@@ -242,7 +242,7 @@ fn size_measures_write_downtime() {
         figures.starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
     );
     let after = |election: &str| -> Vec<f64> {
-        let begins = format!("the leader is killed,{election},");
+        let begins = format!("write outage after the leader is killed,{election},");
         let rows = figures.lines().filter(|line| line.starts_with(&begins));
         rows.map(|row| row.rsplit(',').next().unwrap().parse::<f64>().unwrap() / 1e9).collect()
     };

@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_reports::Markup;
 use detsim_reports::obligations::Counts;
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{Finding, RunRecord, Severity, Verdict};
@@ -160,7 +161,7 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     }
     let (recorder, interrupt) = execute(command)?;
     let worst = report::worst(&recorder.runs);
-    let code = recorder.conclude(&command.report, (TITLE, ""), worst.exit_code());
+    let code = recorder.conclude(&command.report, (TITLE, &Markup::default()), worst.exit_code());
     if interrupt.is_requested() {
         eprintln!("interrupted: not all seeds were run; continue with `--resume`");
     }
@@ -400,7 +401,7 @@ impl SweepRecorder {
 
     /// Prints the summary and writes the page, with `title` and the extra sections `last`. Returns
     /// `code`, or a harness error instead of success if reports or shards are missing.
-    pub fn conclude(mut self, command: &Report, (title, last): (&str, &str), code: u8) -> u8 {
+    pub fn conclude(mut self, command: &Report, (title, last): (&str, &Markup), code: u8) -> u8 {
         let goals =
             goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
         let rules = Checker::ALL.iter().flat_map(|checker| {

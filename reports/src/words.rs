@@ -1,9 +1,10 @@
 //! One-line descriptions of operations and replies. Long values are truncated and marked as such.
 
+use crate::html::seconds;
 use crate::record::{
-    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Compare, Effect, Event, Incident, KeyValue,
-    Mark, Operation, Operator, Outcome, Range, RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply,
-    TxnReply, WatchMessage,
+    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, Incident,
+    KeyValue, Mark, Operation, Operator, Outcome, Range, RangeReply, Reply, RunRecord, Target,
+    Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// Maximum number of characters shown of a key or value.
@@ -406,6 +407,15 @@ pub fn incident(incident: &Incident) -> String {
     match effect(&done).as_slice() {
         [] => incident.what.clone(),
         done => format!("{} ({})", incident.what, done.join(", ")),
+    }
+}
+
+/// A time of a run, no later than its end: `6.004 s`, or `time 158` on a logical clock.
+pub fn moment(run: &RunRecord, at: Time) -> String {
+    let at = at.min(run.history.ended).0;
+    match run.clock() {
+        Clock::Nanoseconds => format!("{} s", seconds(at, 3)),
+        Clock::Logical => format!("time {at}"),
     }
 }
 

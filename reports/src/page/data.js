@@ -16,11 +16,13 @@ run.findings.forEach((finding, place) => {
   for (const op of finding.ops) if (!proves.has(op)) proves.set(op, place);
 });
 
-// Mutable state. `lit` says for each operation whether it passes the filters.
+// Mutable state. `chosen` holds the selected operations, of which `selected` is shown in full. `lit`
+// says for each operation whether it passes the filters.
 const state = {
   from: 0,
   to: Math.max(run.ended, 1),
   selected: -1,
+  chosen: new Set(),
   finding: run.findings.length > 0 ? 0 : -1,
   lit: null,
   unfolded: false,
@@ -41,10 +43,21 @@ function endOf(op) { return neverEnded(op) ? run.ended : ops.completed[op]; }
 
 function memberName(place) { return run.members[place] ?? "?"; }
 
-function seconds(ns, digits = 6) { return (ns / 1e9).toFixed(digits); }
+// The member that an operation was sent to, after `word`; nothing if the history does not say.
+function target(op, word) {
+  const name = run.members[ops.member[op]];
+  return name ? ` ${word} ${name}` : "";
+}
+
+function label(op) { return run.locations[op] ?? `#${op}`; }
+
+// A time as a number, and with its unit. A logical clock has none.
+function seconds(ns, digits = 6) { return run.is_timed ? (ns / 1e9).toFixed(digits) : `${Math.round(ns)}`; }
+function moment(ns, digits = 6) { return seconds(ns, digits) + (run.is_timed ? " s" : ""); }
 
 // A duration with the unit in which it reads best.
 function span(ns) {
+  if (!run.is_timed) return `${ns}`;
   if (ns < 1e3) return `${ns} ns`;
   if (ns < 1e6) return `${+(ns / 1e3).toPrecision(3)} µs`;
   if (ns < 1e9) return `${+(ns / 1e6).toPrecision(3)} ms`;
@@ -59,7 +72,7 @@ function element(name, className, text) {
 }
 
 function show(from, to) {
-  const least = 1000, whole = Math.max(run.ended, 1);
+  const least = run.is_timed ? 1000 : 4, whole = Math.max(run.ended, 1);
   let width = Math.min(Math.max(to - from, least), whole);
   let begin = Math.min(Math.max(from, 0), Math.max(whole - width, 0));
   state.from = begin;
@@ -68,14 +81,17 @@ function show(from, to) {
 }
 
 function showWithMargin(from, to) {
-  const margin = Math.max((to - from) * 0.25, run.ended / 200, 1e6);
+  const margin = Math.max((to - from) * 0.25, run.ended / 200, run.is_timed ? 1e6 : 2);
   show(from - margin, to + margin);
 }
 
+// Selects the operations of a finding, and zooms to them.
 function showFinding(place) {
   const finding = run.findings[place];
   if (!finding) return;
   state.finding = place;
+  state.chosen = new Set(finding.ops.filter((op) => op < many));
+  state.selected = [...state.chosen].at(-1) ?? -1;
   showWithMargin(finding.from, finding.to);
   changed("selection");
 }
@@ -92,6 +108,7 @@ function showNextFinding() {
 function select(op) {
   if (!(op >= 0 && op < many)) return;
   state.selected = op;
+  if (!state.chosen.has(op)) state.chosen = new Set([op]);
   const from = ops.invoked[op], to = endOf(op);
   const width = state.to - state.from;
   if (to < state.from || from > state.to) {

@@ -15,7 +15,7 @@ let colours = {}, width = 0, labels = 92, laneHeight = 18, places = {};
 
 function readColours() {
   const style = getComputedStyle(document.documentElement);
-  const names = ["ground", "raised", "line", "text", "dim", "bad", "link", "ok", "fail", "unknown",
+  const names = ["ground", "raised", "line", "text", "dim", "bad", "good", "link", "ok", "fail", "unknown",
     "leader", "follower", "candidate", "up", "down", "down-stripe", "network", "process", "pause",
     "disk", "clock", "moment"];
   colours = Object.fromEntries(names.map((name) => [name, style.getPropertyValue(`--${name}`).trim()]));
@@ -56,8 +56,8 @@ function layOut() {
   const rows = faultRows.length > 0 ? Math.max(...faultRows) + 1 : 0;
   const faults = AXIS + 4;
   const members = faults + rows * FAULT + (rows > 0 ? GAP : 0);
-  const latency = members + run.members.length * MEMBER_ROW + GAP;
-  const clients = latency + (many > 0 ? LATENCY + GAP : 0);
+  const latency = members + run.lives.length * MEMBER_ROW + GAP;
+  const clients = latency + (hasLatency ? LATENCY + GAP : 0);
   const fold = clients + lanes * laneHeight + 4;
   const height = fold + (run.lanes > folded ? FOLD : 0) + 4;
   places = { faults, rows, members, latency, clients, fold, height };
@@ -84,24 +84,53 @@ function striped(ground, line) {
   return stripes.get(name);
 }
 
-function write(text, at, middle, room, colour, weight = "") {
-  if (room < 14) return;
-  paint.font = `${weight} ${FONT}`.trim();
-  paint.fillStyle = colour;
-  let shown = text;
-  if (paint.measureText(shown).width > room) {
-    let length = Math.floor(shown.length * room / paint.measureText(shown).width);
-    while (length > 0 && paint.measureText(`${shown.slice(0, length)}…`).width > room) length--;
-    if (length < 2) return;
-    shown = `${shown.slice(0, length)}…`;
-  }
+// Texts are collected and drawn last, so that none overprints another. One with a `ground` colour
+// has priority; the others take the room that is left. One that is `whole` is not moved or cut.
+let texts = [];
+const TEXT_HEIGHT = 12;
+
+function write(text, at, middle, room, colour, { weight = "", ground = null, whole = false } = {}) {
+  if (room >= 14) texts.push({ text, at, middle, room, colour, weight, ground, whole });
+}
+
+// The text, cut to the room in the current font; empty if too little is left.
+function shortened(text, room) {
+  const wanted = paint.measureText(text).width;
+  if (wanted <= room) return text;
+  let length = Math.floor(text.length * room / wanted);
+  while (length > 0 && paint.measureText(`${text.slice(0, length)}…`).width > room) length--;
+  return length < 2 ? "" : `${text.slice(0, length)}…`;
+}
+
+function drawTexts() {
+  const taken = [];
   paint.textBaseline = "middle";
-  paint.fillText(shown, at, middle);
+  texts.sort((one, other) => (other.ground !== null) - (one.ground !== null));
+  for (const { text, at, middle, room, colour, weight, ground, whole } of texts) {
+    let left = at, right = Math.min(at + room, width - 2);
+    const beside = taken.filter((it) => Math.abs(it.middle - middle) < TEXT_HEIGHT);
+    for (const it of beside.sort((one, other) => one.left - other.left)) {
+      if (it.left <= left) left = Math.max(left, it.right); else right = Math.min(right, it.left);
+    }
+    paint.font = `${weight} ${FONT}`.trim();
+    const shown = shortened(text, right - left);
+    if (!shown || whole && (shown !== text || left !== at)) continue;
+    const size = paint.measureText(shown).width;
+    if (ground) {
+      paint.fillStyle = ground;
+      paint.fillRect(left - 4, middle - 7.5, size + 8, 14);
+    }
+    paint.fillStyle = colour;
+    paint.fillText(shown, left, middle);
+    const margin = ground ? 8 : 4;
+    taken.push({ left: left - margin, right: left + size + margin, middle });
+  }
+  texts = [];
 }
 
 function drawAxis() {
   const width_ns = state.to - state.from;
-  const wanted = width_ns / Math.max((width - labels) / 110, 1);
+  const wanted = Math.max(width_ns / Math.max((width - labels) / 110, 1), 1);
   const power = 10 ** Math.floor(Math.log10(wanted));
   const step = [1, 2, 5, 10].map((it) => it * power).find((it) => it >= wanted);
   const digits = Math.min(Math.max(0, 9 - Math.floor(Math.log10(step) + 1e-9)), 9);
@@ -113,7 +142,7 @@ function drawAxis() {
     paint.moveTo(place, AXIS - 5);
     paint.lineTo(place, places.height);
     paint.stroke();
-    write(`${(at / 1e9).toFixed(digits)} s`, place + 4, 11, 105, colours.dim);
+    write(moment(at, digits), place + 4, 11, 105, colours.dim, { whole: true });
   }
 }
 
@@ -192,8 +221,7 @@ function drawDisk(at, top, text) {
   const from = Math.min(left, width - size);
   paint.fillStyle = colours.bad;
   paint.fillRect(left - 1, top - 2, 3, MEMBER + 4);
-  paint.fillRect(from, top + 2, size, MEMBER - 4);
-  write(text, from + 6, top + MEMBER / 2 + 0.5, size, colours.ground, "700");
+  write(text, from + 4, top + MEMBER / 2 + 0.5, size, colours.ground, { weight: "700", ground: colours.bad });
 }
 
 // Draws one member's faults: stripes for a pause, an underline for any other.
@@ -271,7 +299,7 @@ function drawClients() {
     for (let at = firstIn(lane, state.from); at < lane.length; at++) {
       const op = lane[at];
       if (ops.invoked[op] > state.to) break;
-      const isMarked = op === state.selected || proves.has(op);
+      const isMarked = state.chosen.has(op) || proves.has(op);
       if (isMarked) marked.push([op, top]);
       const here = Math.round(x(ops.invoked[op]));
       const rank = (isLit(op) ? 3 : 0) + WORST[ops.outcome[op]];
@@ -296,23 +324,42 @@ function drawMark(op, top, height, end) {
   const left = Math.max(x(ops.invoked[op]), labels - 4);
   const right = Math.min(Math.max(x(endOf(op)), left + 3), width + 4);
   const isProof = proves.has(op);
-  paint.strokeStyle = op === state.selected ? colours.text : colours.bad;
-  paint.lineWidth = 2;
+  paint.strokeStyle = isProof ? colours.bad : colours.text;
+  paint.lineWidth = state.chosen.has(op) ? 2.5 : 1;
   paint.strokeRect(left - 1, top - 1, right - left + 2, height + 2);
-  if (!isProof || height >= 12 && right - left > 60) return;
-  const text = `#${op} ${ops.call[op]}`;
+  if (!state.chosen.has(op) || height >= 12 && right - left > 60) return;
+  const text = `${label(op)} ${ops.call[op]}`;
   paint.font = `600 ${FONT}`;
   const wanted = Math.min(paint.measureText(text).width + 2, 260);
   // Beside the bar: to the right, or to the left where the right is taken.
   const isRight = right + wanted + 8 < end || end < width;
-  const room = isRight ? Math.min(wanted, end - right - 8) : wanted;
-  const at = isRight ? right + 5 : left - wanted - 6;
-  if (room < 14) return;
-  paint.fillStyle = colours.ground;
-  paint.globalAlpha = 0.9;
-  paint.fillRect(at - 2, top - 1, room + 4, Math.max(height + 2, 14));
-  paint.globalAlpha = 1;
-  write(text, at, top + height / 2 + 0.5, room, colours.bad, "600");
+  const room = Math.min(wanted, isRight ? end - right - 8 : left - labels - 12);
+  const at = isRight ? right + 7 : left - room - 7;
+  write(text, at, top + height / 2 + 0.5, room, paint.strokeStyle, { weight: "600", ground: colours.ground });
+}
+
+// The linearization points of the longest legal order, as [operation, time]: each is as early as
+// its invocation and its predecessor allow. The last is of the operation that breaks the order.
+const points = [];
+for (const op of run.order ? [...run.order.placed, run.order.blocked] : []) {
+  points.push([op, Math.min(Math.max(points.at(-1)?.[1] ?? 0, ops.invoked[op]), endOf(op))]);
+}
+
+function drawOrder() {
+  let last = null;
+  paint.lineWidth = 1;
+  points.forEach(([op, at], step) => {
+    const isHidden = (points[step + 1]?.[1] ?? at) < state.from || (points[step - 1]?.[1] ?? at) > state.to;
+    if (isHidden || ops.lane[op] >= lanesShown()) return;
+    const here = [x(at), places.clients + (ops.lane[op] + 1) * laneHeight - 3];
+    paint.strokeStyle = paint.fillStyle = op === run.order.blocked ? colours.bad : colours.good;
+    paint.beginPath();
+    paint.moveTo(...last ?? here);
+    paint.lineTo(...here);
+    paint.stroke();
+    paint.fillRect(here[0] - 2, here[1] - 2, 4, 4);
+    last = here;
+  });
 }
 
 function drawMoments() {
@@ -335,7 +382,7 @@ function line(at, colour, dash, text) {
   paint.lineTo(place, places.height);
   paint.stroke();
   paint.setLineDash([]);
-  if (text) write(text, place + 3, places.members - 6, 110, colour);
+  if (text) write(text, place + 3, places.members - 6, 110, colour, { whole: true });
 }
 
 function drawLabels() {
@@ -343,11 +390,11 @@ function drawLabels() {
   paint.fillRect(0, 0, labels - 1, places.height);
   if (places.rows > 0) write("faults", 8, places.faults + FAULT / 2, labels - 14, colours.dim);
   const concerned = run.findings[state.finding]?.members ?? [];
-  run.members.forEach((name, place) => {
+  run.lives.forEach((_, place) => {
     const colour = concerned.includes(place) ? colours.bad : colours.text;
-    write(name, 8, memberTop(place) + MEMBER / 2, labels - 14, colour, "600");
+    write(memberName(place), 8, memberTop(place) + MEMBER / 2, labels - 14, colour, { weight: "600" });
   });
-  if (many > 0) labelLatency();
+  if (hasLatency) labelLatency();
   if (run.lanes > 0) write("clients", 8, places.clients + laneHeight / 2, labels - 14, colours.dim);
 }
 
@@ -361,6 +408,8 @@ function drawLanes() {
   drawMembers();
   drawLatency();
   drawClients();
+  drawOrder();
   drawMoments();
   drawLabels();
+  drawTexts();
 }

@@ -10,6 +10,8 @@ function latencyTop(ns) {
   return places.latency + (LATENCY - 3) * (1 - Math.min(share, 1));
 }
 
+const hasLatency = many > 0 && run.is_timed;
+
 function hasDot(op) { return ops.kind[op] !== "a"; }
 
 // Operations are numbered in the order of their invocations.
@@ -23,7 +25,7 @@ function firstInvoked(at) {
 }
 
 function drawLatency() {
-  if (many === 0) return;
+  if (!hasLatency) return;
   for (const band of run.bands) {
     const to = band.to ?? run.ended;
     if (band.kind === "moment" || band.from > state.to || to < state.from) continue;

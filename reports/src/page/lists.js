@@ -38,7 +38,7 @@ function operationFilter() {
     && (member === "" || ops.member[op] === +member)
     && (outcome === "" || outcome.includes(ops.outcome[op]))
     && (!keys || ops.keys[op].some((it) => keys.has(it)))
-    && (!text || has(`#${op} ${ops.call[op]} ${ops.result[op]}`, text));
+    && (!text || has(`${label(op)} ${ops.call[op]} ${ops.result[op]}`, text));
   return { text, keys, client, member, outcome, isOpen, passes };
 }
 
@@ -93,14 +93,14 @@ const log = new ScrollList(byId("log"), 22, (row, at) => {
   const cells = [element("span", "n", seconds(time))];
   if (kind === "op") {
     cells.push(element("span", "n dim", neverEnded(what) ? "…" : span(endOf(what) - time)),
-      element("span", "", `${ops.client[what]} → ${memberName(ops.member[what])}`),
-      element("span", "v", `#${what} ${ops.call[what]}`),
+      element("span", "", `${ops.client[what]}${target(what, "→")}`),
+      element("span", "v", `${label(what)} ${ops.call[what]}`),
       element("span", `v ${outcomeName(what)}`, ops.result[what]));
     mark(row, what);
   } else if (kind === "watch") {
     const [, op, words] = run.watched[what];
-    cells.push(element("span"), element("span", "dim", `${ops.client[op]} ← ${memberName(ops.member[op])}`),
-      element("span", "v dim", `#${op} ${ops.call[op]}`), element("span", "v", words));
+    cells.push(element("span"), element("span", "dim", `${ops.client[op]}${target(op, "←")}`),
+      element("span", "v dim", `${label(op)} ${ops.call[op]}`), element("span", "v", words));
     mark(row, op);
   } else {
     const who = kind === "fault" ? run.incidents[what][2].map(memberName).join(" ")
@@ -117,7 +117,7 @@ const log = new ScrollList(byId("log"), 22, (row, at) => {
 });
 
 function mark(row, op) {
-  if (op === state.selected) row.classList.add("chosen");
+  if (state.chosen.has(op)) row.classList.add("chosen");
   if (proves.has(op)) row.classList.add("proves");
   row.addEventListener("click", () => select(op));
 }
@@ -135,13 +135,13 @@ function chooseKey(place) {
   if (key && document.activeElement !== box) box.value = key.name;
   const writes = key?.rows.length ?? 0;
   const count = writes === 0 ? "never written" : writes === 1 ? "1 write" : `${writes} writes`;
-  byId("history-count").textContent = key ? `${key.name}: ${count}` : "no key was written";
+  byId("history-count").textContent = key ? `${key.name}: ${count}` : "no put or delete took effect";
   keyList.box.scrollTop = 0;
   keyList.reset(writes);
 }
 
 function opLink(op) {
-  const link = element("a", "", `#${op}`);
+  const link = element("a", "", label(op));
   link.href = `#op-${op}`;
   link.addEventListener("click", (event) => {
     event.preventDefault();
@@ -161,7 +161,7 @@ const keyList = new ScrollList(byId("history"), 22, (row, at) => {
   const writer = element("span");
   if (op >= 0) {
     const how = acknowledged ? "" : revision > 0 ? " unknown outcome, took effect" : " unknown outcome, never seen";
-    writer.append(opLink(op), ` client ${ops.client[op]} at ${seconds(ops.invoked[op], 3)} s${how}`);
+    writer.append(opLink(op), ` client ${ops.client[op]} at ${moment(ops.invoked[op], 3)}${how}`);
     mark(row, op);
   } else {
     writer.append(element("span", "dim", by || "not by a known operation"));

@@ -9,6 +9,7 @@ mod certainty;
 mod keys;
 mod lanes;
 mod observed;
+mod order;
 mod sections;
 #[cfg(test)]
 mod tests;
@@ -52,15 +53,20 @@ pub fn page_with(run: &RunRecord, command: &str) -> String {
     let body = html! {
         (sections::header(run, command))
         main {
-            div.first { (sections::story(&story)) (sections::findings(run, &story)) }
+            div.first {
+                @if run.has_cluster() { (sections::story(&story)) }
+                (sections::findings(run, &story))
+            }
+            (order::section(run, &story.names))
             (certainty::section(run, &story))
             (PreEscaped(include_str!("frame.html")))
             (sections::checks(run))
-            (sections::plan(run))
+            @if run.source.is_none() { (sections::plan(run)) }
         }
         (embedded("run", &view))
         (script(&SCRIPTS))
     };
-    let title = format!("{} {} seed {}", run.verdict.name(), run.scenario, run.seed);
+    let seed = if run.source.is_some() { String::new() } else { format!(" seed {}", run.seed) };
+    let title = format!("{} {}{seed}", run.verdict.name(), run.scenario);
     document(&title, STYLE, &body)
 }

@@ -6,7 +6,8 @@ use std::fmt::Write;
 use maud::{Markup, html};
 
 use crate::html::{self, grouped, seconds, unescape};
-use crate::record::{Call, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
+use crate::names::Names;
+use crate::record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
 use crate::story::{Band, Event, Rule, State, Story, rules};
 use crate::table::{Cell, Column, Table};
 use crate::{cells, obligations, words};
@@ -27,6 +28,9 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
         ("simulated", format!("{} s", seconds(run.simulated_ns, 3))),
         ("operations", format!("{}: {}", grouped(run.operations), outcomes(run))),
     ];
+    if run.source.is_some() {
+        figures.splice(..3, [("format", run.world.clone())]);
+    }
     if run.cpu_ns > 0 {
         figures.push(("cpu", format!("{} s", seconds(run.cpu_ns, 3))));
     }
@@ -126,7 +130,7 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
         }
         p.explanation { (story.names.replace_ids(&first.explanation)) }
         (proof(run, first, story))
-        p.moment { (moment(run, first.at, story)) }
+        @if run.has_cluster() { p.moment { (moment(run, first.at, story)) } }
         (again(run, &rule.found[1..], story))
     }
 }
@@ -145,7 +149,7 @@ fn again(run: &RunRecord, found: &[(usize, &Finding)], story: &Story) -> Markup 
                         (moment_link(run, finding, *place)) " "
                         (story.names.replace_ids(&finding.explanation))
                         @for op in finding.operations.iter().take(PROOF_ROWS) {
-                            @if is_known(run, *op) { " " (link(*op)) }
+                            @if is_known(run, *op) { " " (link(run, *op)) }
                         }
                     }
                 }
@@ -172,6 +176,7 @@ fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
     };
     let members: BTreeSet<usize> = finding.members.iter().copied().collect();
     let members: Vec<&str> = members.into_iter().map(|place| name(run, place)).collect();
+    let members: Vec<&str> = members.into_iter().filter(|name| !name.is_empty()).collect();
     html! {
         (severity) " · " (moment_link(run, finding, place))
         @if !members.is_empty() { " · " (members.join(", ")) }
@@ -180,8 +185,8 @@ fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
 
 /// A finding's time, as a link into the timeline.
 fn moment_link(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
-    let at = seconds(finding.at.0.min(run.history.ended.0), 3);
-    html! { a href={ "#finding-" (place) } data-finding=(place) { "at " (at) " s" } }
+    let at = words::moment(run, finding.at);
+    html! { a href={ "#finding-" (place) } data-finding=(place) { "at " (at) } }
 }
 
 /// The operations that prove a finding.
@@ -190,42 +195,55 @@ fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
     let known: Vec<&Operation> =
         operations.filter_map(|op| run.history.operations.get(op.0 as usize)).collect();
     let (listed, rest) = known.split_at(known.len().min(PROOF_ROWS));
-    let mut table = Table::new([
-        Column::text("op"),
-        Column::text("client"),
-        Column::number("start (s)"),
-        Column::number("end (s)"),
-        Column::text("call"),
-        Column::text("outcome"),
-    ]);
-    listed.iter().for_each(|operation| table.row(row(run, operation, story)));
+    let table = operation_table(run, listed.iter().copied(), &story.names);
     html! {
         @if !table.is_empty() { div.proof { (table) } }
-        @if !rest.is_empty() { p.rest { "and" @for it in rest { " " (link(it.id)) } } }
+        @if !rest.is_empty() { p.rest { "and" @for it in rest { " " (link(run, it.id)) } } }
     }
 }
 
-fn link(op: OpId) -> Markup {
-    html! { a href={ "#op-" (op.0) } data-op=(op.0) { "#" (op.0) } }
+/// An operation's name, as a link that selects it.
+pub fn link(run: &RunRecord, op: OpId) -> Markup {
+    html! { a.name href={ "#op-" (op.0) } data-op=(op.0) { (run.label(op)) } }
 }
 
-fn row(run: &RunRecord, operation: &Operation, story: &Story) -> [Cell; 6] {
+/// A row for each operation.
+pub fn operation_table<'a>(
+    run: &RunRecord,
+    operations: impl Iterator<Item = &'a Operation>,
+    names: &Names,
+) -> Table {
+    let unit = if run.clock() == Clock::Nanoseconds { " (s)" } else { "" };
+    let mut table = Table::new([
+        Column::text("op"),
+        Column::text("client"),
+        Column::number(format!("start{unit}")),
+        Column::number(format!("end{unit}")),
+        Column::text("call"),
+        Column::text("outcome"),
+    ]);
+    operations.for_each(|operation| table.row(row(run, operation, names)));
+    table
+}
+
+fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
     let class = match operation.outcome {
         Some(Outcome::Ok(_)) => "v ok",
         Some(Outcome::Fail(_)) => "v fail",
         Some(Outcome::Unknown(_)) | None => "v unknown",
     };
-    let completed = match operation.outcome {
-        Some(_) => seconds(operation.completed.0, DIGITS),
-        None => "never".to_owned(),
+    let time = |at: Time| match (at, run.clock()) {
+        (Time::NEVER, _) => "never".to_owned(),
+        (_, Clock::Nanoseconds) => seconds(at.0, DIGITS),
+        (_, Clock::Logical) => at.0.to_string(),
     };
-    let named = |text: String| Cell::from(&*story.names.replace_ids(&text));
+    let target = run.target(operation).map(|name| format!(" → {name}")).unwrap_or_default();
+    let named = |text: String| Cell::from(&*names.replace_ids(&text));
     cells![
-        Cell::default().markup(link(operation.id)),
-        Cell::from(format!("{} → {}", operation.client.0, name(run, operation.member)))
-            .class("name"),
-        seconds(operation.invoked.0, DIGITS),
-        completed,
+        Cell::default().markup(link(run, operation.id)),
+        Cell::from(format!("{}{target}", operation.client.0)).class("name"),
+        time(operation.invoked),
+        time(operation.completed),
         named(words::call(&operation.call)).class("v"),
         named(words::outcome(operation)).class(class),
     ]

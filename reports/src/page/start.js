@@ -15,22 +15,25 @@ function neighbour(op, by) {
 
 function showSelected() {
   const op = state.selected;
+  byId("selected").hidden = op < 0;
   if (op < 0) return;
   const facts = element("dl");
   const took = neverEnded(op) ? "never completed" : span(endOf(op) - ops.invoked[op]);
-  const end = neverEnded(op) ? "" : ` to ${seconds(endOf(op), 9)} s`;
+  const end = neverEnded(op) ? "" : ` to ${moment(endOf(op))}`;
   facts.append(
-    fact("operation", `#${op}`),
-    fact("client", String(ops.client[op])),
-    fact("at", memberName(ops.member[op])),
-    fact("time", `${seconds(ops.invoked[op], 9)} s${end}, ${took}`));
+    fact("client", `${ops.client[op]}${target(op, "at")}`),
+    fact("time", `${moment(ops.invoked[op])}${end}${run.is_timed || neverEnded(op) ? `, ${took}` : ""}`));
   if (ops.term[op] > 0) facts.append(fact("term of the reply", String(ops.term[op])));
   const around = [["before", neighbour(op, -1)], ["after", neighbour(op, 1)]];
   for (const [name, other] of around) if (other !== undefined) facts.append(fact(name, opLink(other)));
+  const links = [...state.chosen].map(opLink);
+  links[[...state.chosen].indexOf(op)].className = "current";
+  const chosen = fact("selected", ...links.flatMap((it) => [it, " "]));
+  chosen.id = "chosen";
+  facts.prepend(chosen);
   const closer = element("button", "", "zoom to it");
   closer.addEventListener("click", () => showWithMargin(ops.invoked[op], Math.min(endOf(op), ops.invoked[op] + 6e10)));
   facts.append(closer);
-  byId("selected").hidden = false;
   byId("selected").replaceChildren(
     facts, element("p", "v", ops.call[op]), element("p", `v ${outcomeName(op)}`, ops.result[op]));
 }
@@ -58,7 +61,17 @@ on("selection", () => showKeyOf(state.selected));
 
 const clients = [...new Set(ops.client)].sort((one, other) => one - other);
 fill(filters.client, clients.slice(0, 5000).map((it) => [it, `client ${it}`]));
-fill(filters.member, run.members.map((name, place) => [place, name]));
+fill(filters.member, run.members.map((name, place) => [place, name]).filter(([, name]) => name));
+// What an imported history does not record has no place on its page.
+filters.member.hidden = filters.member.length === 1;
+const lacks = { cluster: run.lives.length === 0, keys: !run.has_keys };
+for (const part of document.querySelectorAll("[data-needs]")) part.hidden = lacks[part.dataset.needs];
+if (!run.is_timed) {
+  const [time, latency] = byId("log-heads").children;
+  time.textContent = "time";
+  latency.textContent = "duration";
+}
+byId("order-legend").hidden = run.order === null;
 fill(byId("key-names"), keyOrder.slice(0, KEY_NAMES_MAX).map((place) => [run.keys[place].name, ""]));
 for (const filter of Object.values(filters)) filter.addEventListener("input", refilter);
 byId("clear").addEventListener("click", () => {
@@ -89,7 +102,8 @@ for (const button of document.querySelectorAll("[data-view]")) {
 for (const line of document.querySelectorAll(".story button")) {
   line.addEventListener("click", () => {
     const from = +line.dataset.from, to = +(line.dataset.to ?? from);
-    showWithMargin(from, Math.max(to, from + Math.min(2e9, run.ended / 10)));
+    if (line.closest(".found")) showFinding(0);
+    else showWithMargin(from, Math.max(to, from + Math.min(2e9, run.ended / 10)));
     canvas.scrollIntoView({ block: "nearest" });
   });
 }
@@ -110,6 +124,17 @@ for (const link of document.querySelectorAll("a[data-finding]")) {
     canvas.scrollIntoView({ block: "nearest" });
   });
 }
+for (const box of document.querySelectorAll(".finding")) {
+  box.querySelector("summary").addEventListener("click", (event) => {
+    const place = +box.querySelector("[data-finding]").dataset.finding;
+    // The first click on an open box selects; only the next one closes it.
+    const isSelected = state.finding === place && run.findings[place].ops.every((op) => state.chosen.has(op));
+    if (box.open && !isSelected) event.preventDefault();
+    showFinding(place);
+  });
+}
+// The order ends at the right.
+for (const figure of document.querySelectorAll(".order > .scrolls")) figure.scrollLeft = figure.scrollWidth;
 byId("copy").addEventListener("click", async (event) => {
   const code = byId("command");
   try {
@@ -127,16 +152,11 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", fit);
 fit();
 refilter();
 chooseKey(keyOrder[0]);
-const unexpected = run.findings.findIndex((it) => !it.is_expected);
-if (unexpected >= 0) {
-  showFinding(unexpected);
-  // Include some of the lead-up.
-  const before = Math.min(run.findings[unexpected].from, state.to - run.ended / 6);
+if (run.findings.length > 0) {
+  showFinding(0);
+  // Include some of the lead-up. Without members and faults, that is the last few operations.
+  const first = Math.min(...run.findings[0].ops, many - 1);
+  const before = run.lives.length > 0 ? state.to - run.ended / 6 : ops.invoked[Math.max(first - 20, 0)];
   if (before < state.from) show(before, state.to);
-  const last = run.findings[unexpected].ops.at(-1);
-  if (last !== undefined) {
-    showKeyOf(last);
-    showInLog(last);
-  }
 }
 follow();

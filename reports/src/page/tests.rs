@@ -33,7 +33,7 @@ fn a_page_links_all_evidence_and_shows_the_replay_command() {
     let run = stale_read();
     let text = page(&run);
     for op in &run.findings[0].operations {
-        assert!(text.contains(&format!("<a href=\"#op-{0}\" data-op=\"{0}\">#{0}</a>", op.0)));
+        assert!(text.contains(&format!("href=\"#op-{0}\" data-op=\"{0}\">#{0}</a>", op.0)));
     }
     assert!(text.contains(">detsim replay partition/leader-isolated --seed 7<"));
     assert!(text.contains("put x = 2"));
@@ -145,8 +145,8 @@ fn member_timelines_track_elections_and_restarts() {
             (10, Follower, 1),
             (1_110, Follower, 2),
             (4_240, Follower, 3),
-            (7_000, Down, 3),
-            (8_000, Up, 3),
+            (7_000, Down, 0),
+            (8_000, Up, 0),
             (8_050, Follower, 3)
         ]
     );

@@ -101,7 +101,7 @@ function drawOverview() {
   sketch.font = "11.5px system-ui, sans-serif";
   sketch.fillStyle = colours.dim;
   sketch.textBaseline = "middle";
-  sketch.fillText(labels < 90 ? "all" : "whole run", 8, OVERVIEW / 2);
+  sketch.fillText(labels < 90 || run.lives.length === 0 ? "all" : "whole run", 8, OVERVIEW / 2);
 }
 
 function zoom(by, middle = (state.from + state.to) / 2) {
@@ -136,7 +136,7 @@ function under(left, top) {
     return best === null ? null : { op: best };
   }
   const member = Math.floor((top - places.members) / MEMBER_ROW);
-  if (top >= places.members && member < run.members.length) {
+  if (top >= places.members && member < run.lives.length) {
     const segment = (run.lives[member] ?? []).find(([from, to]) => from <= at && at < to);
     return segment ? { member, segment, at } : null;
   }
@@ -166,8 +166,8 @@ function effects(band) {
 function describe(hit) {
   if (hit.op !== undefined) {
     const op = hit.op;
-    return [`#${op} ${ops.call[op]}`, ops.result[op],
-      `client ${ops.client[op]} at ${memberName(ops.member[op])}, ${seconds(ops.invoked[op])} s, ${span(endOf(op) - ops.invoked[op])}`];
+    return [`${label(op)} ${ops.call[op]}`, ops.result[op],
+      `client ${ops.client[op]}${target(op, "at")}, ${moment(ops.invoked[op])}, ${span(endOf(op) - ops.invoked[op])}`];
   }
   if (hit.band) {
     const { band } = hit;

@@ -10,7 +10,9 @@ use super::keys::Keys;
 use super::lanes::{self, Lanes};
 use super::observed;
 use crate::names::Names;
-use crate::record::{Blob, Call, Finding, Mark, OpId, Outcome, RunRecord, Time};
+use crate::record::{
+    Blob, Call, Clock, Finding, LongestOrder, Mark, OpId, Outcome, RunRecord, Time,
+};
 use crate::story::{Band, Segment, Story};
 use crate::words;
 
@@ -33,7 +35,14 @@ pub struct View<'a> {
     members: Vec<&'a str>,
     /// Whether roles are known.
     has_roles: bool,
-    /// Per member.
+    /// Whether times are in nanoseconds, and not of a logical clock.
+    is_timed: bool,
+    /// Whether the operations are etcd's, whose keys are known.
+    has_keys: bool,
+    /// The names of an imported history's operations.
+    locations: &'a [String],
+    order: Option<&'a LongestOrder>,
+    /// Per member; empty if it is not known when members ran.
     lives: Vec<Vec<Phase>>,
     /// Per member: from, to, whether it serves clients.
     services: Vec<Vec<(u64, u64, u8)>>,
@@ -136,7 +145,11 @@ impl<'a> View<'a> {
             healed: history.healed.map(|at| at.0),
             members: history.members.iter().map(|name| name.0.as_str()).collect(),
             has_roles: !run.internals.raft.is_empty(),
-            lives: segments.collect(),
+            is_timed: run.clock() == Clock::Nanoseconds,
+            has_keys: !history.operations.iter().any(|it| matches!(it.call, Call::Foreign { .. })),
+            locations: run.source.as_ref().map_or(&[], |source| &source.locations),
+            order: run.source.as_ref().and_then(|source| source.order.as_ref()),
+            lives: segments.filter(|_| run.has_cluster()).collect(),
             services: story
                 .services
                 .iter()

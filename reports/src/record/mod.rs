@@ -13,6 +13,7 @@ mod internal;
 mod maintenance;
 mod raft;
 mod run;
+mod source;
 
 pub use auth::*;
 pub use blob::*;
@@ -26,3 +27,4 @@ pub use internal::*;
 pub use maintenance::*;
 pub use raft::*;
 pub use run::*;
+pub use source::{Clock, LongestOrder, Source};

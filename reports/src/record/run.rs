@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Certainty, CheckReport, Finding, History, Internals, Obligations, Severity};
+use super::{
+    Certainty, CheckReport, Clock, Finding, History, Internals, Obligations, OpId, Operation,
+    Severity, Source,
+};
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
 /// Member failures outrank harness failures, and safety violations outrank everything.
@@ -114,6 +117,9 @@ pub struct RunRecord {
     /// Certainty analysis of the first finding, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certainty: Option<Certainty>,
+    /// Set if the history was imported from a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<Source>,
     /// Black-box observations.
     pub history: History,
     /// White-box observations.
@@ -130,6 +136,29 @@ impl RunRecord {
     /// Reads what `to_json` wrote. The error names line and column.
     pub fn from_json(text: &str) -> serde_json::Result<RunRecord> {
         serde_json::from_str(text)
+    }
+
+    /// How reports name an operation: `#78`, or where it stands in an imported file: `line 79`.
+    pub fn label(&self, op: OpId) -> String {
+        let location = self.source.as_ref().and_then(|it| it.locations.get(op.0 as usize));
+        location.cloned().unwrap_or_else(|| format!("#{}", op.0))
+    }
+
+    /// The member that an operation was sent to. An imported history may not say.
+    pub fn target(&self, operation: &Operation) -> Option<&str> {
+        let name = self.history.members.get(operation.member)?;
+        Some(name.0.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// The unit of the history's times.
+    pub fn clock(&self) -> Clock {
+        self.source.as_ref().map_or(Clock::Nanoseconds, |source| source.clock)
+    }
+
+    /// Whether it is known when members ran and which faults were active. Other tools' histories
+    /// have only the clients' side.
+    pub fn has_cluster(&self) -> bool {
+        self.source.is_none() || !self.history.incidents.is_empty()
     }
 
     /// The obligations of all checkers, by `checker/rule`.
@@ -162,6 +191,7 @@ impl RunRecord {
             plan: String::new(),
             checks: Vec::new(),
             certainty: None,
+            source: None,
             history: History::default(),
             internals: Internals::default(),
         }

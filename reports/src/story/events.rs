@@ -157,12 +157,12 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
 
 /// Events for elections, naming any stale leaders.
 pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
-    let leads = |it: &&Segment| it.state == State::Leader;
     let mut events = Vec::new();
     for (place, life) in lives.0.iter().enumerate() {
-        let mut term = 0;
-        for segment in life.iter().filter(leads).filter(|it| it.from > 0) {
-            if std::mem::replace(&mut term, segment.term) == segment.term {
+        for pair in life.windows(2) {
+            let (before, segment) = (&pair[0], &pair[1]);
+            let leads = |it: &Segment| it.state == State::Leader && it.term == segment.term;
+            if !leads(segment) || leads(before) {
                 continue;
             }
             let is_deaf = |other: &usize| {

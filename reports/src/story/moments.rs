@@ -30,11 +30,14 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
         incidents.map(|it| (it.at.0, names.replace_ids(&words::incident(it)).into_owned())),
     );
     for (place, life) in MemberTimelines::of(run).0.iter().enumerate() {
-        let rendered =
-            |state: State, term: u64| format!("{} {} in term {term}", member(place), state.verb());
+        let rendered = |state: State, term: u64| match state {
+            State::Down | State::Up => format!("{} {}", member(place), state.verb()),
+            _ => format!("{} {} in term {term}", member(place), state.verb()),
+        };
         moments.extend(life.iter().map(|it| (it.from, rendered(it.state, it.term))));
     }
-    moments.sort();
+    // Stable, so that an incident comes before the change of role that it causes.
+    moments.sort_by_key(|(at, _)| *at);
     moments
 }
 
@@ -51,6 +54,27 @@ pub fn last_before(run: &RunRecord, finding: &Finding, text: &str) -> Option<u64
 mod tests {
     use super::*;
     use crate::tests::stale_read;
+
+    #[test]
+    fn a_restarted_member_has_nothing_of_its_role_before_the_kill() {
+        let mut history = crate::tests::History::new(1);
+        let leader = crate::record::RaftRole::Leader;
+        history.starts(0, &[0], "start n1");
+        history.raft(10, 0, leader, 2, 1);
+        history.stops(50, &[0], "kill n1");
+        history.raft(50, 0, leader, 2, 1);
+        history.starts(50, &[0], "start n1 wipe");
+        history.raft_again(70, 0, 1, leader, 2, 1);
+        history.stops(80, &[0], "kill n1");
+        history.incident(90, &[], "heal");
+        let moments = moments(&history.run).into_iter().skip(3);
+        let moments: Vec<_> = moments.map(|(at, it)| format!("{} {it}", at / 1_000_000)).collect();
+        let expected = "50 kill n1, 50 start n1 wipe, 50 n1 runs, 70 n1 leads in term 2, \
+                        80 kill n1, 80 n1 is down, 90 heal";
+        assert_eq!(moments.join(", "), expected);
+        let events = crate::story::Story::of(&history.run).events;
+        assert_eq!(events.iter().filter(|it| it.text == "n1 leads in term 2").count(), 2);
+    }
 
     #[test]
     fn the_last_event_before_a_finding_is_matched_by_substring() {

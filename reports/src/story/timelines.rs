@@ -45,7 +45,7 @@ pub struct Segment {
     pub to: u64,
     /// The member's state.
     pub state: State,
-    /// Its term; 0 while that is not known.
+    /// Its term; 0 while it has no role.
     pub term: u64,
     /// The member index of its known leader.
     pub leader: Option<usize>,
@@ -97,7 +97,10 @@ fn identities(run: &RunRecord) -> BTreeMap<u64, usize> {
 #[derive(Clone, Debug, Default)]
 struct Member {
     segments: Vec<Segment>,
+    /// The latest process that was observed.
     incarnation: Option<u32>,
+    /// The latest one that is known to have ended.
+    ended: Option<u32>,
 }
 
 impl Member {
@@ -120,14 +123,13 @@ impl Member {
     }
 
     fn go_down(&mut self, at: u64) {
-        let term = self.segments.last().map_or(0, |segment| segment.term);
-        self.become_at(at, State::Down, term, None);
+        self.ended = self.incarnation;
+        self.become_at(at, State::Down, 0, None);
     }
 
     fn come_up(&mut self, at: u64) {
         if self.now() == State::Down {
-            let term = self.segments.last().map_or(0, |segment| segment.term);
-            self.become_at(at, State::Up, term, None);
+            self.become_at(at, State::Up, 0, None);
         }
     }
 
@@ -153,9 +155,8 @@ fn happen(members: &mut [Member], at: u64, mark: &Mark) {
 
 fn see(members: &mut [Member], places: &BTreeMap<u64, usize>, seen: &RaftState) {
     let Some(member) = members.get_mut(seen.member) else { return };
-    // Ignore a late observation of a process that has already ended.
-    let is_late = member.incarnation.is_some_and(|dead| seen.incarnation <= dead);
-    if member.now() == State::Down && is_late {
+    // The last state of a process is recorded when it ends, and its successor may have started.
+    if member.ended.is_some_and(|ended| seen.incarnation <= ended) {
         return;
     }
     member.incarnation = Some(seen.incarnation);

@@ -1,0 +1,268 @@
+//! The end of an imported history's longest legal order, drawn as Porcupine does: a row for each
+//! client, a box for each operation, a line through the linearization points, and in red the
+//! operation that cannot come next. Events keep their order in time but not their distances, so
+//! that every box has room for its text. The timeline draws the whole order, to scale.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use super::sections::{link, operation_table};
+use crate::html::grouped;
+use crate::names::Names;
+use crate::record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
+use crate::words;
+
+/// The most operations drawn of the order, and of those that are pending at its end.
+const DRAWN_MAX: usize = 12;
+const PENDING_MAX: usize = 4;
+/// The most operations in the table.
+const LISTED_MAX: usize = 200;
+const CHARS_MAX: usize = 44;
+
+/// In pixels: the width that the figure should not exceed, the column of client names, a character,
+/// the distance between events, a box's height and a row's.
+const WIDTH: usize = 1_340;
+const NAMES: usize = 84;
+const CHARACTER: usize = 8;
+const GAP: usize = 11;
+const BOX: usize = 36;
+const ROW: usize = 52;
+
+/// The section; empty unless the history has a longest order.
+pub fn section(run: &RunRecord, names: &Names) -> Markup {
+    let Some(order) = run.source.as_ref().and_then(|source| source.order.as_ref()) else {
+        return Markup::default();
+    };
+    let count = order.placed.len();
+    let mut figures = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
+    let figure = figures.find(|it| it.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
+    let listed = order.placed[count.saturating_sub(LISTED_MAX)..].iter().chain([&order.blocked]);
+    html! {
+        section.order {
+            h2 { "The longest legal order" @if !order.is_proven { " that was found" } }
+            p {
+                @match count {
+                    0 => "No operation can come first, so nothing explains ",
+                    1 => "1 operation has a legal place. After it, nothing explains ",
+                    _ => {
+                        (grouped(count as u64)) " operations have a legal order. After them, "
+                        "nothing explains "
+                    }
+                }
+                code { (describe(operation(run, order.blocked))) }
+                " (" (link(run, order.blocked)) ")."
+            }
+            div.scrolls { (figure.svg(run)) }
+            p.hint {
+                "The end of the order. A box lasts from invocation to return, not to scale; its "
+                "dot is where it takes effect. Dashed boxes have no place in the order."
+            }
+            details.rules {
+                summary {
+                    @if count > LISTED_MAX { "The last " (LISTED_MAX) " steps" } @else { "The order" }
+                    " as a table"
+                }
+                (operation_table(run, listed.map(|op| operation(run, *op)), names))
+            }
+        }
+    }
+}
+
+fn operation(run: &RunRecord, op: OpId) -> &Operation {
+    &run.history.operations[op.0 as usize]
+}
+
+/// A call with its result.
+fn describe(operation: &Operation) -> String {
+    let call = words::call(&operation.call);
+    let text = match &operation.outcome {
+        Some(Outcome::Ok(reply)) if reply.body == Body::Foreign => call,
+        _ => format!("{} → {}", words::cut(&call, CHARS_MAX / 2), words::outcome(operation)),
+    };
+    words::cut(&text, CHARS_MAX)
+}
+
+/// What happens at a position of the horizontal axis. At equal times intervals overlap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    Invocation,
+    /// The linearization point of the drawn operation with this rank.
+    Point(usize),
+    Return,
+}
+
+/// An operation's box, in pixels.
+#[derive(Clone, Copy, Debug, Default)]
+struct Bar {
+    left: usize,
+    right: usize,
+    row: usize,
+    point: Option<usize>,
+}
+
+/// The layout.
+struct Figure {
+    bars: BTreeMap<OpId, Bar>,
+    /// The drawn end of the order, and then the blocked operation.
+    path: Vec<OpId>,
+    /// How many operations of the order come before those.
+    before: usize,
+    /// The client of each row.
+    rows: Vec<ClientId>,
+    width: usize,
+}
+
+impl Figure {
+    /// Lays out the last `drawn` operations of the order.
+    fn of(run: &RunRecord, order: &LongestOrder, drawn: usize) -> Figure {
+        let before = order.placed.len().saturating_sub(drawn);
+        let path: Vec<OpId> =
+            order.placed[before..].iter().copied().chain([order.blocked]).collect();
+        let mut events = Vec::new();
+        let earlier = order.placed[..before].iter().map(|op| operation(run, *op).invoked);
+        let mut at = earlier.max().unwrap_or_default();
+        for (rank, op) in path.iter().enumerate() {
+            let operation = operation(run, *op);
+            at = at.max(operation.invoked);
+            events.push((at.min(returned(operation)), Event::Point(rank), *op));
+        }
+        for op in path.iter().copied().chain(pending(run, order)) {
+            events.push((operation(run, op).invoked, Event::Invocation, op));
+            events.push((returned(operation(run, op)), Event::Return, op));
+        }
+        events.sort_unstable();
+        let (mut bars, mut x) = (BTreeMap::<OpId, Bar>::new(), NAMES);
+        for (_, event, op) in events {
+            let bar = bars.entry(op).or_default();
+            x += GAP;
+            match event {
+                Event::Invocation => bar.left = x,
+                Event::Point(_) => bar.point = Some(x),
+                Event::Return => {
+                    let texts = [describe(operation(run, op)), run.label(op)];
+                    let chars = texts.iter().map(|it| it.chars().count()).max().unwrap_or(0);
+                    x = x.max(bar.left + (chars + 2) * CHARACTER);
+                    bar.right = x;
+                }
+            }
+        }
+        let rows = assign_rows(run, &mut bars);
+        Figure { bars, path, before, rows, width: x + GAP }
+    }
+
+    /// The linearization point of an operation on the path: on the lower edge of its box.
+    fn point(&self, op: OpId) -> (usize, usize) {
+        let bar = self.bars[&op];
+        (bar.point.expect("it is on the path"), top(bar.row) + BOX)
+    }
+
+    fn svg(&self, run: &RunRecord) -> Markup {
+        let blocked = *self.path.last().expect("the path ends with the blocked operation");
+        let class = |op: OpId, bar: &Bar| match bar.point {
+            Some(_) if op == blocked => "blocked",
+            Some(_) => "placed",
+            None => "pending",
+        };
+        html! {
+            svg width=(self.width) height=(self.rows.len() * ROW + 4) role="img"
+                aria-label="the end of the longest legal order" {
+                @for (row, client) in self.rows.iter().enumerate() {
+                    text.client x="0" y=(top(row) + BOX / 2 + 4) { "client " (client.0) }
+                }
+                @for (op, bar) in &self.bars {
+                    rect class=(class(*op, bar)) x=(bar.left) y=(top(bar.row)) rx="4"
+                        width=(bar.right - bar.left) height=(BOX) {}
+                }
+                @for pair in self.path.windows(2) {
+                    @let ((x1, y1), (x2, y2)) = (self.point(pair[0]), self.point(pair[1]));
+                    line class=(class(pair[1], &self.bars[&pair[1]]))
+                        x1=(x1) y1=(y1) x2=(x2) y2=(y2) {}
+                }
+                @for (op, bar) in &self.bars {
+                    @let (x, y) = (bar.left + CHARACTER, top(bar.row));
+                    a class=(class(*op, bar)) href={ "#op-" (op.0) } data-op=(op.0) {
+                        text.call x=(x) y=(y + 15) { (describe(operation(run, *op))) }
+                        text x=(x) y=(y + 28) { (run.label(*op)) }
+                    }
+                }
+                @for (rank, op) in self.path.iter().enumerate() {
+                    @let (x, y) = self.point(*op);
+                    circle class=(class(*op, &self.bars[op])) cx=(x) cy=(y) r="4.5" {
+                        title { "step " (self.before + rank + 1) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn top(row: usize) -> usize {
+    4 + row * ROW
+}
+
+/// An operation of unknown outcome can take effect at any later time.
+fn returned(operation: &Operation) -> Time {
+    match operation.outcome {
+        Some(Outcome::Ok(_) | Outcome::Fail(_)) => operation.completed.max(operation.invoked),
+        Some(Outcome::Unknown(_)) | None => Time::NEVER,
+    }
+}
+
+/// Acknowledged operations that could also have come next, and have no place either.
+fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
+    let blocked = operation(run, order.blocked);
+    let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
+    let concurrent = run.history.operations.iter().filter(|it| {
+        let is_ok = matches!(it.outcome, Some(Outcome::Ok(_)));
+        is_ok && it.invoked <= blocked.completed && it.completed >= blocked.invoked
+    });
+    concurrent.map(|it| it.id).filter(|op| !placed.contains(op)).take(PENDING_MAX).collect()
+}
+
+/// Gives each client a row, and more if its operations overlap. Returns the client of each row.
+fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId> {
+    let mut sorted: Vec<_> =
+        bars.iter_mut().map(|(op, it)| (operation(run, *op).client, it)).collect();
+    sorted.sort_by_key(|(client, bar)| (*client, bar.left));
+    let mut rows: Vec<(ClientId, usize)> = Vec::new();
+    for (client, bar) in sorted {
+        let free = rows.iter().position(|(owner, end)| *owner == client && *end < bar.left);
+        bar.row = free.unwrap_or_else(|| {
+            rows.push((client, 0));
+            rows.len() - 1
+        });
+        rows[bar.row].1 = bar.right;
+    }
+    rows.into_iter().map(|(client, _)| client).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::History;
+
+    #[test]
+    fn points_advance_within_their_boxes_and_boxes_of_a_row_are_apart() {
+        let mut history = History::new(1);
+        // The long put takes effect after the short one, which was invoked later.
+        let long = history.put(0, 10, "k", "long");
+        let short = history.put(1, 20, "k", "short");
+        history.wrote(short, 30, 2);
+        let overlapping = history.get(0, 25, "k");
+        history.read(overlapping, 90, 3, "k", Some(("never", 3)));
+        history.wrote(long, 50, 3);
+        let stale = history.get(1, 60, "k");
+        history.read(stale, 70, 2, "k", Some(("short", 2)));
+        let order = LongestOrder { placed: vec![short, long], blocked: stale, is_proven: true };
+        let figure = Figure::of(&history.run, &order, DRAWN_MAX);
+        let points: Vec<usize> = figure.path.iter().map(|op| figure.point(*op).0).collect();
+        assert!(points.is_sorted() && points.len() == 3, "{points:?}");
+        for (op, point) in figure.path.iter().zip(points) {
+            assert!((figure.bars[op].left..figure.bars[op].right).contains(&point));
+        }
+        assert!(figure.bars[&long].right < figure.bars[&stale].left, "it had returned");
+        assert_eq!(figure.bars[&overlapping].point, None);
+        assert_eq!(figure.rows, [0, 0, 1].map(ClientId));
+    }
+}

@@ -1,0 +1,49 @@
+//! Where an imported history comes from, and how far its operations can be put in order.
+
+use serde::{Deserialize, Serialize};
+
+use super::OpId;
+
+/// What is known of a history that was read from a file. Such a run has no seed and no plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Source {
+    /// Where each operation stands in the file, by operation number: `line 79`. Empty if the file
+    /// numbers its operations itself.
+    pub locations: Vec<String>,
+    /// What its times mean.
+    pub clock: Clock,
+    /// If it is not linearizable, how far a search for an order came.
+    pub order: Option<LongestOrder>,
+}
+
+/// The unit of a history's times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Clock {
+    /// Nanoseconds.
+    #[default]
+    Nanoseconds,
+    /// Numbers without a known unit, which only order the events.
+    Logical,
+}
+
+/// A partial linearization: operations in an order that real time allows and in which each returns
+/// what it did, and the operation that must come next but cannot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LongestOrder<Id = OpId> {
+    /// The order, with the operations of unknown outcome that it needs.
+    pub placed: Vec<Id>,
+    /// The operation that breaks it.
+    pub blocked: Id,
+    /// No legal order is longer. Otherwise the search for a longer one ran out of steps.
+    pub is_proven: bool,
+}
+
+impl<Id> LongestOrder<Id> {
+    /// The same order with other names for its operations.
+    pub fn map<New>(self, rename: impl Fn(Id) -> New) -> LongestOrder<New> {
+        let LongestOrder { placed, blocked, is_proven } = self;
+        let blocked = rename(blocked);
+        LongestOrder { placed: placed.into_iter().map(rename).collect(), blocked, is_proven }
+    }
+}

@@ -115,13 +115,13 @@ fn with_processes(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) 
     if peers == Peers::Needed {
         // The test stage has already covered the default version.
         for minor in &scope.minors()[1..] {
-            let mut test = process_tests(root);
+            let mut test = test_binary(root, "process");
             test.env("DETCD_PEER_MINOR", minor).env("DETCD_REQUIRE_PEERS", minor);
             test.env("DETCD_EVERY_SETTING", "1");
             stages.command(&format!("processes {minor}"), &mut test);
         }
         if scope == Scope::Full {
-            let mut test = process_tests(root);
+            let mut test = test_binary(root, "process");
             test.args(["replacement::", "--test-threads=8"]).env(crate::peers::REPLACE, REPLACED);
             stages.command("replacement", &mut test);
         }
@@ -153,6 +153,7 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
 fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
     scenarios::planted(root, stages);
     scenarios::in_the_loop(root, Scope::Full, stages);
+    in_a_browser(root, stages);
     stages.command("fuzz targets", &mut fuzz(root));
     // Run in its directory, whose cargo configuration sets the compiler flags.
     let mut madsim = cargo(&root.join("tests/madsim"));
@@ -163,6 +164,22 @@ fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
         true => stages.function(ADVISORIES, left_out),
         false => stages.command(ADVISORIES, &mut deny(root, &[ADVISORIES])),
     };
+}
+
+/// Loads every kind of page in the browser that `DETSIM_CHROMIUM` names, or in one on the `PATH`.
+fn in_a_browser(root: &Path, stages: &mut Stages) {
+    let starts = |name: &&str| Command::new(name).arg("--version").output().is_ok();
+    let installed = || ["chromium", "chromium-browser", "google-chrome"].into_iter().find(starts);
+    match std::env::var_os("DETSIM_CHROMIUM").or_else(|| installed().map(Into::into)) {
+        Some(browser) => {
+            let mut test = test_binary(root, "command");
+            stages.command("pages", test.arg("browser::").env("DETSIM_CHROMIUM", browser));
+        }
+        None => {
+            let why = "WITHOUT CHROMIUM: no page was loaded in a browser".to_owned();
+            stages.function("pages", || Ending::Skipped(why));
+        }
+    }
 }
 
 /// Runs all tests, and lets them update their expected output.
@@ -188,18 +205,18 @@ fn lint(root: &Path) -> Command {
     lint
 }
 
-/// The process tests' binary from the workspace build. `cargo test --package` would recompile
+/// A binary of integration tests from the workspace build. `cargo test --package` would recompile
 /// dependencies, because features resolve differently for a single package.
-fn process_tests(root: &Path) -> Command {
+fn test_binary(root: &Path, name: &str) -> Command {
     let mut compile = cargo(root);
     compile.args(["test", "--workspace", "--no-run", "--message-format=json"]);
     let told = compile.stderr(Stdio::null()).output().map(|output| output.stdout);
     let told = String::from_utf8(told.unwrap_or_default()).unwrap_or_default();
     let artifacts = told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let program = artifacts
-        .filter(|it| it["target"]["name"] == "process" && it["profile"]["test"] == true)
+        .filter(|it| it["target"]["name"] == name && it["profile"]["test"] == true)
         .find_map(|it| it["executable"].as_str().map(str::to_owned));
-    Command::new(program.unwrap_or_else(|| "server/shell/tests/process".to_owned()))
+    Command::new(program.unwrap_or_else(|| format!("tests/{name}")))
 }
 
 /// The fuzz targets are a workspace of their own: here they are compiled, not run.

@@ -1,6 +1,8 @@
 //! End-to-end tests of the `detsim` command.
 
 #[cfg(test)]
+mod browser;
+#[cfg(test)]
 mod histories;
 
 use std::io::{BufRead, BufReader, Read};

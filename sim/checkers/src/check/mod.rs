@@ -61,6 +61,7 @@ use self::report::Report;
 pub use exemptions::{Definition, Exemption};
 pub use fate::is_no_space_error;
 pub use health::Health;
+pub use linearizability::longest_order;
 pub use selection::{Checker, Selection, UnknownChecker};
 pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub(crate) use unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};

@@ -93,6 +93,8 @@ pub enum Evidence {
         internals: Option<Box<Internals>>,
         /// The checkers for which the history records enough.
         checkers: &'static [Checker],
+        /// Where each operation stands in the files; empty if they number the operations.
+        locations: Vec<String>,
     },
     /// Operations on another database, with the values they returned.
     Values(objects::History),
@@ -246,8 +248,8 @@ fn ours(path: &Path, text: &str) -> Result<Imported, ImportError> {
     };
     // A world without internals records empty ones.
     let internals = internals.filter(|internals| !internals.committed.is_empty()).map(Box::new);
-    let evidence =
-        Evidence::Recorded { history: Box::new(history), internals, checkers: Checker::ALL };
+    let (history, checkers) = (Box::new(history), Checker::ALL);
+    let evidence = Evidence::Recorded { history, internals, checkers, locations: Vec::new() };
     Ok(Imported::of("detsim", vec![Part { of: String::new(), evidence }]))
 }
 

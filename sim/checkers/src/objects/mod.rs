@@ -14,6 +14,7 @@
 
 mod calls;
 mod growing;
+mod longest;
 mod order;
 mod position;
 mod search;
@@ -25,6 +26,7 @@ mod values;
 
 pub(crate) use calls::Calls;
 pub use growing::{Growth, Shape};
+pub use longest::longest_order;
 pub use states::{Access, CellAccess};
 
 /// The default search budget: decides all but the most ambiguous histories in a few seconds.

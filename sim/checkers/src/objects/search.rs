@@ -57,6 +57,45 @@ pub(super) fn search(machine: &mut Machine, steps: u64) -> Found {
     Search::new(machine, Supply::Once).run(steps)
 }
 
+/// The longest attempt at an order.
+pub(super) struct Attempt {
+    /// History indexes of the operations placed.
+    pub order: Vec<usize>,
+    pub obstacle: Obstacle,
+    /// No order is longer.
+    pub is_proven: bool,
+}
+
+/// The longest order of a history that has no complete one; `None` if it has.
+///
+/// The search for a complete order gives up where a value is lost that a later read needs, though
+/// the operations up to that read may well have an order. This one goes on, which costs more steps.
+pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
+    let steps = 200_000 + 20 * machine.required.len() as u64;
+    let mut attempt = |goal| {
+        let mut search = Search { goal, ..Search::new(machine, Supply::Once) };
+        let is_proven = match search.run(steps) {
+            Found::Order => return None,
+            Found::Nothing(_) => goal == Goal::Longest,
+            Found::OutOfSteps => false,
+        };
+        Some(Attempt { obstacle: search.obstacle?, order: search.longest_order(), is_proven })
+    };
+    let longest = attempt(Goal::Longest)?;
+    if longest.is_proven {
+        return Some(longest);
+    }
+    let pruned = attempt(Goal::Complete).filter(|it| it.obstacle.placed > longest.obstacle.placed);
+    pruned.or(Some(longest))
+}
+
+/// Which order a search is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    Complete,
+    Longest,
+}
+
 /// What to do next: one operation, or several.
 enum Next {
     One(Candidate),
@@ -74,6 +113,7 @@ struct Choice {
 }
 
 struct Search<'a> {
+    goal: Goal,
     at: Position<'a>,
     unknown: Unknown,
     choices: Vec<Choice>,
@@ -83,6 +123,10 @@ struct Search<'a> {
     /// Visited states, with the number of optional operations of each class used to reach them.
     visited_with: BTreeMap<u128, Vec<Vec<(u32, u32)>>>,
     obstacle: Option<Obstacle>,
+    /// The path to the obstacle.
+    longest: Vec<Candidate>,
+    /// How much of `longest` the current path begins with.
+    shared: usize,
     /// Required operations that real time allows next.
     callable: Vec<u32>,
 }
@@ -90,6 +134,9 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     fn new(machine: &'a mut Machine, supply: Supply) -> Search<'a> {
         Search {
+            goal: Goal::Complete,
+            longest: Vec::new(),
+            shared: 0,
             unknown: Unknown::of(machine),
             at: Position::new(machine, supply),
             choices: Vec::new(),
@@ -101,7 +148,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(mut self, mut steps: u64) -> Found {
+    fn run(&mut self, mut steps: u64) -> Found {
         let mut is_alive = true;
         loop {
             let before = self.untried.len();
@@ -113,6 +160,12 @@ impl<'a> Search<'a> {
                 if self.is_new() {
                     self.continuations(until);
                 }
+            }
+            let all_but_one = |it: &Obstacle| it.placed + 1 == self.at.machine.required.len();
+            if let Some(obstacle) = self.obstacle.filter(all_but_one)
+                && self.goal == Goal::Longest
+            {
+                return Found::Nothing(obstacle);
             }
             if self.untried.len() > before {
                 let placed = self.at.path.len();
@@ -143,6 +196,7 @@ impl<'a> Search<'a> {
         while self.at.path.len() > placed {
             self.at.undo();
         }
+        self.shared = self.shared.min(placed);
         let next = match detour {
             Some(detour) => Next::Detour(detour),
             None => Next::One(self.untried.pop().expect("a choice is kept while it has some")),
@@ -155,7 +209,7 @@ impl<'a> Search<'a> {
 
     /// Places an operation that fits. False if that destroys a value that another must read.
     fn place(&mut self, what: Candidate) -> bool {
-        let missed = self.at.place(what);
+        let missed = self.at.place(what).filter(|_| self.goal == Goal::Complete);
         if let Some(value) = missed {
             self.note_missed(value);
         }
@@ -204,7 +258,7 @@ impl<'a> Search<'a> {
     /// Pushes the continuations onto `untried`, with the one that returns first on top.
     fn continuations(&mut self, until: u64) {
         let helpers = self.unknown.helpers(&mut self.at, &self.callable, until);
-        let is_stuck = helpers.is_empty();
+        let is_stuck = helpers.is_empty() || self.goal == Goal::Longest;
         self.put_off(helpers);
         let first = self.untried.len();
         let callable = self.callable.iter().map(|item| Candidate::Required(*item));
@@ -275,7 +329,24 @@ impl<'a> Search<'a> {
         if self.obstacle.is_none_or(|known| known.placed < placed) {
             let (item, after) = obstacle(&self.at);
             self.obstacle = Some(Obstacle { placed, item: item as usize, after });
+            self.longest.truncate(self.shared);
+            self.longest.extend(self.at.path[self.shared..].iter().map(|placed| placed.what));
+            self.shared = self.longest.len();
         }
+    }
+
+    /// The history indexes of `longest`. The operations of a class are used in the order of their
+    /// invocations.
+    fn longest_order(&self) -> Vec<usize> {
+        let classes = self.at.machine.optional.iter().map(|class| class.members.iter());
+        let mut classes: Vec<_> = classes.collect();
+        let operation = |what: &Candidate| match what {
+            Candidate::Required(_) => self.at.operation(*what),
+            Candidate::Optional(class) => {
+                classes[*class as usize].next().expect("each is used at most once").1
+            }
+        };
+        self.longest.iter().map(operation).collect()
     }
 }
 

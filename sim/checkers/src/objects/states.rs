@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::search::{Found, Obstacle, search};
+use detsim_reports::record::LongestOrder;
+
+use super::search::{Attempt, Found, Obstacle, longest, search};
 use super::values::{Content, UNOBSERVED, Value, Values};
 use super::{End, Judgement, Operation, Violation};
 
@@ -109,10 +111,30 @@ pub(super) fn judge(
     match search(&mut machine, steps) {
         Found::Order => Judgement::Linearizable,
         Found::Nothing(obstacle) => {
+            let obstacle = longest(&mut machine).map_or(obstacle, |attempt| attempt.obstacle);
             Judgement::NotLinearizable(vec![violation(&machine, operations, &obstacle)])
         }
         Found::OutOfSteps => Judgement::Undecided,
     }
+}
+
+/// The longest legal order; `None` if it is complete.
+pub(super) fn longest_order(
+    operations: &[Operation],
+    touches: &[Vec<CellAccess>],
+    initial: &str,
+) -> Option<LongestOrder<usize>> {
+    let (mut machine, flaws) = Draft::of(operations, touches, initial).machine();
+    // An operation that contradicts itself fits nowhere.
+    for flaw in flaws {
+        let item = machine.required.binary_search_by_key(&flaw.operations[0], |it| it.operation);
+        if let Ok(item) = item {
+            machine.required[item].steps[0].meets = Precondition::Is(UNOBSERVED);
+        }
+    }
+    let Attempt { order, obstacle, is_proven } = longest(&mut machine)?;
+    let blocked = machine.required[obstacle.item].operation;
+    Some(LongestOrder { placed: order, blocked, is_proven })
 }
 
 /// The history before its values are numbered.

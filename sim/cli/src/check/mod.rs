@@ -2,15 +2,15 @@
 //!
 //! A file with no checkable operation, or with anything that is not understood, is undecided.
 
+mod convert;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_reports::record::{
-    Body, Call, CheckReport, ClientId, Finding, Header, History, Internals, MemberName, OpId,
-    Operation, Outcome, Reply, RunRecord, Severity, Time, UNRECORDED, Verdict,
-};
+use detsim_reports::record::{CheckReport, Finding, Internals, RunRecord, Verdict};
 use detsim_reports::{command, page};
 
+use self::convert::{as_shown, finding, locate};
 use super::folder::Folder;
 use super::library::shown;
 use super::{Check, USAGE, Usage, binary, output};
@@ -132,10 +132,11 @@ fn verdict(
 ) -> (RunRecord, Option<String>) {
     let Part { of, evidence } = part;
     let (mut reason, mut note) = ("a checker reached its search limit".to_owned(), None);
-    let (history, internals, checks) = match evidence {
-        Evidence::Recorded { history, internals, checkers } => {
-            let checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
-            (*history, internals, checks)
+    let (history, internals, checks, source) = match evidence {
+        Evidence::Recorded { history, internals, checkers, locations } => {
+            let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
+            let source = locate(&history, &mut checks, locations);
+            (*history, internals, checks, source)
         }
         Evidence::Values(history) => {
             let mut report = report(&history);
@@ -147,7 +148,8 @@ fn verdict(
                 Some(Dissent::Note(why)) => note = Some(why),
                 None => {}
             }
-            (as_shown(history, format), None, vec![report])
+            let (history, source) = as_shown(&history, &mut report);
+            (history, None, vec![report], source)
         }
     };
     let mut findings: Vec<Finding> =
@@ -174,6 +176,7 @@ fn verdict(
         checked: gather(|report| &report.checked),
         not_checked: gather(|report| &report.not_checked),
         checks,
+        source: Some(source),
         history,
         internals: internals.map_or_else(Internals::default, |internals| *internals),
         ..RunRecord::of(&name, 0)
@@ -209,7 +212,7 @@ fn report(history: &objects::History) -> CheckReport {
                 let alike = alike.entry(violation.rule).or_default();
                 *alike += 1;
                 if *alike <= FINDINGS_PER_RULE_MAX {
-                    report.findings.push(finding(history, violation));
+                    report.findings.push(finding(violation));
                 }
             }
             if found > report.findings.len() {
@@ -219,50 +222,6 @@ fn report(history: &objects::History) -> CheckReport {
         }
     }
     report
-}
-
-fn finding(history: &objects::History, violation: objects::Violation) -> Finding {
-    let ended = |place: &usize| {
-        let (began, ended) = history.operations[*place].times;
-        if ended == u64::MAX { began } else { ended }
-    };
-    Finding {
-        checker: Checker::Linearizability.name().to_owned(),
-        rule: violation.rule.to_owned(),
-        severity: Severity::Safety,
-        explanation: violation.text,
-        at: Time(violation.operations.iter().map(ended).max().unwrap_or_default()),
-        operations: violation.operations.into_iter().map(|place| OpId(place as u32)).collect(),
-        members: vec![0],
-    }
-}
-
-/// Converts another database's history for the page: the system appears as one member, and
-/// operations keep their original text.
-fn as_shown(history: objects::History, system: &str) -> History {
-    let operation = |(operation, id): (objects::Operation, u32)| {
-        let header = Header { revision: UNRECORDED, ..Header::default() };
-        Operation {
-            id: OpId(id),
-            client: ClientId(operation.process),
-            member: 0,
-            invoked: Time(operation.times.0),
-            call: Call::Foreign { what: operation.text },
-            completed: Time(operation.times.1),
-            outcome: Some(match operation.end {
-                End::Done => Outcome::Ok(Reply { header, body: Body::Foreign }),
-                End::Failed => Outcome::Fail(String::new()),
-                End::Unknown => Outcome::Unknown("outcome unknown".to_owned()),
-            }),
-        }
-    };
-    let operations: Vec<Operation> =
-        history.operations.into_iter().zip(0..).map(operation).collect();
-    let ends =
-        operations.iter().map(|operation| operation.completed).filter(|it| *it < Time::NEVER);
-    let ended = ends.chain(operations.iter().map(|operation| operation.invoked)).max();
-    let members = vec![MemberName(system.to_owned())];
-    History { members, operations, ended: ended.unwrap_or_default(), ..History::default() }
 }
 
 /// A file name with unsafe characters replaced.

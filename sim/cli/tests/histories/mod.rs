@@ -12,7 +12,7 @@ fn folders(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Unpacks an archive, and returns the folder of each history in it.
-fn unpack(place: &Place, name: &str) -> Vec<PathBuf> {
+pub fn unpack(place: &Place, name: &str) -> Vec<PathBuf> {
     let ours = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/histories");
     let fixtures = std::env::var_os("DETCD_HISTORY_FIXTURES").map_or_else(ours, PathBuf::from);
     let mut tar = Command::new("tar");
@@ -97,5 +97,84 @@ fn the_output_says_what_a_verdict_depends_on() {
         (check(write, ":value 1, :stale? true", &["--ignore-field", "stale?"]), 0, "passed"),
     ] {
         assert!(code == expected && said.contains(words), "{code}: {said}");
+    }
+}
+
+/// Checks a history that is not linearizable. Returns the data of its page, and the page up to it.
+fn page(place: &Place, history: &Path) -> (serde_json::Value, String) {
+    let printed = text(&place.detsim(&["check"]).arg(history).output().unwrap().stdout);
+    let file = printed.lines().find(|line| line.ends_with(".html")).expect("it names a page");
+    let page = std::fs::read_to_string(place.0.join(file)).unwrap();
+    let (markup, rest) = page.split_once("id=\"run\">").unwrap();
+    for invented in ["seed", "is down", "simulated", "What happened", "<h2>Plan", ">#"] {
+        assert!(!markup.contains(invented), "{}: {invented}", history.display());
+    }
+    let data: serde_json::Value =
+        serde_json::from_str(rest.split_once("</script>").unwrap().0).unwrap();
+    assert_eq!(data["lives"], serde_json::json!([]));
+    for op in data["findings"][0]["ops"].as_array().unwrap() {
+        let location = data["locations"][op.as_u64().unwrap() as usize].as_str().unwrap();
+        assert!(printed.contains(location) && markup.contains(&format!(">{location}</a>")));
+    }
+    (data, markup.to_owned())
+}
+
+/// The operations of a page's longest order, and the one that breaks it.
+fn order(data: &serde_json::Value) -> (Vec<usize>, usize) {
+    let order = &data["order"];
+    assert_eq!(order["is_proven"], true, "{order}");
+    let placed = serde_json::from_value(order["placed"].clone()).unwrap();
+    (placed, order["blocked"].as_u64().unwrap() as usize)
+}
+
+#[test]
+fn the_order_on_a_page_respects_real_time_and_reaches_the_blocked_operation() {
+    let place = Place::new("orders");
+    unpack(&place, "porcupine");
+    unpack(&place, "robustness-3.6");
+    for history in [
+        "memory/register-cached-lines/history.json",
+        "memory/store-cached-array/history.json",
+        "etcd/old-read-value-1",
+        "kubernetes/write-revision-1",
+    ] {
+        let (data, markup) = page(&place, Path::new(history));
+        assert!(markup.contains("<rect class=\"blocked\""), "{history}");
+        let (placed, blocked) = order(&data);
+        let time = |of: &str, op: usize| data["ops"][of][op].as_u64().unwrap_or(u64::MAX);
+        let mut now = 0;
+        for &op in placed.iter().chain([&blocked]) {
+            now = now.max(time("invoked", op));
+            assert!(now <= time("completed", op), "{history}: {op} had returned");
+        }
+        let outcomes = data["ops"]["outcome"].as_str().unwrap().chars().enumerate();
+        for (op, _) in outcomes.filter(|(_, outcome)| *outcome == 'o') {
+            let is_earlier = time("completed", op) < time("invoked", blocked);
+            assert!(!is_earlier || placed.contains(&op), "{history}: {op} is left out");
+        }
+    }
+}
+
+#[test]
+fn the_longest_order_of_registers_lists_and_sets_ends_at_the_stale_read() {
+    let place = Place::new("stale");
+    let register = [":f :write :value 1", ":f :write :value 2", ":f :write :value 3"];
+    let list = [1, 2, 3].map(|it| format!(":f :txn :value [[:append 7 {it}]]"));
+    let set = [":f :add :value 1", ":f :add :value 2", ":f :add :value 3"];
+    for (writes, stale) in [
+        (register, ":f :read :value 1"),
+        (register, ":f :read :value 9"),
+        (list.each_ref().map(String::as_str), ":f :txn :value [[:append 7 4] [:r 7 [1 4]]]"),
+        (set, ":f :read :value #{1 3}"),
+    ] {
+        let event = |kind, it: &str| format!("{{:process 0 :type :{kind} {it}}}\n");
+        let operations = writes.into_iter().chain([stale]);
+        let history: String = operations.map(|it| event("invoke", it) + &event("ok", it)).collect();
+        std::fs::write(place.0.join("history.edn"), history).unwrap();
+        let (data, markup) = page(&place, Path::new("history.edn"));
+        assert_eq!(order(&data), (vec![0, 1, 2], 3), "{stale}");
+        assert_eq!(data["members"], serde_json::json!([]));
+        assert!(data["has_keys"] == false && data["is_timed"] == false);
+        assert!(markup.contains("3 operations have a legal order"));
     }
 }

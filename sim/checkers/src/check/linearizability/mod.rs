@@ -14,7 +14,9 @@ mod tests;
 mod timeline;
 mod witness;
 
-use detsim_reports::record::{Call, CheckReport, History, Internals, Operation, Time};
+use detsim_reports::record::{
+    Call, CheckReport, History, Internals, LongestOrder, Operation, Time,
+};
 
 pub(super) use timeline::{Basis, Timeline};
 
@@ -87,6 +89,19 @@ pub(super) fn check(history: &History, internals: Option<&Internals>, steps: u64
         }
     };
     Outcome { linearizability: report.finish(), log: log.finish(), timeline }
+}
+
+/// The longest legal order of a history that is not linearizable, without the expiries of leases.
+/// `None` if all operations have a place.
+pub fn longest_order(history: &History) -> Option<LongestOrder> {
+    let items = items(history);
+    let steps = (history.operations.len() as u64 * STEPS_PER_OPERATION).max(STEPS_MIN);
+    let order = search::longest(&items, Model::new(&history.settings), steps)?;
+    let all: Vec<_> = items.required.iter().chain(&items.optional).collect();
+    let LongestOrder { placed, blocked, is_proven } =
+        order.map(|item| all[item].operation.map(|operation| operation.id));
+    let placed = placed.into_iter().flatten().collect();
+    Some(LongestOrder { placed, blocked: blocked?, is_proven })
 }
 
 /// Reports the operations that linearizability does not cover.
@@ -238,7 +253,7 @@ fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
         rule: obstacle.mismatch.rule,
         evidence: Evidence::of(&operations),
         explanation: format!(
-            "no order of the operations explains {what}: {}. The longest order places {} \
+            "no order of the operations explains {what}: {}. The search had placed {} \
              operations before it{after}",
             obstacle.mismatch.text, obstacle.placed
         ),

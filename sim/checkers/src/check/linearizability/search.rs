@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{Blob, Time};
+use detsim_reports::record::{Blob, LongestOrder, Time};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
@@ -53,6 +53,24 @@ pub(super) fn search(
     Search::new(items, model, observed).run(steps)
 }
 
+/// The longest order of items that have no complete one, as indexes like those of `Found::Order`.
+///
+/// `search` gives up before it passes a revision that a later operation needs, though the
+/// operations up to that one may well have an order. This goes on until real time requires it.
+pub(super) fn longest(
+    items: &Items<'_>,
+    model: Model,
+    mut steps: u64,
+) -> Option<LongestOrder<usize>> {
+    let mut search = Search { longest: Some(Vec::new()), ..Search::new(items, model, None) };
+    let is_proven = match search.run(&mut steps) {
+        Found::Order(_) => return None,
+        Found::Nothing(_) => true,
+        Found::OutOfSteps => false,
+    };
+    Some(LongestOrder { placed: search.longest?, blocked: search.obstacle?.item?, is_proven })
+}
+
 /// A placed operation.
 struct Step {
     item: usize,
@@ -91,6 +109,8 @@ struct Search<'a> {
     sums: (u128, u128),
     visited: BTreeSet<(u128, u128)>,
     obstacle: Option<Obstacle>,
+    /// The path to the obstacle, if the search is for the longest order.
+    longest: Option<Vec<usize>>,
 }
 
 impl<'a> Search<'a> {
@@ -121,6 +141,7 @@ impl<'a> Search<'a> {
             sums: (0, 0),
             visited: BTreeSet::new(),
             obstacle: None,
+            longest: None,
         }
     }
 
@@ -132,13 +153,13 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn run(mut self, steps: &mut u64) -> Found {
+    fn run(&mut self, steps: &mut u64) -> Found {
         loop {
             let mut next = Vec::new();
             if self.is_alive() {
                 self.place_all_without_effect(steps);
                 if self.is_done() {
-                    return Found::Order(self.path.into_iter().map(|step| step.item).collect());
+                    return Found::Order(self.path.iter().map(|step| step.item).collect());
                 }
                 if self.visited.insert(self.sums) {
                     next = self.continuations(steps);
@@ -157,7 +178,8 @@ impl<'a> Search<'a> {
                 }
                 None => {
                     if !self.go_back() {
-                        let obstacle = self.obstacle.expect("the first state has an obstacle");
+                        let obstacle =
+                            self.obstacle.clone().expect("the first state has an obstacle");
                         return Found::Nothing(obstacle);
                     }
                 }
@@ -182,7 +204,10 @@ impl<'a> Search<'a> {
 
     /// The highest revision that the state may reach before more required items are placed.
     fn due_revision(&mut self) -> i64 {
-        while self.due < self.by_due.len() && self.is_placed[self.by_due[self.due]] {
+        let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
+        let is_settled =
+            |it: &usize| self.is_placed[*it] || self.items.required[*it].met.1 < passed;
+        while self.by_due.get(self.due).is_some_and(is_settled) {
             self.due += 1;
         }
         self.by_due.get(self.due).map_or(i64::MAX, |&item| self.items.required[item].met.1)
@@ -258,7 +283,7 @@ impl<'a> Search<'a> {
         // A reply that is wrong at its own revision does not become right at a later one.
         let revision = self.model.revision();
         let wrong = objecting.iter().copied().find(|&item| self.item(item).met.1 == revision);
-        if let Some(item) = wrong.filter(|_| quiet.is_empty()) {
+        if let Some(item) = wrong.filter(|_| quiet.is_empty() && self.longest.is_none()) {
             loud.clear();
             self.note_stuck(&[item]);
         } else if quiet.is_empty() && loud.is_empty() {
@@ -464,6 +489,10 @@ impl<'a> Search<'a> {
         if self.obstacle.as_ref().is_none_or(|known| known.placed < placed) {
             let last = self.path.last().map(|step| step.item);
             self.obstacle = Some(Obstacle { placed, item, mismatch, last });
+            if let Some(longest) = &mut self.longest {
+                longest.clear();
+                longest.extend(self.path.iter().map(|step| step.item));
+            }
         }
     }
 }

@@ -89,7 +89,7 @@ pub(super) fn import(
 ) -> Result<Imported, ImportError> {
     let mut report = Report {
         unsupported: Unsupported::new(assumptions),
-        members: vec![MemberName("etcd".to_owned())],
+        members: vec![MemberName::default()],
         operations: Vec::new(),
         ended: Time::ZERO,
     };
@@ -106,13 +106,15 @@ pub(super) fn import(
     Ok(report.finish())
 }
 
+type Messages = Vec<(Time, WatchMessage)>;
+
 /// A report that is being read.
 struct Report<'a> {
     unsupported: Unsupported<'a>,
-    /// The members that answered, after one that stands for all that are not named.
+    /// The members that answered, after a nameless one that stands for all that are not named.
     members: Vec<MemberName>,
-    /// The operations, with the messages of those that are watches.
-    operations: Vec<(Operation, Vec<(Time, WatchMessage)>)>,
+    /// The operations, each with its location and, if it is a watch, its messages.
+    operations: Vec<(Operation, String, Messages)>,
     ended: Time,
 }
 
@@ -147,7 +149,7 @@ impl Report<'_> {
             completed: if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last },
             outcome: Some(outcome),
         };
-        self.operations.push((operation, Vec::new()));
+        self.operations.push((operation, location(path, record), Vec::new()));
         Ok(())
     }
 
@@ -178,14 +180,14 @@ impl Report<'_> {
                     completed,
                     outcome: None,
                 };
-                self.operations.push((operation, messages));
+                self.operations.push((operation, location(path, record), messages));
             }
         }
         Ok(())
     }
 
     fn finish(mut self) -> Imported {
-        let revisions = self.operations.iter().filter_map(|(it, _)| match &it.outcome {
+        let revisions = self.operations.iter().filter_map(|(it, ..)| match &it.outcome {
             Some(Outcome::Ok(reply)) => Some(reply.header.revision).filter(|it| *it != UNRECORDED),
             _ => None,
         });
@@ -199,10 +201,12 @@ impl Report<'_> {
         if let Some(undecided) = self.unsupported.result(FORMAT) {
             return undecided;
         }
-        self.operations.sort_by_cached_key(|(operation, _)| operation.invoked);
+        self.operations.sort_by_cached_key(|(operation, ..)| operation.invoked);
         let mut history =
             History { members: self.members, ended: self.ended, ..History::default() };
-        for ((operation, messages), number) in self.operations.into_iter().zip(0..) {
+        let mut locations = Vec::with_capacity(self.operations.len());
+        for ((operation, location, messages), number) in self.operations.into_iter().zip(0..) {
+            locations.push(location);
             let op = OpId(number);
             history.operations.push(Operation { id: op, ..operation });
             history.watched.extend(messages.into_iter().map(|(at, message)| Watched {
@@ -212,7 +216,8 @@ impl Report<'_> {
             }));
         }
         let checkers = &[Checker::Linearizability, Checker::Watch];
-        let evidence = Evidence::Recorded { history: Box::new(history), internals: None, checkers };
+        let history = Box::new(history);
+        let evidence = Evidence::Recorded { history, internals: None, checkers, locations };
         Imported::of(FORMAT, vec![Part { of: String::new(), evidence }])
     }
 }
@@ -220,4 +225,11 @@ impl Report<'_> {
 /// A record's location in a report, for messages.
 fn place(path: &Path, record: &Record) -> String {
     format!("{}, {}", path.display(), record.place())
+}
+
+/// The same in short, as the name of an operation: `client-3 line 12`, `client-3 watch line 2`.
+fn location(path: &Path, record: &Record) -> String {
+    let client = path.parent().and_then(client).map(|number| format!("client-{number} "));
+    let file = if path.ends_with(WATCHES) { "watch " } else { "" };
+    format!("{}{file}{}", client.unwrap_or_default(), record.place())
 }

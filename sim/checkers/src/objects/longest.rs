@@ -1,0 +1,87 @@
+//! The longest legal order of a history that is not linearizable, as Porcupine shows it.
+//!
+//! Lists and sets are judged without a search. For this one they are translated: a list is a text
+//! that elements are appended to, and a set has a register for each element.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_reports::record::LongestOrder;
+
+use super::{Access, CellAccess, Effects, Growth, History, Shape, states};
+
+/// Translating a set costs the square of its size for each read. This much takes under a second.
+const SET_COST_MAX: usize = 500_000_000;
+
+/// The longest legal order, as indexes into the history. `None` if all operations have a place, or
+/// if the history is of a set too large to search.
+pub fn longest_order(history: &History) -> Option<LongestOrder<usize>> {
+    let History { operations, effects } = history;
+    match effects {
+        Effects::States(initial, accesses) => states::longest_order(operations, accesses, initial),
+        Effects::Growing(Shape::Lists, growths) => {
+            let accesses: Vec<_> = growths.iter().map(|it| as_texts(it)).collect();
+            states::longest_order(operations, &accesses, "")
+        }
+        Effects::Growing(Shape::Sets, growths) => {
+            states::longest_order(operations, &as_registers(growths)?, "")
+        }
+    }
+}
+
+fn access(key: &str, access: Access) -> CellAccess {
+    CellAccess { key: key.to_owned(), access, version: None }
+}
+
+/// A transaction on lists: its reads without its own appends, then one append for each list.
+fn as_texts(growths: &[Growth]) -> Vec<CellAccess> {
+    /// Not a text that appends can make, since each ends with a NUL.
+    const IMPOSSIBLE: &str = "?";
+    let mut own: BTreeMap<&str, String> = BTreeMap::new();
+    let mut accesses = Vec::new();
+    for growth in growths {
+        match growth {
+            Growth::Add(key, element) => {
+                own.entry(key).or_default().extend([element.as_str(), "\0"])
+            }
+            Growth::Read(key, found) => {
+                let text: String =
+                    found.iter().flat_map(|element| [element.as_str(), "\0"]).collect();
+                let before = text.strip_suffix(own.get(key.as_str()).map_or("", String::as_str));
+                accesses.push(access(key, Access::Read(before.unwrap_or(IMPOSSIBLE).to_owned())));
+            }
+        }
+    }
+    accesses.extend(own.into_iter().map(|(key, text)| access(key, Access::Append(text))));
+    accesses
+}
+
+/// Operations on sets: a read is a read of the register of every element that the set ever has.
+fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
+    let mut sets: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+    let mut reads = 0_usize;
+    for growth in growths.iter().flatten() {
+        match growth {
+            Growth::Add(key, element) => sets.entry(key).or_default().extend([element]),
+            Growth::Read(key, found) => {
+                reads += 1;
+                sets.entry(key).or_default().extend(found);
+            }
+        }
+    }
+    let size = sets.values().map(BTreeSet::len).max()?;
+    // Below a thousand elements, the registers' names cost more than comparing them.
+    if reads.saturating_mul(size).saturating_mul(size.max(1_000)) > SET_COST_MAX {
+        return None;
+    }
+    let register = |key: &str, element: &str, it| access(&format!("{key}\0{element}"), it);
+    let translate = |growth: &Growth| match growth {
+        Growth::Add(key, element) => vec![register(key, element, Access::Write("in".to_owned()))],
+        Growth::Read(key, found) => {
+            let found: BTreeSet<&String> = found.iter().collect();
+            let held =
+                |element: &String| if found.contains(&element) { "in" } else { "" }.to_owned();
+            sets[key.as_str()].iter().map(|it| register(key, it, Access::Read(held(it)))).collect()
+        }
+    };
+    Some(growths.iter().map(|growths| growths.iter().flat_map(translate).collect()).collect())
+}

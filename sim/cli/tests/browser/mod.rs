@@ -1,0 +1,189 @@
+//! Every kind of page in headless Chromium, as wide as a desktop and as a telephone.
+//!
+//! A copy of each page gets `probe.js`, which reports script errors, text that overlaps or breaks
+//! inside a word, and findings that do not select their operations when clicked. `frames.js` loads
+//! the copies in one browser. The tests are skipped unless `DETSIM_CHROMIUM` names that browser.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::process::Command;
+use std::time::Duration;
+
+use detsim_reports::servers::{Load, Report, Round};
+
+use super::histories::unpack;
+use super::{Place, text};
+
+const WIDTHS: [u32; 2] = [1_400, 400];
+
+/// A restore loses writes, under a workload with long keys and values.
+const RESTORE: &str = "option database=pages\ncluster n1 n2 n3\nstart all\nworkload kubernetes\n\
+    nemesis partition every=1s..2s for=500ms..1s\nrun 3s\nheal\nsave monday via=leader\nrun 2s\n\
+    kill all\nrestore n1 n2 n3 wipe from=monday\nstart all\nrun 3s\nconverge\ncheck all\n";
+const WIPE: &str = "cluster n1\nstart all\nput k 1\nput k 2\nkill n1\nstart n1 wipe\n\
+    expect n1 ready\nget k\ncheck all\n";
+const QUIET: &str = "cluster n1 n2 n3\nstart all\nworkload register clients=3\nrun 2s\n\
+    kill leader\nrun 3s\ncheck all\n";
+
+/// A stale read in Jepsen's format, and a lost append in Elle's.
+const JEPSEN: &str = "{:process 0 :type :invoke :f :write :value 1 :time 1000000}\n\
+    {:process 0 :type :ok :f :write :value 1 :time 2000000}\n\
+    {:process 1 :type :invoke :f :write :value 2 :time 3000000}\n\
+    {:process 1 :type :ok :f :write :value 2 :time 4000000}\n\
+    {:process 0 :type :invoke :f :read :time 5000000}\n\
+    {:process 0 :type :ok :f :read :value 1 :time 6000000}\n";
+const ELLE: &str = "{:process 0 :type :invoke :f :txn :value [[:append 1 1]]}\n\
+    {:process 0 :type :ok :f :txn :value [[:append 1 1]]}\n\
+    {:process 1 :type :invoke :f :txn :value [[:r 1 nil]]}\n\
+    {:process 1 :type :ok :f :txn :value [[:r 1 []]]}\n";
+
+/// Pages, and the browser that will load them.
+struct Browser {
+    program: OsString,
+    place: Place,
+    pages: Vec<String>,
+}
+
+impl Browser {
+    fn new(test: &str) -> Option<Browser> {
+        let Some(program) = std::env::var_os("DETSIM_CHROMIUM") else {
+            // Past the test harness, which hides what a passing test prints.
+            let _ = writeln!(std::io::stderr(), "skipped {test}: DETSIM_CHROMIUM names no browser");
+            return None;
+        };
+        let place = Place::new(test);
+        for (name, content) in [
+            ("restore.scenario", RESTORE),
+            ("wipe.scenario", WIPE),
+            ("a-scenario-with-a-rather-long-name.scenario", QUIET),
+            ("jepsen.edn", JEPSEN),
+            ("elle.edn", ELLE),
+        ] {
+            std::fs::write(place.0.join(name), content).unwrap();
+        }
+        Some(Browser { program, place, pages: Vec::new() })
+    }
+
+    /// Runs `detsim` with the arguments in `line`, and returns the first page that it wrote: its
+    /// index, if it has one.
+    fn page_of(&self, name: &str, line: &str) -> String {
+        let out = self.place.0.join(format!("out-{name}"));
+        let output = self.place.detsim(&[]).args(line.split(' ')).arg("--out").arg(&out).output();
+        let printed = text(&output.unwrap().stderr);
+        let files = std::fs::read_dir(&out).into_iter().flatten().map(|it| it.unwrap().path());
+        let pages = files.filter(|path| path.extension().is_some_and(|it| it == "html"));
+        let page = pages.min_by_key(|path| (!path.ends_with("index.html"), path.clone()));
+        std::fs::read_to_string(page.unwrap_or(out))
+            .unwrap_or_else(|error| panic!("`{line}` wrote no page: {error}\n{printed}"))
+    }
+
+    fn add(&mut self, name: &str, page: &str) {
+        let probe = format!("<script>{}</script><title>", include_str!("probe.js"));
+        let file = self.place.0.join(format!("{name}.html"));
+        std::fs::write(file, page.replacen("<title>", &probe, 1)).unwrap();
+        self.pages.push(name.to_owned());
+    }
+
+    /// The defects of all pages: `run at 400 px: overlap: "a" and "b"`.
+    fn defects(&self) -> Vec<String> {
+        let frames = self.place.0.join("frames.html");
+        let script = include_str!("frames.js");
+        let script = format!("const pages = {:?}, widths = {WIDTHS:?};\n{script}", self.pages);
+        std::fs::write(&frames, format!("<body><script>{script}</script>")).unwrap();
+        let output = Command::new(&self.program)
+            .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
+            .args(["--disable-background-networking", "--disable-component-update"])
+            .args(["--disable-sync", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND"])
+            .args(["--window-size=1500,1000", "--virtual-time-budget=600000", "--dump-dom"])
+            .arg(format!("--user-data-dir={}", self.place.0.join("profile").display()))
+            .arg(format!("file://{}", frames.display()))
+            .output()
+            .expect("DETSIM_CHROMIUM names a program");
+        let dom = text(&output.stdout);
+        let listed = dom.split_once("<body>BEGIN\n").and_then(|(_, it)| it.rsplit_once("END"));
+        let (listed, _) =
+            listed.unwrap_or_else(|| panic!("a page did not load: {dom}{}", text(&output.stderr)));
+        listed.lines().map(str::to_owned).collect()
+    }
+}
+
+/// The page of `bench process`, from made-up measurements: real ones need servers and minutes.
+fn servers() -> String {
+    let round = |scale: u64| Round {
+        latencies: (1..=1_000).map(|call| scale * (40_000 + call * call)).collect(),
+        took: Duration::from_millis(20 * scale),
+        cpu: Duration::from_millis(90 * scale),
+        ..Round::default()
+    };
+    let load = |name: &str| Load {
+        members: 3,
+        name: name.to_owned(),
+        clients: 64,
+        rounds: vec![vec![round(40)], vec![round(1)]],
+    };
+    let loads = ["get, serializable", "put, seen by 100 watchers"].map(load).to_vec();
+    let report = Report { servers: vec!["etcd".to_owned(), "detcd".to_owned()], loads };
+    report.page("detsim bench process --server etcd=/usr/local/bin/etcd --server detcd=./detcd")
+}
+
+#[test]
+fn every_kind_of_page_is_legible_and_works() {
+    let Some(mut browser) = Browser::new("pages") else { return };
+    unpack(&browser.place, "porcupine");
+    unpack(&browser.place, "robustness-3.6");
+    let snapshot = "/../../tests/fixtures/database/3.6/snapshot.db";
+    let snapshot = format!("{}{snapshot}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::copy(snapshot, browser.place.0.join("snapshot.db")).unwrap();
+    let quiet = "a-scenario-with-a-rather-long-name.scenario";
+    for (name, line) in [
+        ("run", &*format!("explain {quiet} --seed 1")),
+        ("failure", "explain restore.scenario --seed 2"),
+        ("expected", "explain bootstrap/token-collision-peer-hidden --seed 1"),
+        ("certainty", "explain wipe.scenario --seed 1 --certainty=1s"),
+        ("porcupine", "check memory/register-cached-lines/history.json"),
+        ("jepsen", "check jepsen.edn"),
+        ("elle", "check elle.edn"),
+        ("robustness", "check kubernetes/old-read-value-1"),
+        ("index", &format!("run {quiet} wipe.scenario --seeds 1..2 -j 1 --shrink 0s")),
+        ("sweep", "sweep --seeds 1..2 -j 1"),
+        ("first-night", "nightly --budget 1s -j 1"),
+        ("night", "nightly --budget 1s -j 1"),
+        ("size", "size --seeds 1..2 --zones a=3 --absence 2s --election-timeout 200ms,500ms -j 1"),
+        ("drill", "drill snapshot.db --seeds 1..1 -j 1"),
+    ] {
+        let page = browser.page_of(name, line);
+        browser.add(name, &page);
+    }
+    browser.add("bench-process", &servers());
+    let defects = browser.defects();
+    assert!(defects.is_empty(), "{}", defects.join("\n"));
+}
+
+#[test]
+fn the_probe_finds_each_planted_defect() {
+    let Some(mut browser) = Browser::new("planted-pages") else { return };
+    let page = browser.page_of("failure", "explain wipe.scenario --seed 1");
+    let style = |rules: &str| ("</style>", format!("{rules}</style>"));
+    let script = |sound, broken: &str| (sound, broken.to_owned());
+    let planted = [
+        ("script error", script("function drawOverview() {", "function drawOverview() { none();")),
+        ("overlap", style("#history .row > .v { min-width: 20ch; text-align: right; }")),
+        ("overlap", script("paint.fillText(shown, left,", "paint.fillText(shown, 0,")),
+        ("broken word", style("h1 { width: 4ch; overflow-wrap: anywhere; }")),
+        ("selection", script("    showFinding(place);\n", "")),
+    ];
+    browser.add("sound", &page);
+    for (number, (_, (sound, broken))) in planted.iter().enumerate() {
+        assert!(page.contains(sound), "the page has no `{sound}`");
+        browser.add(&format!("planted-{number}"), &page.replacen(sound, broken, 1));
+    }
+    let defects = browser.defects();
+    let has = |prefix: &str| defects.iter().any(|defect| defect.starts_with(prefix));
+    assert!(!has("sound"), "{defects:#?}");
+    for (number, (kind, _)) in planted.iter().enumerate() {
+        for width in WIDTHS {
+            let expected = format!("planted-{number} at {width} px: {kind}");
+            assert!(has(&expected), "no {expected} in {defects:#?}");
+        }
+    }
+}

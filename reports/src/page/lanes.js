@@ -276,6 +276,11 @@ function drawOperation(op, top, height, next) {
     paint.fillRect(left, top, right - left, height);
   }
   paint.globalAlpha = 1;
+  if (right - left > 12 && ops.kind[op] !== "a") {
+    // Keeps it apart from the client's next operation.
+    paint.fillStyle = colours.ground;
+    paint.fillRect(right - 1, top, 1, height);
+  }
   if (height < 12 || !isLit(op) || ops.kind[op] === "a") return;
   const text = isRead && ops.outcome[op] === OK ? `${ops.call[op]} → ${ops.result[op]}` : ops.call[op];
   const middle = top + height / 2 + 0.5, inside = Math.max(left, labels);

@@ -182,6 +182,7 @@ impl Figure {
                 @for (op, bar) in &self.bars {
                     @let (x, y) = (bar.left + CHARACTER, top(bar.row));
                     a class=(class(*op, bar)) href={ "#op-" (op.0) } data-op=(op.0) {
+                        title { (words::call(&operation(run, *op).call)) }
                         text.call x=(x) y=(y + 15) { (describe(operation(run, *op))) }
                         text x=(x) y=(y + 28) { (run.label(*op)) }
                     }

@@ -236,7 +236,7 @@ impl Plan<'_> {
                  invalid=0% shared=0% slow=1GB"
             );
         }
-        let offset = heartbeat * u32::try_from(seed * 37 % 100).unwrap_or(0) / 100;
+        let offset = heartbeat * u32::try_from(seed % 100 * 37 % 100).unwrap_or(0) / 100;
         let _ = write!(
             text,
             "run {}\nwait {}\n{fault}\nrun {}\n",
@@ -268,7 +268,10 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
     };
     let runs = command.seeds.count().map(|it| it.saturating_mul(cases.clone().count() as u64));
     let goal = Goal { runs, time: None, least: 0 };
-    let work = |((setting, fault), seed)| {
+    let work = |((setting, fault), seed): ((usize, usize), u64)| {
+        // With one seed for all faults, their runs would be identical up to the fault, and every
+        // sample before it would be counted once for each.
+        let seed = seed.wrapping_mul(scripts.len() as u64).wrapping_add(fault as u64);
         let scenario = &load((setting, fault), seed).expect("a seed changes only a duration");
         let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
         match record.verdict {

@@ -355,6 +355,7 @@ impl Report {
         let mut table = Table::new([Column::text("median (max)")].into_iter().chain(settings));
         for rows in metrics {
             let figures = rows.iter().map(|row| match Percentiles::of(row.samples.clone()) {
+                Some(it) if it.median == it.all => row.unit.show(it.all),
                 Some(it) => format!("{} ({})", row.unit.show(it.median), row.unit.show(it.all)),
                 None => "-".to_owned(),
             });

@@ -167,7 +167,7 @@ fn the_probe_finds_each_planted_defect() {
     let script = |sound, broken: &str| (sound, broken.to_owned());
     let planted = [
         ("script error", script("function drawOverview() {", "function drawOverview() { none();")),
-        ("overlap", style("#history .row > .v { min-width: 20ch; text-align: right; }")),
+        ("overlap", style(".story li > span { margin-left: -40px; }")),
         ("overlap", script("paint.fillText(shown, left,", "paint.fillText(shown, 0,")),
         ("broken word", style("h1 { width: 4ch; overflow-wrap: anywhere; }")),
         ("selection", script("    showFinding(place);\n", "")),

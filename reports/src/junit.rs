@@ -134,7 +134,12 @@ fn case(text: &mut String, run: &Outline) {
         }
         Some(element) => {
             let kind = attribute(run.failure());
-            let mut body = format!("{}\n{}", run.explanation, run.command);
+            let mut body = run.explanation.clone();
+            if !run.consequences.is_empty() {
+                let all = crate::diagnosis::list(&run.consequences, usize::MAX);
+                body = format!("{body}\nconsequences: {all}");
+            }
+            body = format!("{body}\n{}", run.command);
             if let Some(page) = &run.page {
                 body = format!("{body}\n{page}");
             }

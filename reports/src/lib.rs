@@ -6,6 +6,7 @@
 //! cluster, reads a clock or writes a file: a report is a function of the records.
 
 pub mod command;
+pub mod diagnosis;
 mod html;
 pub mod junit;
 pub mod names;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::command;
-use crate::names::Names;
-use crate::record::{Obligations, ProcessExit, RunRecord, Verdict};
+use crate::diagnosis::{self, Diagnosis};
+use crate::record::{Obligations, RunRecord, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,10 +23,13 @@ pub struct Outline {
     pub world: String,
     /// The verdict.
     pub verdict: Verdict,
-    /// The worst finding's [`signature`]; empty when there is none.
+    /// The primary finding's [`signature`]; empty when there is none.
     pub signature: String,
-    /// The worst finding's explanation, or why the run was skipped or undecided; may be empty.
+    /// The failure in one sentence, or why the run was skipped or undecided; may be empty.
     pub explanation: String,
+    /// The other violated rules, with their numbers of findings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub consequences: Vec<(String, u64)>,
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
@@ -61,9 +64,9 @@ pub struct ShrunkRun {
 impl Outline {
     /// The outline of a run, with no page.
     pub fn of(run: &RunRecord) -> Outline {
-        let explanation = match run.findings.first() {
-            Some(finding) => Names::of(run).replace_ids(&finding.explanation).into_owned(),
-            None => run.reason.clone(),
+        let (explanation, consequences) = match Diagnosis::of(run) {
+            Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences),
+            None => (run.reason.clone(), Vec::new()),
         };
         Outline {
             scenario: run.scenario.clone(),
@@ -73,6 +76,7 @@ impl Outline {
             verdict: run.verdict,
             signature: signature(run),
             explanation,
+            consequences,
             remarks: run.remarks.clone(),
             trace_hash: run.trace_hash,
             simulated_ns: run.simulated_ns,
@@ -103,29 +107,9 @@ impl Outline {
     }
 }
 
-/// What tells a run's failure from others: checker and rule of its worst finding and, if that is
-/// about a process's exit, the shape of the message, because all crashes violate the same rules.
+/// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.
 pub fn signature(run: &RunRecord) -> String {
-    let first = run.findings.first();
-    let is_found = |exit: &&ProcessExit| {
-        first.is_some_and(|it| it.at == exit.at && it.members.contains(&exit.member))
-    };
-    let exit = run.history.exits.iter().find(is_found);
-    match exit.map(|exit| shape(&exit.reason)).filter(|shape| !shape.is_empty()) {
-        Some(shape) => format!("{} ({shape})", run.signature),
-        None => run.signature.clone(),
-    }
-}
-
-/// A message's plain words and source files. Names, numbers and folders differ between runs, builds
-/// or machines.
-fn shape(message: &str) -> String {
-    let words = message.split(|it: char| it.is_whitespace() || ",:;()[]\"".contains(it));
-    let plain = words.filter_map(|word| match word.ends_with(".rs") {
-        true => word.rsplit('/').next(),
-        false => (!word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word),
-    });
-    plain.collect::<Vec<_>>().join(" ")
+    run.primary().map_or_else(|| run.signature.clone(), |it| diagnosis::signature(run, it))
 }
 
 /// A run as one line of JSON.
@@ -135,7 +119,10 @@ struct Line<'a> {
     seed: u64,
     world: &'a str,
     verdict: Verdict,
-    signature: &'a str,
+    signature: String,
+    /// The failure in one sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sentence: Option<String>,
     trace_hash: Option<String>,
     simulated_s: f64,
     cpu_s: f64,
@@ -160,7 +147,8 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         seed: run.seed,
         world: &run.world,
         verdict: run.verdict,
-        signature: &run.signature,
+        signature: signature(run),
+        sentence: Diagnosis::of(run).map(|it| it.sentence),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
         simulated_s: run.simulated_ns as f64 / 1e9,
         cpu_s: run.cpu_ns as f64 / 1e9,
@@ -177,6 +165,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::ProcessExit;
     use crate::tests::stale_read;
 
     #[test]
@@ -201,7 +190,7 @@ mod tests {
         let outline = Outline::of(&run);
         assert!(outline.has_failed());
         assert_eq!(outline.failure(), "linearizability/stale-read");
-        assert_eq!(outline.explanation, run.findings[0].explanation);
+        assert!(outline.explanation.starts_with("A linearizable read returned stale data"));
         let text = serde_json::to_string(&outline).unwrap();
         assert_eq!(serde_json::from_str::<Outline>(&text).unwrap(), outline);
     }
@@ -210,7 +199,7 @@ mod tests {
     fn crashes_are_told_apart_by_their_messages_without_names_and_numbers() {
         let crash = |reason: &str| {
             let mut run = stale_read();
-            (run.verdict, run.signature) = (Verdict::Crash, "process/panic".to_owned());
+            (run.findings[0].checker, run.findings[0].rule) = ("process".into(), "panic".into());
             run.findings[0].members = vec![1];
             let (at, reason) = (run.findings[0].at, reason.to_owned());
             run.history.exits.push(ProcessExit {

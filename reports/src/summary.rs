@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::cells;
+use crate::diagnosis;
 use crate::html::seconds;
 use crate::outline::Outline;
 use crate::record::Verdict;
@@ -196,9 +197,13 @@ pub fn failures(runs: &[Outline], folder: &str) -> String {
             1 => first.scenario.clone(),
             many => format!("{many} scenarios"),
         };
-        let _ = writeln!(text, "{} {} in {many} of {of}", group.verdict.name(), group.name);
+        let name = format!("{} {}", group.verdict.name(), first.signature);
+        let _ = writeln!(text, "{} in {many} of {of}", name.trim_end());
         if !first.explanation.is_empty() {
             let _ = writeln!(text, "  {}", first.explanation);
+        }
+        if !first.consequences.is_empty() {
+            let _ = writeln!(text, "  consequences: {}", diagnosis::list(&first.consequences, 3));
         }
         if let Some(page) = &first.page {
             let _ = writeln!(text, "  {folder}/{page}");
@@ -274,6 +279,6 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
             lines[2..4],
             ["  out/cut-7.html", "  detsim replay partition/leader-isolated --seed 7"]
         );
-        assert_eq!(lines[4], "undecided undecided in 1 run of quiet");
+        assert_eq!(lines[4], "undecided in 1 run of quiet");
     }
 }

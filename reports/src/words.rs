@@ -1,5 +1,7 @@
 //! One-line descriptions of operations and replies. Long values are truncated and marked as such.
 
+use std::fmt::Display;
+
 use crate::html::seconds;
 use crate::record::{
     Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, Incident,
@@ -17,7 +19,7 @@ pub fn blob(blob: &Blob) -> String {
     let Ok(text) = std::str::from_utf8(&blob.0) else {
         let hex: String = blob.0.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         let rest = if blob.0.len() > 16 { "…" } else { "" };
-        return format!("\\x{hex}{rest} ({} bytes)", blob.0.len());
+        return format!("\\x{hex}{rest} ({})", counted(blob.0.len(), "bytes"));
     };
     let is_plain = |it: char| it.is_alphanumeric() || "/._-:+@#".contains(it);
     let long = text.chars().count() > BLOB_CHARS_MAX;
@@ -34,6 +36,35 @@ pub fn cut(text: &str, room: usize) -> String {
     match text.char_indices().nth(room) {
         Some((at, _)) => format!("{}…", text[..at].trim_end()),
         None => text.to_owned(),
+    }
+}
+
+/// A count with its noun, which is given in the plural: `1 more run`, `2 messages lost`. The noun
+/// is the first word that ends in `s`.
+pub fn counted<N: Display>(count: N, plural: &str) -> String {
+    let count = count.to_string();
+    let mut words: Vec<String> = plural.split(' ').map(str::to_owned).collect();
+    let is_noun = |word: &&mut String| word.ends_with('s') && !word.ends_with("us");
+    if let Some(noun) = words.iter_mut().find(is_noun).filter(|_| count == "1") {
+        let endings = [("ies", "y"), ("ches", "ch"), ("shes", "sh"), ("sses", "ss"), ("s", "")];
+        let singular = |(many, one)| Some(format!("{}{one}", noun.strip_suffix(many)?));
+        *noun = endings.into_iter().find_map(singular).unwrap_or_default();
+    }
+    format!("{count} {}", words.join(" "))
+}
+
+/// `a, b and c`.
+pub fn and(mut items: Vec<String>) -> String {
+    let last = items.pop().unwrap_or_default();
+    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+}
+
+/// Nanoseconds in the unit that suits them: `4.759 s`, `206.373 ms`.
+pub fn duration(nanos: u64) -> String {
+    match nanos {
+        1_000_000_000.. => format!("{} s", seconds(nanos, 3)),
+        1_000.. => format!("{} ms", seconds(nanos * 1_000, 3)),
+        _ => "less than 1 µs".to_owned(),
     }
 }
 
@@ -204,7 +235,8 @@ fn txn(txn: &Txn) -> String {
     text
 }
 
-fn compare(compare: &Compare) -> String {
+/// Describes a transaction's condition.
+pub fn compare(compare: &Compare) -> String {
     let (field, value) = match &compare.target {
         Target::Version(value) => ("version", value.to_string()),
         Target::Create(value) => ("create revision", value.to_string()),
@@ -240,6 +272,7 @@ pub fn outcome(operation: &Operation) -> String {
         }
         Some(Outcome::Ok(Reply { body: Body::Foreign, .. })) => "ok".to_owned(),
         Some(Outcome::Ok(reply)) => self::reply(reply),
+        Some(Outcome::Fail(text)) if text.is_empty() => "failed".to_owned(),
         Some(Outcome::Fail(text)) => format!("failed: {text}"),
         Some(Outcome::Unknown(text)) => format!("unknown: {text}"),
         None if matches!(operation.call, Call::Watch(_)) => "open when the run ended".to_owned(),
@@ -275,7 +308,7 @@ pub fn body(body: &Body) -> String {
         Body::LeaseTimeToLive { ttl_s, granted_ttl_s, .. } => {
             format!("{ttl_s} of {granted_ttl_s} s")
         }
-        Body::LeaseLeases { ids } => format!("{} leases", ids.len()),
+        Body::LeaseLeases { ids } => counted(ids.len(), "leases"),
         Body::Members { members, .. } => listed(members, |it| format!("{} {:x}", it.name, it.id)),
         Body::Status { leader, raft_index, raft_applied_index, .. } => {
             format!("leader {leader:x} index {raft_index} applied {raft_applied_index}")
@@ -395,7 +428,7 @@ fn listed<T>(items: &[T], word: impl Fn(&T) -> String) -> String {
 pub fn effect(effect: &Effect) -> Vec<String> {
     let mut said: Vec<(&String, &u64)> = effect.iter().collect();
     said.sort_by_key(|(_, many)| std::cmp::Reverse(**many));
-    said.into_iter().map(|(what, many)| format!("{many} {what}")).collect()
+    said.into_iter().map(|(what, many)| counted(many, what)).collect()
 }
 
 /// An incident with the effects of the faults that it ends: `heal (12 messages held)`.
@@ -427,6 +460,17 @@ mod tests {
     fn get(key: &str, end: &[u8]) -> Call {
         let range_end = Blob(end.into());
         Call::Range(Range { key: Blob::text(key), range_end, ..Range::default() })
+    }
+
+    #[test]
+    fn counts_agree_with_their_nouns() {
+        let one = ["runs", "more entries", "branches", "messages held", "spurious elections"];
+        assert_eq!(
+            one.map(|it| counted(1, it)),
+            ["1 run", "1 more entry", "1 branch", "1 message held", "1 spurious election"]
+        );
+        assert_eq!([0, 11].map(|it| counted(it, "runs")), ["0 runs", "11 runs"]);
+        assert_eq!([4_758_713_372, 206_372_570].map(duration), ["4.759 s", "206.373 ms"]);
     }
 
     #[test]

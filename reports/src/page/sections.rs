@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use maud::{Markup, html};
 
+use crate::diagnosis::Diagnosis;
 use crate::html::{self, grouped, seconds, unescape};
 use crate::names::Names;
 use crate::record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
@@ -95,7 +96,7 @@ pub fn event(event: &Event) -> Markup {
     }
 }
 
-/// The findings: one box per rule, with its first finding in full. The first box is expanded.
+/// The failure in a sentence, and a box for each rule. That of the primary finding is expanded.
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
     html! {
         section.findings {
@@ -105,7 +106,11 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                     @else { "Only expected findings." }
                 }
             }
+            @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
+                p.sentence { (diagnosis.sentence) }
+            }
             @for (number, rule) in rules(run).iter().enumerate() {
+                @if number == 1 && !rule.is_expected { p.rest { "Its consequences:" } }
                 @let class = if rule.is_expected { "finding expected" } else { "finding found" };
                 details class=(class) id={ "finding-" (rule.found[0].0) }
                     open[number == 0 && !rule.is_expected] {
@@ -124,25 +129,27 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
             h2 {
                 @if rule.is_expected { "expected: " }
                 (first.checker) span { " / " (first.rule) }
-                @if rule.found.len() > 1 { " " b { "× " (grouped(rule.found.len() as u64)) } }
+                @if rule.count > 1 { " " b { "× " (grouped(rule.count)) } }
             }
             " " p.what { (what(run, first, place)) }
         }
         p.explanation { (story.names.replace_ids(&first.explanation)) }
         (proof(run, first, story))
         @if run.has_cluster() { p.moment { (moment(run, first.at, story)) } }
-        (again(run, &rule.found[1..], story))
+        (again(run, rule, story))
     }
 }
 
 /// Further findings of a rule, each in a line.
-fn again(run: &RunRecord, found: &[(usize, &Finding)], story: &Story) -> Markup {
+fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+    let (found, more) = (&rule.found[1..], rule.count - 1);
+    let unlisted = more - found.len().min(AGAIN_MAX) as u64;
     if found.is_empty() {
         return Markup::default();
     }
     html! {
         details.again {
-            summary { (found.len()) " more" }
+            summary { (more) " more" }
             ul {
                 @for (place, finding) in found.iter().take(AGAIN_MAX) {
                     li {
@@ -153,9 +160,7 @@ fn again(run: &RunRecord, found: &[(usize, &Finding)], story: &Story) -> Markup 
                         }
                     }
                 }
-                @if found.len() > AGAIN_MAX {
-                    li { "and " (found.len() - AGAIN_MAX) " more, in the list of events" }
-                }
+                @if unlisted > 0 { li { "and " (unlisted) " more" } }
             }
         }
     }

@@ -67,14 +67,14 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
         ..stale_read().findings[0].clone()
     };
     run.findings = (0..300).map(|at| found("late", 90 - at % 9)).collect();
-    run.findings.push(found("early", 10));
+    run.findings.insert(0, found("early", 10));
     let text = page(&run);
     assert_eq!(text.matches("data-op=\"99\">#99</a>").count(), 2);
     assert_eq!(text.matches("<details class=\"finding").count(), 2);
     assert_eq!(text.matches("\" open>").count(), 1);
     let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
-    assert!(place("id=\"finding-300\" open>") < place("<b>× 300</b>"));
-    assert!(place("and 249 more, in the list of events") < place("id=\"overview\""));
+    assert!(place("id=\"finding-0\" open>") < place("<b>× 300</b>"));
+    assert!(place("and 249 more") < place("id=\"overview\""));
     assert!(text.len() < 400_000, "{}", text.len());
 }
 

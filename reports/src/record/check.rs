@@ -94,8 +94,11 @@ impl fmt::Display for Obligations {
 pub struct CheckReport {
     /// The checker: `linearizability`.
     pub checker: String,
-    /// What it found.
+    /// What it found: the earliest few findings of each rule.
     pub findings: Vec<Finding>,
+    /// How many more findings each rule had.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub omitted: BTreeMap<String, u64>,
     /// What it checked, counted: `4211 operations by witness`.
     pub checked: Vec<String>,
     /// The obligations of each rule that had any, over the whole run.
@@ -108,9 +111,28 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
+    /// Adds a finding. Only the earliest few of a rule are kept, and the others are counted.
+    pub fn add(&mut self, finding: Finding) {
+        const KEPT_MAX: usize = 5;
+        let alike = self.findings.iter_mut().filter(|it| it.rule == finding.rule);
+        let alike: Vec<&mut Finding> = alike.collect();
+        if alike.len() < KEPT_MAX {
+            self.findings.push(finding);
+            return;
+        }
+        *self.omitted.entry(finding.rule.clone()).or_default() += 1;
+        let latest = alike.into_iter().max_by_key(|it| it.at);
+        if let Some(latest) = latest.filter(|it| finding.at < it.at) {
+            *latest = finding;
+        }
+    }
+
     /// Adds the same checker's report on another part of the run.
     pub fn append(&mut self, other: CheckReport) {
         self.findings.extend(other.findings);
+        for (rule, count) in other.omitted {
+            *self.omitted.entry(rule).or_default() += count;
+        }
         self.checked.extend(other.checked);
         for (rule, obligations) in other.obligations {
             self.obligations.entry(rule).or_default().add(&obligations);

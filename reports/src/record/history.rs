@@ -1,8 +1,10 @@
 //! The history: client operations with their times and outcomes, and the harness's actions.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Effect, Incident, Outcome, WatchMessage};
+use super::{Call, Effect, Incident, Mark, Outcome, WatchMessage};
 
 /// Nanoseconds since the run began.
 #[derive(
@@ -230,6 +232,29 @@ pub struct History {
 }
 
 impl History {
+    /// Whether, between two times, most of the members that had run got another data directory:
+    /// wiped, restored, copied or moved. Raft keeps acknowledged writes only as long as not.
+    pub fn is_majority_replaced(&self, from: Time, to: Time) -> bool {
+        let (mut started, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+        for incident in self.incidents.iter().take_while(|it| it.at <= to) {
+            for mark in &incident.marks {
+                match mark {
+                    Mark::Started(member) if incident.at <= from => started.insert(member),
+                    Mark::Wiped(member)
+                    | Mark::Restored(member)
+                    | Mark::Elsewhere(member)
+                    | Mark::Copied { to: member, .. }
+                        if incident.at >= from =>
+                    {
+                        replaced.insert(member)
+                    }
+                    _ => continue,
+                };
+            }
+        }
+        2 * replaced.intersection(&started).count() > started.len()
+    }
+
     /// Reads a history as it stands in a record. The error names line and column.
     pub fn from_json(text: &str) -> serde_json::Result<History> {
         serde_json::from_str(text)

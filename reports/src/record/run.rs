@@ -87,9 +87,9 @@ pub struct RunRecord {
     pub binary: String,
     /// The verdict.
     pub verdict: Verdict,
-    /// Checker and rule of the worst finding, preserved by shrinking; empty without a finding.
+    /// Checker and rule of the primary finding, preserved by shrinking; empty without a finding.
     pub signature: String,
-    /// Unexpected findings, worst first. They determine the verdict.
+    /// Unexpected findings, ordered by `diagnosis::rank`. They determine the verdict.
     pub findings: Vec<Finding>,
     /// Findings that the scenario expects.
     pub expected: Vec<Finding>,
@@ -114,7 +114,7 @@ pub struct RunRecord {
     pub plan: String,
     /// Reports of the checkers.
     pub checks: Vec<CheckReport>,
-    /// Certainty analysis of the first finding, if requested.
+    /// Certainty analysis of the primary finding, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certainty: Option<Certainty>,
     /// Set if the history was imported from a file.
@@ -159,6 +159,19 @@ impl RunRecord {
     /// have only the clients' side.
     pub fn has_cluster(&self) -> bool {
         self.source.is_none() || !self.history.incidents.is_empty()
+    }
+
+    /// The finding that names the run's failure.
+    pub fn primary(&self) -> Option<&Finding> {
+        self.findings.first()
+    }
+
+    /// How often a finding's rule was violated, including the findings that were not kept.
+    pub fn count(&self, finding: &Finding) -> u64 {
+        let is_alike = |it: &&Finding| (&it.checker, &it.rule) == (&finding.checker, &finding.rule);
+        let kept = self.findings.iter().chain(&self.expected).filter(is_alike).count();
+        let reports = self.checks.iter().filter(|it| it.checker == finding.checker);
+        kept as u64 + reports.filter_map(|it| it.omitted.get(&finding.rule)).sum::<u64>()
     }
 
     /// The obligations of all checkers, by `checker/rule`.

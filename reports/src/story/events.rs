@@ -10,7 +10,7 @@ use crate::record::{Body, Call, Mark, Operation, Outcome, RunRecord};
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// The first finding.
+    /// The primary finding.
     Finding,
     /// A disk was wiped, restored from a snapshot, or copied.
     Disk,

@@ -1,7 +1,7 @@
 //! A run's story: a summary of at most ten lines for an on-call engineer, shared by the page, the
 //! terminal and other reports.
 //!
-//! Events are ranked by relevance to the first finding: whether they involve its members, were in
+//! Events are ranked by relevance to the primary finding: whether they involve its members, were in
 //! progress when it occurred, or happened shortly before. Repeated events of one topic count
 //! progressively less.
 
@@ -31,7 +31,7 @@ pub use events::{Event, Topic};
 pub use needs::needs;
 pub use rules::{Rule, rules};
 pub use service::{Service, services};
-pub use terminal::render;
+pub use terminal::{Detail, findings, render};
 pub use timelines::{MemberTimelines, Segment, State};
 
 /// Maximum number of lines in a story.
@@ -70,7 +70,7 @@ impl Story {
         events.extend(events::elections(run, &lives));
         events.extend(events::services(run, &services));
         events.extend(events::changes(run, &names));
-        let first = first_finding(run);
+        let first = run.primary().or(run.expected.first());
         let room = LINES_MAX - usize::from(first.is_some());
         events.sort_by_key(|event| (event.from, event.topic.rank()));
         events.iter_mut().for_each(|event| event.shorten(&names));
@@ -116,11 +116,6 @@ impl Event {
             Some(to) => format!("{}, for {} s", self.text, seconds(to - self.from, 3)),
         }
     }
-}
-
-/// The earliest unexpected finding.
-pub fn first_finding(run: &RunRecord) -> Option<&Finding> {
-    run.findings.iter().min_by_key(|finding| finding.at)
 }
 
 fn found(run: &RunRecord, finding: &Finding) -> Event {

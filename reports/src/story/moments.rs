@@ -16,12 +16,12 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
         let asked = format!("client {client} asks {whom}: {call} #{number}");
         moments.push((operation.invoked.0, names.replace_ids(&asked).into_owned()));
         if operation.outcome.is_some() {
-            let kind = match operation.outcome {
-                Some(Outcome::Ok(_)) => "ok",
-                Some(Outcome::Fail(_)) => "failed",
-                _ => "unknown",
+            let outcome = words::outcome(operation);
+            // Every other outcome begins with its kind.
+            let rendered = match operation.outcome {
+                Some(Outcome::Ok(_)) if outcome != "ok" => format!("#{number} ok: {outcome}"),
+                _ => format!("#{number} {outcome}"),
             };
-            let rendered = format!("#{number} {kind}: {}", words::outcome(operation));
             moments.push((operation.completed.0, names.replace_ids(&rendered).into_owned()));
         }
     }

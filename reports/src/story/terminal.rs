@@ -1,91 +1,139 @@
-//! A run's terminal report: findings, story and checks.
+//! A run's terminal report: the failure in one sentence, its evidence, the story, and the checks.
 
 use std::fmt::Write;
 
-use super::{LINE_CHARS_MAX, Story, rules};
+use super::{Story, rules};
+use crate::diagnosis::{self, Diagnosis};
 use crate::html::seconds;
-use crate::record::{Finding, Operation, RunRecord};
+use crate::names::Names;
+use crate::record::{Clock, Finding, Operation, RunRecord};
 use crate::words;
 
-/// Maximum number of operations shown for a finding.
-const PROOF_MAX: usize = 12;
+/// How much a report says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// What fits a screen.
+    Brief,
+    /// Also every consequence with its explanation, all evidence, and every check.
+    Verbose,
+}
+
+impl Detail {
+    /// How many characters of a line of evidence, and how many operations, are shown.
+    const fn room(self) -> (usize, usize) {
+        match self {
+            Detail::Brief => (200, 2),
+            Detail::Verbose => (usize::MAX, usize::MAX),
+        }
+    }
+}
+
+/// How many consequences a brief report names.
+const CONSEQUENCES_MAX: usize = 3;
 
 /// Renders a run for the terminal.
-pub fn render(run: &RunRecord) -> String {
-    let story = Story::of(run);
-    let mut text = format!(
-        "{} with seed {} in the {} world: {}\n",
-        run.scenario,
-        run.seed,
-        run.world,
-        run.verdict.name()
-    );
+pub fn render(run: &RunRecord, detail: Detail) -> String {
+    let (name, verdict) = (&run.scenario, run.verdict.name());
+    let mut text = format!("{name} with seed {} in the {} world: {verdict}", run.seed, run.world);
+    let is_expected = run.findings.is_empty() && !run.expected.is_empty();
+    text.push_str(if is_expected { ", with a finding that it expects\n" } else { "\n" });
     if !run.reason.is_empty() {
         let _ = writeln!(text, "{}", run.reason);
     }
-    for (place, rule) in rules(run).iter().enumerate() {
-        let (_, first) = rule.found[0];
-        let word = if rule.is_expected { "expected" } else { "found" };
-        let many = match rule.found.len() {
-            1 => String::new(),
-            many => format!(" {many} times, first"),
-        };
-        let at = seconds(first.at.0.min(run.history.ended.0), 3);
-        let rendered = story.names.replace_ids(&first.explanation);
-        if place == 0 {
-            let _ = writeln!(text, "\n{word} {}{many} at {at} s\n  {rendered}", first.signature());
-            proof(&mut text, run, first, &story);
-        } else {
-            // Later findings get one line each; the page has the details.
-            let gap = if place == 1 { "\n" } else { "" };
-            let rendered = words::cut(&rendered, LINE_CHARS_MAX);
-            let _ = writeln!(text, "{gap}{word} {}{many} at {at} s: {rendered}", first.signature());
-        }
-    }
-    let _ = write!(text, "\nwhat happened\n{}", story.text());
-    let _ = writeln!(text, " {:>9} s  the end", seconds(run.history.ended.0, 3));
-    text.push('\n');
-    let exempted = run.obligations().into_iter().filter(|(_, it)| !it.exempted.is_empty());
-    let exempted: Vec<String> = exempted.map(|(rule, it)| format!("{rule}: {it}")).collect();
-    for (word, lines) in [
-        ("checked", &run.checked),
-        ("obligations", &exempted),
-        ("not checked", &run.not_checked),
-        ("passed, but", &run.remarks),
-    ] {
-        for line in lines {
-            let _ = writeln!(text, "{word:<12} {line}");
-        }
-    }
+    text.push_str(&findings(run, detail));
+    let _ = write!(text, "\nwhat happened\n{}", Story::of(run).text());
+    let _ = writeln!(text, " {:>9} s  the end\n", seconds(run.history.ended.0, 3));
+    checks(&mut text, run, detail);
     let hash = run.trace_hash.map_or_else(String::new, |hash| format!(", trace {hash:016x}"));
-    let _ = writeln!(text, "{} with {} operations{hash}", run.verdict.name(), run.operations);
+    let _ = writeln!(text, "{verdict} with {}{hash}", words::counted(run.operations, "operations"));
     text
 }
 
-fn proof(text: &mut String, run: &RunRecord, finding: &Finding, story: &Story) {
-    let operation = |op: &crate::record::OpId| run.history.operations.get(op.0 as usize);
-    for operation in finding.operations.iter().filter_map(operation).take(PROOF_MAX) {
-        let rendered = line(run, operation);
+/// The sentence, the primary finding with its evidence, and its consequences. If the run has only
+/// expected findings, the same for those. Empty without findings.
+pub fn findings(run: &RunRecord, detail: Detail) -> String {
+    let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) else {
+        return String::new();
+    };
+    let Diagnosis { finding, signature, sentence, evidence, consequences } = diagnosis;
+    let word = if run.findings.is_empty() { "expected" } else { "found" };
+    let mut text = format!("{sentence}\n\n{word} {signature}{}\n", when(run, finding));
+    let (chars, operations) = detail.room();
+    let names = Names::of(run);
+    let proof =
+        finding.operations.iter().filter_map(|op| run.history.operations.get(op.0 as usize));
+    let proof = proof.take(operations).map(|it| names.replace_ids(&line(run, it)).into_owned());
+    let evidence = evidence.lines().take(if detail == Detail::Brief { 1 } else { usize::MAX });
+    for line in evidence.map(str::to_owned).chain(proof) {
+        let _ = writeln!(text, "  {}", words::cut(&line, chars));
+    }
+    if finding.operations.len() > operations {
+        let more = words::counted(finding.operations.len() - operations, "more operations");
+        let _ = writeln!(text, "  and {more}");
+    }
+    if detail == Detail::Verbose {
+        for rule in &rules(run)[1..] {
+            let (_, first) = rule.found[0];
+            let word = if rule.is_expected { "expected" } else { "consequence" };
+            let explanation = names.replace_ids(&first.explanation);
+            let _ =
+                writeln!(text, "{word} {}{}\n  {explanation}", first.signature(), when(run, first));
+        }
+    } else if !consequences.is_empty() {
+        let _ =
+            writeln!(text, "consequences: {}", diagnosis::list(&consequences, CONSEQUENCES_MAX));
+    }
+    text
+}
+
+/// ` 11 times, first at 10.460 s`.
+fn when(run: &RunRecord, finding: &Finding) -> String {
+    let at = words::moment(run, finding.at);
+    match run.count(finding) {
+        1 => format!(" at {at}"),
+        many => format!(" {many} times, first at {at}"),
+    }
+}
+
+fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
+    if detail == Detail::Verbose {
+        let exempted = run.obligations().into_iter().filter(|(_, it)| !it.exempted.is_empty());
+        let exempted: Vec<String> = exempted.map(|(rule, it)| format!("{rule}: {it}")).collect();
+        let all = [
+            ("checked", &run.checked),
+            ("obligations", &exempted),
+            ("not checked", &run.not_checked),
+        ];
+        for (word, lines) in all {
+            for line in lines {
+                let _ = writeln!(text, "{word:<12} {line}");
+            }
+        }
+    } else if !run.checks.is_empty() {
         let _ = writeln!(
             text,
-            "  {}",
-            words::cut(&story.names.replace_ids(&rendered), 2 * LINE_CHARS_MAX)
+            "{} made {} and left out {}; --verbose lists them",
+            words::counted(run.checks.len(), "checkers"),
+            words::counted(run.checked.len(), "checks"),
+            run.not_checked.len()
         );
     }
-    if finding.operations.len() > PROOF_MAX {
-        let _ = writeln!(text, "  and {} more operations", finding.operations.len() - PROOF_MAX);
+    for remark in &run.remarks {
+        let _ = writeln!(text, "passed, but {remark}");
     }
 }
 
 fn line(run: &RunRecord, operation: &Operation) -> String {
-    let member = run.history.members.get(operation.member);
+    let member = run.target(operation).map_or_else(String::new, |name| format!(" at {name}"));
+    let invoked = match run.clock() {
+        Clock::Nanoseconds => format!("{} s", seconds(operation.invoked.0, 6)),
+        Clock::Logical => words::moment(run, operation.invoked),
+    };
     format!(
-        "#{} client {} at {}: {} from {} s: {}",
-        operation.id.0,
+        "{} client {}{member}: {} from {invoked}: {}",
+        run.label(operation.id),
         operation.client.0,
-        member.map_or("?", |name| name.0.as_str()),
         words::call(&operation.call),
-        seconds(operation.invoked.0, 6),
         words::outcome(operation)
     )
 }
@@ -99,7 +147,7 @@ mod tests {
     fn findings_come_before_the_story() {
         let mut run = stale_read();
         run.findings.push(run.findings[0].clone());
-        let text = render(&run);
+        let text = render(&run, Detail::Verbose);
         let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
         assert!(
             place("found linearizability/stale-read 2 times, first at 6.004 s")
@@ -109,5 +157,9 @@ mod tests {
         assert!(place("what happened") < place("!    6.004 s"));
         assert!(place("the end") < place("not checked"));
         assert_eq!(text.matches("saw revision 2").count(), 1, "{text}");
+        let brief = render(&run, Detail::Brief);
+        assert!(brief.lines().nth(1).unwrap().starts_with("2 linearizable reads"), "{brief}");
+        assert!(brief.contains("1 checker made 1 check and left out 1;"), "{brief}");
+        assert!(!brief.contains("not checked"), "{brief}");
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use detsim_reports::record::{Certainty, Finding, RunRecord, Time};
-use detsim_reports::story;
 
 use super::Usage;
 use super::campaign::simulate;
@@ -20,17 +19,17 @@ use detsim::seed::RandomSource;
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Finds when the first finding became certain, as precisely as the budget allows.
+/// Finds when the primary finding became certain, as precisely as the budget allows.
 pub fn find(
     loaded: &Loaded,
     record: &RunRecord,
     budget: Duration,
     threads: usize,
 ) -> Result<Certainty, Usage> {
-    let Some(first) = story::first_finding(record) else {
+    let Some(first) = record.primary() else {
         let (name, seed, verdict) = (&loaded.name, record.seed, record.verdict.name());
         return Err(Usage(format!(
-            "{name} with seed {seed} is {verdict}: there is no failure to analyze"
+            "{name} with seed {seed} has no failure to analyze (verdict: {verdict})"
         )));
     };
     let signature = first.signature();

@@ -8,6 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use detsim_reports::record::Verdict;
+use detsim_reports::words::counted;
 
 use super::Usage;
 use super::campaign::{Campaign, Job};
@@ -77,7 +78,7 @@ pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
             });
         })?;
     if !is_json {
-        println!("{equal} of {all} runs repeat event for event");
+        println!("{equal} of {} repeated event for event", counted(all, "runs"));
     }
     // Print the worst failure's command last, where it is easy to copy.
     failed.sort_by_key(|(verdict, _)| *verdict);

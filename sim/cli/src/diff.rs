@@ -14,9 +14,6 @@ use super::worlds::Choice;
 use detsim::language::Script;
 use detsim::world::loop_world::first_difference;
 
-/// Maximum number of characters shown of a trace event.
-const EVENT_CHARS_MAX: usize = 300;
-
 /// The command line.
 #[derive(Args, Debug)]
 pub struct Diff {
@@ -58,12 +55,36 @@ pub fn diff(command: &Diff) -> Result<u8, Usage> {
         println!(
             "\ninside the cluster, invisible to clients, event {number} is the first that differs"
         );
-        for line in [left, right] {
-            let line = line.unwrap_or("nothing: the run had ended").trim_start();
-            println!("  {}", detsim_reports::words::cut(line, EVENT_CHARS_MAX));
+        let [left, right] = [(left, &one), (right, &other)].map(|(line, run)| {
+            let event = line.and_then(|line| trace_event(line, &run.record));
+            event.unwrap_or_else(|| "nothing: the run had ended".to_owned())
+        });
+        if left == right {
+            println!("  {left}, with different content");
+        } else {
+            println!("  {left}\n  {right}");
         }
+        println!("`detsim replay --trace FILE` writes every such event in full");
     }
     Ok(0)
+}
+
+/// The time, member and kind of a line of a trace, whose content is for those who debug a member.
+fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
+    let mut parts = line.trim_start().splitn(3, ' ');
+    let (time, source, rest) = (parts.next()?, parts.next()?, parts.next()?);
+    let time = time.get(..time.len().saturating_sub(3))?;
+    let Some(member) = source.parse().ok().and_then(|it: usize| run.history.members.get(it)) else {
+        return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
+    };
+    let (direction, event) = rest.split_once(' ')?;
+    let mut kind = String::new();
+    for letter in event.chars().take_while(char::is_ascii_alphabetic) {
+        kind.extend(letter.is_ascii_uppercase().then_some(' '));
+        kind.push(letter.to_ascii_lowercase());
+    }
+    let direction = if direction == "<" { "input" } else { "output" };
+    Some(format!("{time} s  {direction} of {}:{kind}", member.0))
 }
 
 /// Loads a run's record, or executes the run.

@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 use clap::{Args, ValueEnum};
 use detsim_reports::command;
 use detsim_reports::outline::Outline;
-use detsim_reports::record::{FaultKind, Finding, Incident, Mark, RunRecord, Time, Verdict};
+use detsim_reports::record::{FaultKind, Incident, Mark, RunRecord, Time, Verdict};
+use detsim_reports::words::counted;
 
 use super::campaign::{Campaign, Job, Keep, Series, run_one};
 use super::folder::Folder;
@@ -183,12 +184,13 @@ pub fn enumerate(command: &Enumerate) -> Result<u8, Usage> {
     let seconds = began.elapsed().as_secs_f64().max(0.001);
     let failed = failures.print();
     println!(
-        "{} of {done} crash points passed, {:.0} per second",
+        "{} of {} passed, {:.0} per second",
         done - failed,
+        counted(done, "crash points"),
         done as f64 / seconds
     );
     if interrupt.is_requested() {
-        println!("interrupted: there are {} points", points.len());
+        println!("interrupted: the scenario has {}", counted(points.len(), "points"));
     }
     if healed > 0 {
         println!("{healed} of them had no effect: the script had healed all faults by then");
@@ -224,11 +226,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     let until = end(record).map_or(Time::NEVER, |incident| incident.at);
     let found = reference.compare(record, until);
     record.findings.extend(found);
-    let verdict = |finding: &Finding| Verdict::from(finding.severity);
-    record.findings.sort_by_key(|finding| std::cmp::Reverse(verdict(finding)));
-    let Some(worst) = record.findings.first() else { return };
-    record.signature = worst.signature();
-    record.verdict = record.verdict.max(verdict(worst));
+    detsim_reports::diagnosis::rank(record);
 }
 
 /// Runs the unmodified scenario, which must pass.

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use detsim_reports::page;
+use detsim_reports::words::counted;
 use serde::Deserialize;
 
 use super::Usage;
@@ -184,7 +185,7 @@ pub fn read(name: &str, text: &str) -> Result<Script, Usage> {
 fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
     let mut shown: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
     if errors.len() > ERRORS_MAX {
-        shown.push(format!("{name}: and {} more errors", errors.len() - ERRORS_MAX));
+        shown.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
     }
     Usage(shown.join("\n"))
 }

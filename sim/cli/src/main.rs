@@ -169,6 +169,9 @@ struct Replay {
     seed: Option<u64>,
     #[command(flatten)]
     place: WorldArgs,
+    /// Also explain every consequence, and list what was and was not checked.
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
     /// Print one JSON object instead of the summary.
     #[arg(long)]
     json: bool,
@@ -230,6 +233,10 @@ struct Planted {
     /// Measure how far `detsim shrink` reduces each failing run, with this time budget per run.
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
     shrink: Option<Duration>,
+    /// Measure whether one bug has one signature: compare this many failing seeds of each defect,
+    /// or as many as `--budget` allows.
+    #[arg(long, value_name = "SEEDS", conflicts_with_all = ["sweep", "shrink"])]
+    signatures: Option<std::num::NonZeroUsize>,
 }
 
 #[derive(Args, Debug)]
@@ -289,6 +296,9 @@ fn main() -> ExitCode {
         Some(Command::Replay(command)) => replay(command),
         Some(Command::Shrink(command)) => shrink::shrink(&command),
         Some(Command::Enumerate(command)) => enumerate::enumerate(&command),
+        Some(Command::Planted(Planted { scenarios, budget, signatures: Some(seeds), .. })) => {
+            planted::signatures(&scenarios, budget, seeds.get())
+        }
         Some(Command::Planted(command)) => match (command.sweep, command.shrink) {
             (Some(budget), _) => planted_sweep::test(&command.scenarios, budget, &command.search),
             (None, Some(budget)) => planted::shrink(&command.scenarios, command.budget, budget),
@@ -382,7 +392,8 @@ fn replay(command: Replay) -> Result<u8, Usage> {
         println!("{}", json_line(&record, &again));
         return Ok(record.verdict.exit_code());
     }
-    print!("{}", story::render(&record));
+    let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
+    print!("{}", story::render(&record, detail));
     let named = Path::new(&command.plan);
     if explain::is_record(named) {
         print!("{}", unlike(&explain::read_record(named)?, &record));

@@ -10,6 +10,7 @@ use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::summary::Colours;
 use detsim_reports::sweep::requests::{RequestCoverage, Table};
+use detsim_reports::words::counted;
 use detsim_reports::{command, summary};
 
 use super::HARNESS;
@@ -203,10 +204,8 @@ impl Output {
                 }
             }
             if self.is_strict && unproved > 0 && failures.is_empty() {
-                let all = self.runs.len();
-                println!(
-                    "{unproved} of {all} runs were skipped or passed with a remark (--strict)"
-                );
+                let all = counted(self.runs.len(), "runs");
+                println!("{unproved} of {all} skipped or passed with a remark (--strict)");
             }
         }
         with_write_error(verdict.exit_code(), self.write_error.as_deref())

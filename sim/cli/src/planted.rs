@@ -6,11 +6,13 @@
 //! with the rest of that comment.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use detcd::planted::Planted;
 use detsim_reports::record::{Finding, RunRecord, Verdict};
-use detsim_reports::story;
+use detsim_reports::words::counted;
+use detsim_reports::{outline, story};
 
 use super::Usage;
 use super::campaign::simulate;
@@ -124,12 +126,39 @@ pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8,
         );
     }
     println!(
-        "median of {}: {} lines after {} s; {strays} fail without their defects",
+        "median of {}: {} lines after {} s; {strays} failed without the defect",
         lines.len(),
         median(&mut lines),
         median(&mut seconds)
     );
     Ok(interrupt.code(u8::from(strays > 0)))
+}
+
+/// Reports the signatures of each defect's first `seeds` failing runs, or of those within the
+/// budget. Ideally a defect has one signature, and few defects share it.
+pub fn signatures(wanted: &[String], budget: Duration, seeds: usize) -> Result<u8, Usage> {
+    require_defects()?;
+    let scenarios = chosen(wanted)?;
+    let (mut all, mut split, mut short) = (BTreeSet::new(), 0, 0);
+    for scenario in &scenarios {
+        defect_of(scenario)?;
+        let began = Instant::now();
+        let runs = (1..).take_while(|_| began.elapsed() < budget).map(|it| simulate(scenario, it));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
+            *counts.entry(outline::signature(&record)).or_default() += 1;
+        }
+        let failed: usize = counts.values().sum();
+        let shown: Vec<String> = counts.iter().map(|(it, runs)| format!("{runs} {it}")).collect();
+        println!("{:40} {failed:2} failed: {}", scenario.name, shown.join(", "));
+        split += usize::from(counts.len() > 1);
+        short += usize::from(failed < seeds);
+        all.extend(counts.into_keys());
+    }
+    println!("defects with more than one signature: {split} of {}", scenarios.len());
+    println!("distinct signatures: {}", all.len());
+    println!("defects with fewer than {}: {short}", counted(seeds, "failing seeds"));
+    Ok(0)
 }
 
 fn median(figures: &mut [u64]) -> u64 {
@@ -158,7 +187,7 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
         let (_, rest) = story.split_once(what)?;
         rest.split_once('.').map(|(said, _)| said.trim().to_owned())
     };
-    let seeds = said("Within:").and_then(|said| said.strip_suffix(" seeds")?.parse().ok());
+    let seeds = said("Within:").and_then(|said| said.split_once(" seed")?.0.parse().ok());
     let mechanism = said("Mechanism:").unwrap_or_default();
     let mark = MARKS.into_iter().find(|mark| mechanism.split(',').next() == Some(mark));
     match (said("Seen by:"), seeds, mark) {
@@ -188,13 +217,13 @@ fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
     search
 }
 
-/// Whether the first finding is from a claimed checker and every defect is detected in this run.
+/// Whether the primary finding is from a claimed checker and every defect is detected in this run.
 /// Harness errors and undecided runs do not count.
 fn is_found(record: &RunRecord, claim: &Claim) -> bool {
     let is_seen = |finding: &Finding, by: &Vec<String>| {
         by.iter().any(|it| *it == finding.checker || *it == finding.signature())
     };
-    let first = record.findings.first();
+    let first = record.primary();
     record.verdict >= Verdict::Unmet
         && first.is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
         && claim.seen_by.iter().all(|by| record.findings.iter().any(|it| is_seen(it, by)))
@@ -238,7 +267,8 @@ fn changed(
 }
 
 fn print_search(scenario: &Loaded, defect: &str, search: &Search) {
-    let cost = format!("{} seeds, {:.1} s of CPU", search.seeds, search.cpu.as_secs_f64());
+    let cost =
+        format!("{}, {:.1} s of CPU", counted(search.seeds, "seeds"), search.cpu.as_secs_f64());
     match &search.found {
         Some(record) => {
             println!("{:32} {defect:28} found by {} after {cost}", scenario.name, record.signature)

@@ -11,6 +11,7 @@ use std::time::Duration;
 use clap::Args;
 use detcd::planted::Defect;
 use detsim_reports::record::{RunRecord, Verdict};
+use detsim_reports::words::counted;
 
 use super::Usage;
 use super::campaign::simulate;
@@ -66,7 +67,11 @@ impl Search {
     }
 
     fn effort(&self) -> String {
-        format!("after {} runs and {:.1} s of processor time", self.runs, self.cpu.as_secs_f64())
+        format!(
+            "after {} and {:.1} s of processor time",
+            counted(self.runs, "runs"),
+            self.cpu.as_secs_f64()
+        )
     }
 }
 
@@ -133,8 +138,8 @@ fn summary(defects: &[String], searches: &[Search]) -> String {
     let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
     let share = found * 100 / defects.len().max(1);
     text.push_str(&format!(
-        "a sweep alone found {found} of {} planted defects, {share} %, in {} s of processor time\n",
-        defects.len(),
+        "a sweep alone found {found} of {}, {share} %, in {} s of processor time\n",
+        counted(defects.len(), "planted defects"),
         cpu.as_secs()
     ));
     text

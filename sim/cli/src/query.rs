@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_reports::record::{Finding, RunRecord};
-use detsim_reports::story::{first_finding, moments};
+use detsim_reports::story::moments;
 
 use super::campaign::simulate;
 use super::explain::read_record;
@@ -42,8 +42,8 @@ pub fn query(command: &Query) -> Result<u8, Usage> {
     let mut answers: BTreeMap<String, Answer> = BTreeMap::new();
     for found in records(&command.runs)? {
         let (path, run) = found?;
-        let Some(finding) = first_finding(&run) else { continue };
-        let signature = finding.signature();
+        let Some(finding) = run.primary() else { continue };
+        let signature = detsim_reports::outline::signature(&run);
         if command.failure.as_ref().is_some_and(|wanted| !signature.contains(wanted)) {
             continue;
         }

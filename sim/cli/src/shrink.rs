@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use detsim_reports::diagnosis::Diagnosis;
 use detsim_reports::outline::{self, Outline, ShrunkRun};
 use detsim_reports::record::{Call, Finding, RunRecord, Verdict};
+use detsim_reports::words::counted;
 use detsim_reports::{command, page, story, summary};
 
 use super::campaign::simulate;
@@ -170,7 +172,7 @@ fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
     };
     let (verdict, seed, reason) = (record.verdict.name(), record.seed, &record.reason);
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    Err(Usage(format!("{name} with seed {seed} is {verdict}, there is nothing to shrink{why}")))
+    Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }
 
 /// Shrinks a failing run within a time budget.
@@ -211,11 +213,10 @@ fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
         None => String::new(),
     };
     let needs = story::needs(record);
-    let found = record.findings.first().map_or("", |finding| finding.explanation.as_str());
-    let found = found.lines().next().unwrap_or_default();
+    let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
     let comments = [
         format!("{}, from {}.", record.signature, loaded.name),
-        found.to_owned(),
+        found,
         match record.verdict {
             // Only the scenario's author knows which lines an expectation depends on.
             Verdict::Unmet => {
@@ -333,7 +334,7 @@ impl Judge for Runs<'_> {
     }
 
     fn now_has(&mut self, lines: usize) {
-        self.progress.set_status(format!("{lines} lines left"));
+        self.progress.set_status(counted(lines, "lines left"));
     }
 }
 

@@ -4,6 +4,8 @@
 mod browser;
 #[cfg(test)]
 mod histories;
+#[cfg(test)]
+mod wording;
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -168,7 +170,7 @@ fn a_shrunk_run_still_fails() {
     assert_eq!(place.run(&["replay", file]).status.code(), Some(7));
     let refused = place.run(&["shrink", "sound", "--seed", "3"]);
     assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused.stderr).contains("there is nothing to shrink"));
+    assert!(text(&refused.stderr).contains("has nothing to shrink"));
 }
 
 #[test]

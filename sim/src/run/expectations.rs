@@ -330,7 +330,8 @@ impl Runner<'_> {
             let name = &self.members[*place].name;
             match data {
                 Some((revision, kvs)) => {
-                    format!("{name} holds {} keys at revision {revision}", kvs.len())
+                    let keys = detsim_reports::words::counted(kvs.len(), "keys");
+                    format!("{name} holds {keys} at revision {revision}")
                 }
                 None => format!("{name} does not answer"),
             }

@@ -30,6 +30,7 @@ mod targets;
 mod traffic;
 
 use detcd::planted::Planted;
+use detsim_reports::diagnosis;
 use detsim_reports::record::{
     CheckReport, Finding, Internals, RunRecord, Severity, Time, Verdict, lasting_faults,
 };
@@ -257,20 +258,18 @@ fn conclude(
         absent_findings(&mut findings, &expected, &runner.wanted, simulated);
         absent_checks(&mut findings, &checked, &runner.wanted_checks, simulated);
     }
-    findings.sort_by_key(|finding| std::cmp::Reverse(Verdict::from(finding.severity)));
     if reports.iter().any(|report| report.undecided) && least == Verdict::Passed {
         least = Verdict::Undecided;
         "a checker reached its search limit".clone_into(&mut reason);
     }
-    let worst = findings.first().map(|finding| Verdict::from(finding.severity));
+    let worst = findings.iter().map(|finding| Verdict::from(finding.severity)).max();
     let verdict = worst.unwrap_or(least).max(least);
     let remarks = omitted(&mut runner, verdict, &reports);
     let mut not_checked = std::mem::take(&mut runner.not_checked);
     not_checked.extend(gather(|report| &report.not_checked));
-    RunRecord {
+    let mut record = RunRecord {
         world: runner.world.name().to_owned(),
         verdict,
-        signature: findings.first().map(Finding::signature).unwrap_or_default(),
         findings,
         expected,
         reason,
@@ -285,7 +284,9 @@ fn conclude(
         history: runner.history,
         internals,
         ..RunRecord::of(setup.scenario, setup.seed)
-    }
+    };
+    diagnosis::rank(&mut record);
+    record
 }
 
 /// Runs the script's checkers. Exits are checked in every run.

@@ -19,7 +19,9 @@ pub(super) fn identities(identities: &[u64]) -> String {
 
 /// An operation with its number: `op 4 (put "a"="1")`.
 pub(super) fn operation(operation: &Operation) -> String {
-    format!("op {} ({})", operation.id.0, call(&operation.call))
+    /// The most characters to print, so that a long transaction does not bury what is said of it.
+    const CHARS_MAX: usize = 70;
+    format!("op {} ({})", operation.id.0, words::cut(&call(&operation.call), CHARS_MAX))
 }
 
 /// A request.
@@ -59,7 +61,7 @@ pub(super) fn command(command: &Command) -> String {
         Command::Client(call) => self::call(call),
         Command::TermStart => "a term begins".to_owned(),
         Command::ConfChange { what, .. } => format!("member change: {what}"),
-        Command::Attributes { member, name, .. } => format!("member {member:x} is {name}"),
+        Command::Attributes { name, .. } => format!("{name} publishes its attributes"),
         Command::Internal { what } => what.clone(),
         Command::Restored { bumped: 0 } => "a snapshot's content".to_owned(),
         Command::Restored { bumped } => {
@@ -72,8 +74,13 @@ pub(super) fn command(command: &Command) -> String {
     }
 }
 
-fn span(key: &detsim_reports::record::Blob, end: &detsim_reports::record::Blob) -> String {
-    if end.is_empty() { format!("{key:?}") } else { format!("[{key:?}, {end:?})") }
+fn span(key: &Blob, end: &Blob) -> String {
+    match (key.0.as_ref(), end.0.as_ref()) {
+        (_, []) => format!("{key:?}"),
+        ([0], [0]) => "all keys".to_owned(),
+        (_, [0]) => format!("keys from {key:?}"),
+        _ => format!("[{key:?}, {end:?})"),
+    }
 }
 
 fn range(range: &Range) -> String {
@@ -97,24 +104,11 @@ fn txn(txn: &Txn) -> String {
             .collect();
         ops.join(", ")
     };
-    let compares: Vec<String> = txn
-        .compare
-        .iter()
-        .map(|compare| {
-            format!(
-                "{} {:?} {:?}",
-                span(&compare.key, &compare.range_end),
-                compare.operator,
-                compare.target
-            )
-        })
-        .collect();
-    format!(
-        "txn if [{}] then [{}] else [{}]",
-        compares.join(" and "),
-        ops(&txn.success),
-        ops(&txn.failure)
-    )
+    let compares: Vec<String> = txn.compare.iter().map(words::compare).collect();
+    let parts =
+        [("if", compares.join(" and ")), ("then", ops(&txn.success)), ("else", ops(&txn.failure))];
+    let parts = parts.iter().filter(|(_, part)| !part.is_empty());
+    parts.fold("txn".to_owned(), |text, (word, part)| format!("{text} {word} {part}"))
 }
 
 /// A reply's body.
@@ -128,7 +122,8 @@ pub(super) fn body(body: &Body) -> String {
         }
         Body::Txn(reply) => {
             let responses: Vec<String> = reply.responses.iter().map(op_reply).collect();
-            format!("succeeded={} [{}]", reply.succeeded, responses.join(", "))
+            let outcome = if reply.succeeded { "succeeded" } else { "not succeeded" };
+            format!("{outcome} [{}]", responses.join(", "))
         }
         other => words::body(other),
     }

@@ -36,7 +36,7 @@ pub(super) fn check(history: &History, timeline: Option<&Timeline>) -> CheckRepo
             report.checked(rules::LOCAL_READS, reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
-            "what {} local reads say: no order of effects is known",
+            "what local reads ({}) say: no order of effects is known",
             reads.len()
         )),
         None => {}
@@ -69,8 +69,8 @@ fn answered(
         None => return Some(("uncommitted-read", format!("revision {revision} never existed"))),
         Some(earliest_time) if earliest_time > operation.completed => {
             let text = format!(
-                "revision {revision} cannot have existed when it was answered, {} ns too early",
-                earliest_time.0 - operation.completed.0
+                "revision {revision} cannot have existed when it was answered, {} too early",
+                detsim_reports::words::duration(earliest_time.0 - operation.completed.0)
             );
             return Some(("uncommitted-read", text));
         }

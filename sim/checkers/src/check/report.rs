@@ -7,14 +7,10 @@ use detsim_reports::record::{CheckReport, Finding, Obligations, OpId, Operation,
 use super::Checker;
 use super::exemptions::Exemption;
 
-/// Further findings of the same rule are only counted.
-const FINDINGS_PER_RULE_MAX: usize = 5;
-
 /// A report under construction.
 pub(super) struct Report {
     checker: Checker,
     report: CheckReport,
-    withheld: usize,
     /// By rule, the obligations that were checked (`None`) and exempted.
     obligations: BTreeMap<(&'static str, Option<Exemption>), u64>,
 }
@@ -67,7 +63,7 @@ pub(super) struct Violation {
 impl Report {
     pub fn new(checker: Checker) -> Report {
         let report = CheckReport { checker: checker.name().to_owned(), ..CheckReport::default() };
-        Report { checker, report, withheld: 0, obligations: BTreeMap::new() }
+        Report { checker, report, obligations: BTreeMap::new() }
     }
 
     /// Records a safety finding.
@@ -95,12 +91,7 @@ impl Report {
         explanation: String,
     ) {
         debug_assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
-        let alike = self.report.findings.iter().filter(|finding| finding.rule == rule).count();
-        if alike >= FINDINGS_PER_RULE_MAX {
-            self.withheld += 1;
-            return;
-        }
-        self.report.findings.push(Finding {
+        self.report.add(Finding {
             checker: self.checker.name().to_owned(),
             rule: rule.to_owned(),
             severity,
@@ -140,10 +131,13 @@ impl Report {
         self.note(self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize), what);
     }
 
-    /// Records a figure of what was checked. A count of zero is omitted.
+    /// Records a figure of what was checked. A count of zero is omitted. The words stay in the
+    /// plural, in which `expect checked` looks for them.
     pub fn note(&mut self, count: usize, what: &str) {
-        if count > 0 {
-            self.report.checked.push(format!("{count} {what}"));
+        match count {
+            0 => {}
+            1 => self.report.checked.push(format!("{what}: 1")),
+            count => self.report.checked.push(format!("{count} {what}")),
         }
     }
 
@@ -156,11 +150,8 @@ impl Report {
         self.report.not_checked.push(what.into());
     }
 
-    /// Returns the report, with a count of the omitted findings.
+    /// Returns the report.
     pub fn finish(mut self) -> CheckReport {
-        if self.withheld > 0 {
-            self.report.checked.push(format!("{} more findings of the same rules", self.withheld));
-        }
         for (&(rule, exemption), &count) in &self.obligations {
             debug_assert!(
                 self.has_rule(rule),

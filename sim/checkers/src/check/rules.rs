@@ -152,3 +152,18 @@ impl Checker {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rule_has_a_precedence_and_a_sentence() {
+        for checker in Checker::ALL {
+            for rule in checker.rules() {
+                let (name, precedence) = (checker.name(), detsim_reports::diagnosis::precedence);
+                assert!(precedence(name, rule).is_some(), "add {name}/{rule} to rules.txt");
+            }
+        }
+    }
+}

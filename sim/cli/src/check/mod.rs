@@ -4,11 +4,12 @@
 
 mod convert;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use detsim_reports::record::{CheckReport, Finding, Internals, RunRecord, Verdict};
-use detsim_reports::{command, page};
+use detsim_reports::story::{self, Detail};
+use detsim_reports::words::counted;
+use detsim_reports::{command, diagnosis, page};
 
 use self::convert::{as_shown, finding, locate};
 use super::folder::Folder;
@@ -74,7 +75,7 @@ fn judge(path: &Path, imported: Imported, pages: &mut Pages<'_>) -> Result<Verdi
         return Ok(Verdict::Undecided);
     }
     let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
-    println!("{}: {format}, {operations} operations", shown(path));
+    println!("{}: {format}, {}", shown(path), counted(operations, "operations"));
     let is_judged = parts.iter().any(|part| part.evidence.is_judged());
     let open = (!is_judged).then_some("no operation was checked");
     let mut worst = if open.is_some() { Verdict::Undecided } else { Verdict::Passed };
@@ -114,9 +115,7 @@ fn print_checks(record: &RunRecord) {
     for line in &record.not_checked {
         println!("not checked  {line}");
     }
-    for finding in &record.findings {
-        println!("found        {}: {}", finding.signature(), finding.explanation);
-    }
+    print!("{}", story::findings(record, Detail::Verbose));
     if record.verdict == Verdict::Undecided {
         println!("undecided    {}: {}", record.scenario, record.reason);
     }
@@ -152,9 +151,8 @@ fn verdict(
             (history, None, vec![report], source)
         }
     };
-    let mut findings: Vec<Finding> =
+    let findings: Vec<Finding> =
         checks.iter().flat_map(|report| report.findings.iter().cloned()).collect();
-    findings.sort_by_key(|finding| std::cmp::Reverse(Verdict::from(finding.severity)));
     let is_open = checks.iter().any(|report| report.undecided);
     let least = if is_open { Verdict::Undecided } else { Verdict::Passed };
     let gather = |lines: fn(&CheckReport) -> &Vec<String>| -> Vec<String> {
@@ -165,10 +163,9 @@ fn verdict(
     };
     let name = path.file_name().map_or_else(|| shown(path), |it| it.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
-    let record = RunRecord {
+    let mut record = RunRecord {
         world: format.to_owned(),
-        verdict: findings.first().map_or(least, |finding| finding.severity.into()),
-        signature: findings.first().map(Finding::signature).unwrap_or_default(),
+        verdict: least,
         findings,
         reason: if is_open { reason } else { String::new() },
         simulated_ns: history.ended.0,
@@ -181,22 +178,22 @@ fn verdict(
         internals: internals.map_or_else(Internals::default, |internals| *internals),
         ..RunRecord::of(&name, 0)
     };
+    diagnosis::rank(&mut record);
     (record, note)
 }
 
 /// Checks another database's history for linearizability.
 fn report(history: &objects::History) -> CheckReport {
-    /// Findings of one rule beyond this many say nothing new.
-    const FINDINGS_PER_RULE_MAX: usize = 5;
     let judgement = objects::judge(history, objects::STEPS_MAX);
     let count = history.operations.iter().filter(|operation| operation.end == End::Done).count();
+    let operations = counted(count, "operations");
     let mut report = CheckReport {
         checker: Checker::Linearizability.name().to_owned(),
         ..CheckReport::default()
     };
     match judgement {
         Judgement::Linearizable if count == 0 => {}
-        Judgement::Linearizable => report.checked.push(format!("{count} operations linearizable")),
+        Judgement::Linearizable => report.checked.push(format!("{operations} linearizable")),
         Judgement::Undecided => {
             report.undecided = true;
             report.not_checked.push(format!(
@@ -205,20 +202,8 @@ fn report(history: &objects::History) -> CheckReport {
             ));
         }
         Judgement::NotLinearizable(violations) => {
-            report.checked.push(format!("{count} operations searched for a linear order"));
-            let found = violations.len();
-            let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
-            for violation in violations {
-                let alike = alike.entry(violation.rule).or_default();
-                *alike += 1;
-                if *alike <= FINDINGS_PER_RULE_MAX {
-                    report.findings.push(finding(violation));
-                }
-            }
-            if found > report.findings.len() {
-                let more = found - report.findings.len();
-                report.checked.push(format!("{more} more findings of the same rules"));
-            }
+            report.checked.push(format!("{operations} searched for a linear order"));
+            violations.into_iter().for_each(|violation| report.add(finding(violation)));
         }
     }
     report

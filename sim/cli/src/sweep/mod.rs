@@ -269,13 +269,8 @@ fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
         members: Vec::new(),
         at: detsim_reports::record::Time(record.simulated_ns),
     };
-    if record.verdict > Verdict::Harness {
-        record.findings.push(finding);
-        return;
-    }
-    record.verdict = Verdict::Harness;
-    record.signature = finding.signature();
-    record.findings.insert(0, finding);
+    record.findings.push(finding);
+    detsim_reports::diagnosis::rank(record);
 }
 
 /// The trace hash of a run in a fresh process.

@@ -50,7 +50,7 @@ fn reports_get_the_verdicts_of_the_suite(minor: &str) {
         let name = report.file_name().unwrap().to_str().unwrap();
         // A falsified watch is named after the guarantee that it breaks.
         if let Some((rule, _)) = name.strip_prefix("watch-").and_then(|it| it.rsplit_once('-')) {
-            let is_named = |rule| said.contains(&format!("watch/{rule}:"));
+            let is_named = |rule| said.contains(&format!("watch/{rule} "));
             assert!(
                 is_named(rule) || rule == "reliable" && is_named("resumable"),
                 "{name}: {said}"

@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use detsim_reports::record::{Blob, CheckReport, ClientId, History, Operation, Time};
+use detsim_reports::words;
 
 use self::graph::{EdgeReason, Graph, Kinds, OutEdge};
 use self::nodes::{Node, Read, nodes, version_name};
@@ -89,20 +90,20 @@ pub(super) fn check(history: &History) -> CheckReport {
     match order.inconclusive() {
         0 => {}
         inconclusive => report.not_checked(format!(
-            "{inconclusive} reads of absent keys: they may have been deleted at an unknown time"
+            "reads of absent keys ({inconclusive}): they may have been deleted at an unknown time"
         )),
     }
     let known = nodes.iter().filter(|node| node.is_known()).count();
     report.checked(
         rules::DEPENDENCIES,
         known,
-        &format!("operations with {} dependencies", order.dependencies()),
+        &format!("operations with {}", words::counted(order.dependencies(), "dependencies")),
     );
     let orphans = versions.values().flatten().filter(|(_, version)| version.writer.is_none());
     match orphans.count() {
         0 => {}
         orphans => {
-            report.not_checked(format!("the writers of {orphans} versions: they are ambiguous"))
+            report.not_checked(format!("the writers of versions ({orphans}): they are ambiguous"))
         }
     }
     report.finish()
@@ -331,10 +332,9 @@ fn report_cycle(nodes: &[Node<'_>], name: &str, cycle: &[OutEdge<'_>], report: &
                 format!("{from} was over when the same client invoked op {} (process)", to.id.0)
             }
             EdgeReason::RealTime => format!(
-                "{from} returned at {} ns, before op {} was invoked at {} ns (real time)",
-                operation(edge.from).completed.0,
-                to.id.0,
-                to.invoked.0
+                "{from} returned {} before op {} was invoked (real time)",
+                words::duration(to.invoked.0.saturating_sub(operation(edge.from).completed.0)),
+                to.id.0
             ),
         }
     });

@@ -16,6 +16,7 @@ mod facts;
 mod tests;
 
 use detsim_reports::record::{Blob, CheckReport, History, Operation, Time};
+use detsim_reports::words::counted;
 
 use self::facts::{Facts, Tenure, Vacancy};
 use super::Checker;
@@ -110,9 +111,11 @@ pub(super) fn check(history: &History, kind: Kind) -> CheckReport {
     let seen = beliefs::count(history, &facts);
     if seen.overlaps + seen.unfenced > 0 {
         report.not_checked(format!(
-            "{} times two clients believed they held the same {}, and {} unfenced writes came \
+            "{} two clients believed they held the same {}, and {} came \
              after their writer's token had ended: leases and clocks cannot prevent this",
-            seen.overlaps, rules.contest, seen.unfenced
+            counted(seen.overlaps, "times"),
+            rules.contest,
+            counted(seen.unfenced, "unfenced writes")
         ));
     }
     report.finish()

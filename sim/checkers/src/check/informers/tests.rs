@@ -129,7 +129,7 @@ fn a_cache_that_follows_everything_passes() {
     assert_eq!(
         report.checked[..3],
         [
-            "1 caches of informers, from their lists on",
+            "caches of informers, from their lists on: 1",
             "3 watches of informers",
             "2 events taken into caches"
         ]

@@ -8,6 +8,7 @@
 
 mod items;
 mod observed;
+mod regressions;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod witness;
 use detsim_reports::record::{
     Call, CheckReport, History, Internals, LongestOrder, Operation, Time,
 };
+use detsim_reports::words::counted;
 
 pub(super) use timeline::{Basis, Timeline};
 
@@ -111,7 +113,7 @@ fn uncovered(history: &History, report: &mut Report) {
     let others = history.operations.iter().filter(|operation| !is_placed(operation)).count();
     if others > 0 {
         report.not_checked(format!(
-            "{others} local reads, watches, keepalives and membership operations: they have no \
+            "local reads, watches, keepalives and membership operations ({others}): they have no \
              place in the linear order"
         ));
     }
@@ -169,6 +171,10 @@ fn by_search(history: &History, steps: u64, report: &mut Report) -> Option<Timel
 fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
     if !items.impossible.is_empty() {
         return Decision::Violated(items.impossible.clone());
+    }
+    let regressions = regressions::find(history, &items.required);
+    if !regressions.is_empty() {
+        return Decision::Violated(regressions);
     }
     let observed = Observed::of(history);
     let model = || Model::new(&history.settings);
@@ -254,8 +260,9 @@ fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
         evidence: Evidence::of(&operations),
         explanation: format!(
             "no order of the operations explains {what}: {}. The search had placed {} \
-             operations before it{after}",
-            obstacle.mismatch.text, obstacle.placed
+             before it{after}",
+            obstacle.mismatch.text,
+            counted(obstacle.placed, "operations")
         ),
     }
 }

@@ -15,7 +15,8 @@ use detsim_reports::record::{Blob, LongestOrder, Time};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
-use crate::check::agreement::Disagreement;
+use crate::check::agreement::{Disagreement, disagreement};
+use crate::check::fate::is_linearizable_read;
 use crate::model::{Mark, Model};
 use crate::objects::Calls;
 
@@ -192,14 +193,27 @@ impl<'a> Search<'a> {
         let alive = self.due_revision() >= self.model.revision();
         if !alive {
             let item = self.by_due[self.due];
-            let text = format!(
-                "it met revision {} at the latest, but revision {} comes first",
-                self.due_revision(),
-                self.model.revision()
-            );
-            self.note_obstacle(Some(item), Disagreement { rule: "stale-read", text });
+            if self.obstacle.as_ref().is_none_or(|known| known.placed < self.path.len()) {
+                self.note_obstacle(Some(item), self.passed_over(item));
+            }
         }
         alive
+    }
+
+    /// Why a required item has no place, now that the state has passed its revision.
+    fn passed_over(&self, item: usize) -> Disagreement {
+        let Item { call, claim, met: (_, high), .. } = &self.items.required[item];
+        if let Claim::Reply(reply) = claim
+            && is_linearizable_read(call)
+            && self.model.refusals(call).is_empty()
+            && *high > 0
+            && let Some(found) = disagreement(call, &self.model.read_at(call, *high), reply)
+        {
+            return found;
+        }
+        let revision = self.model.revision();
+        let text = format!("it follows revision {high}, but revision {revision} must precede it");
+        Disagreement { rule: "wrong-revision", text }
     }
 
     /// The highest revision that the state may reach before more required items are placed.
@@ -463,15 +477,13 @@ impl<'a> Search<'a> {
         let revision = self.model.revision();
         let (low, high) = self.item(item).met;
         let mismatch = if high < revision {
-            let text = format!("it met revision {high}, but revision {revision} came before it");
-            Disagreement { rule: "stale-read", text }
+            self.passed_over(item)
         } else if low > revision {
             let text = format!(
-                "it met revision {low}, but nothing that can have come before it explains \
-                 revision {}",
+                "it follows revision {low}, but no write that can precede it explains revision {}",
                 revision + 1
             );
-            Disagreement { rule: "lost-write", text }
+            Disagreement { rule: "wrong-revision", text }
         } else {
             let mark = self.model.mark();
             let mismatch = self.try_apply(item);

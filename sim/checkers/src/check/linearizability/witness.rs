@@ -12,6 +12,7 @@ use std::cmp::Reverse;
 use detsim_reports::record::{
     Body, Call, Command, Committed, History, Internals, OpId, Operation, Reply, Time,
 };
+use detsim_reports::words;
 
 use super::timeline::{Basis, Timeline};
 use crate::check::agreement::{Disagreement, disagreement};
@@ -486,29 +487,31 @@ impl<'a> Pass<'a> {
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
     fn out_of_time(&mut self, first: Placed, second: Placed) {
         let (early, late) = (self.operation(first.op), self.operation(second.op));
-        let is_entry = |op: OpId| self.entry_of[op.0 as usize].is_some();
-        let gap_ns = first.invoked.0 - second.returned.0;
+        let is_read = |it: &Operation| {
+            self.entry_of[it.id.0 as usize].is_none() && is_linearizable_read(&it.call)
+        };
+        let gap = words::duration(first.invoked.0 - second.returned.0);
         let late_text = describe::operation(late);
         let early_text = describe::operation(early);
-        let (rule, text) = match (is_entry(first.op), is_entry(second.op)) {
-            (false, _) => (
+        let (rule, text) = match (is_read(early), is_read(late)) {
+            (true, _) => (
                 "stale-read",
                 format!(
-                    "{early_text} does not see {late_text}, which had returned {gap_ns} ns before \
+                    "{early_text} does not see {late_text}, which had returned {gap} before \
                      it was invoked"
                 ),
             ),
-            (true, false) => (
+            (false, true) => (
                 "future-read",
                 format!(
-                    "{late_text} sees {early_text}, which was invoked {gap_ns} ns after it had \
+                    "{late_text} sees {early_text}, which was invoked {gap} after it had \
                      returned"
                 ),
             ),
-            (true, true) => (
+            (false, false) => (
                 "real-time-order",
                 format!(
-                    "{early_text} takes effect before {late_text}, which had returned {gap_ns} ns \
+                    "{early_text} takes effect before {late_text}, which had returned {gap} \
                      before it was invoked"
                 ),
             ),

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_reports::record::{Blob, CheckReport, History, KeyValue, Operation, Range};
+use detsim_reports::words::counted;
 
 use super::Checker;
 use super::describe;
@@ -163,7 +164,11 @@ pub(super) fn check(history: &History) -> CheckReport {
     looks.sort_by_cached_key(|look| look.operation.invoked);
     let known = follow(&looks, &elements);
     judge(&known, &mut report);
-    report.checked(rules::SET_READS, looks.len(), &format!("reads of {} elements", known.len()));
+    report.checked(
+        rules::SET_READS,
+        looks.len(),
+        &format!("reads of {}", counted(known.len(), "elements")),
+    );
     report.finish()
 }
 

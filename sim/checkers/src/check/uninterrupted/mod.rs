@@ -18,6 +18,7 @@ use detsim_reports::record::{
     Applied, Call, Finding, Internals, OpId, Operation, Outcome, RaftEvent, RunRecord, Severity,
     Time,
 };
+use detsim_reports::words;
 
 use self::keys::Touched;
 use super::describe;
@@ -92,11 +93,11 @@ impl<'a> Uninterrupted<'a> {
             };
             if !is_alike(operation, same, until) {
                 return Some(format!(
-                    "{} ended as {:?} without the crash, and with it {} as {:?}",
+                    "{} ended as `{}` without the crash, and with it {} as `{}`",
                     describe::operation(operation),
-                    operation.outcome,
+                    words::outcome(operation),
                     describe::operation(same),
-                    same.outcome
+                    words::outcome(same)
                 ));
             }
         }

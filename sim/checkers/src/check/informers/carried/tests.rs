@@ -94,7 +94,7 @@ fn a_cache_at_the_snapshot_revision_may_resume() {
     watch(&mut script, 110, 3, 3, &[event(kv("p2", "c", 3, 3, 1))]);
     let report = report(&script);
     assert_eq!(report.findings, Vec::new());
-    assert!(report.checked.contains(&"1 caches carried to a restored cluster".to_owned()));
+    assert!(report.checked.contains(&"caches carried to a restored cluster: 1".to_owned()));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_refused_informer_relists() {
     watch(&mut script, 130, 1003, 1002, &[]);
     let report = report(&script);
     assert_eq!(report.findings, Vec::new());
-    for line in ["1 of them refused, because history is gone there", "1 lists after a refusal"] {
+    for line in ["of them refused, because history is gone there: 1", "lists after a refusal: 1"] {
         assert!(report.checked.iter().any(|it| it == line), "{:?}", report.checked);
     }
 }

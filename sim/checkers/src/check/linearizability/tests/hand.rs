@@ -45,7 +45,7 @@ fn a_read_after_a_write_must_see_it() {
     let outcome = check(&script.history, Some(&script.internals), 1_000);
     assert_eq!(
         outcome.log.findings[0].explanation,
-        "op 1 (get \"a\") does not see op 0 (put \"a\"=\"1\"), which had returned 10000 ns before \
+        "op 1 (get \"a\") does not see op 0 (put \"a\"=\"1\"), which had returned 0.010 ms before \
          it was invoked"
     );
     assert_eq!(outcome.log.findings[0].operations, [OpId(0), OpId(1)]);
@@ -81,6 +81,25 @@ fn an_acknowledged_write_that_is_not_in_the_log_is_lost() {
     assert_eq!(rules(&script), (vec![], rule("lost-write")));
     script.get(50, 60, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     assert_eq!(rules(&script), (rule("stale-read"), rule("lost-write")));
+}
+
+#[test]
+fn every_operation_behind_an_acknowledged_revision_is_reported_and_no_put_as_a_stale_read() {
+    let mut script = Script::new();
+    script.put(10, 20, "a", "1", 2);
+    script.put(30, 40, "a", "2", 3);
+    script.get(50, 60, "a", Some(kv("a", "1", 2, 2, 1)), 2);
+    script.get(70, 80, "a", Some(kv("a", "1", 2, 2, 1)), 2);
+    script.put(90, 100, "b", "1", 3);
+    assert_eq!(rules(&script).0, ["stale-read", "stale-read", "lost-write"]);
+}
+
+#[test]
+fn concurrent_puts_with_one_revision_are_no_stale_read() {
+    let mut script = Script::new();
+    script.put(10, 40, "a", "1", 2);
+    script.put(20, 30, "b", "1", 2);
+    assert_eq!(rules(&script).0, rule("wrong-revision"));
 }
 
 #[test]

@@ -1,0 +1,119 @@
+//! A failure has one name in every output, and no output has debug text or broken grammar.
+
+use std::path::Path;
+
+use super::{Place, text};
+
+/// The most lines of a replay without `--verbose`.
+const SCREEN_LINES: usize = 28;
+/// After these words, a number is a name and not a count.
+const NUMBERED: [&str; 10] =
+    ["op", "revision", "rev", "term", "index", "entry", "client", "seed", "cluster", "version"];
+
+/// What is wrong with a line for a reader, if anything.
+fn flaw(line: &str) -> Option<&'static str> {
+    let words: Vec<&str> = line.split([' ', ',', ';']).collect();
+    let is_plural = |word: &str| word.len() > 3 && word.ends_with('s') && !word.ends_with("ss");
+    let miscounts = words.windows(3).any(|it| {
+        it[1] == "1" && is_plural(it[2].trim_end_matches([':', '.'])) && !NUMBERED.contains(&it[0])
+    });
+    let is_variant = |word: &&str| {
+        let name = word.split_once('(').map_or("", |(name, _)| name);
+        name.starts_with(char::is_uppercase) && name.chars().all(char::is_alphabetic)
+    };
+    let repeats = words.windows(2).any(|it| it[0] == it[1] && it[0].ends_with(':'));
+    let flaws = [
+        (miscounts, "a plural after 1"),
+        (
+            words.iter().any(is_variant) || line.contains(" { ") || line.contains("(\""),
+            "debug text",
+        ),
+        (words.contains(&"ns"), "nanoseconds"),
+        (repeats, "a repeated label"),
+        (line.contains("is passed") || line.contains("is skipped"), "a verdict as an adjective"),
+    ];
+    flaws.into_iter().find_map(|(is_found, flaw)| is_found.then_some(flaw))
+}
+
+/// Runs a command, and returns what it printed once that is known to be readable.
+fn read(place: &Place, arguments: &[&str]) -> String {
+    let output = place.run(arguments);
+    let said = text(&output.stdout) + &text(&output.stderr);
+    for line in said.lines() {
+        assert_eq!(flaw(line), None, "{arguments:?}: {line}");
+    }
+    said
+}
+
+/// The shipped scenarios that expect a finding, by name, without the lines that excuse findings.
+fn failing() -> Vec<(String, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
+    let folders = std::fs::read_dir(root).unwrap().filter_map(|it| it.ok()?.path().read_dir().ok());
+    let mut found = Vec::new();
+    for path in folders.flatten().map(|entry| entry.unwrap().path()) {
+        let script = std::fs::read_to_string(&path).unwrap_or_default();
+        if path.extension().is_some_and(|it| it == "scenario")
+            && script.contains("\nexpect finding")
+        {
+            let excuses = |it: &&str| it.starts_with("expect finding") || it.starts_with("allow ");
+            let lines: Vec<&str> = script.lines().filter(|it| !excuses(it)).collect();
+            found.push((path.file_name().unwrap().to_string_lossy().into(), lines.join("\n")));
+        }
+    }
+    found
+}
+
+#[test]
+fn the_guard_knows_each_kind_of_flaw() {
+    for line in [
+        "after 1 runs",
+        "(\"network\", \"Cut { from: Member(0) }\")",
+        "if k Equal Mod(89)",
+        "returned at 4758713372 ns, before",
+        "#4 failed: failed: connection lost",
+        "x with seed 1 is passed",
+    ] {
+        assert!(flaw(line).is_some(), "{line}");
+    }
+    assert_eq!(flaw("op 1 reads \"a\" in 1 run, after 11 runs"), None);
+}
+
+#[test]
+fn every_demonstrated_failure_is_told_in_a_sentence_on_one_screen() {
+    let (place, scenarios) = (Place::new("wording"), failing());
+    assert!(scenarios.len() >= 5, "there are {}", scenarios.len());
+    for (name, script) in scenarios {
+        std::fs::write(place.0.join(&name), script).unwrap();
+        let brief = read(&place, &["replay", &name, "--seed", "1"]);
+        let sentence = brief.lines().nth(1).unwrap();
+        assert!(sentence.ends_with('.') && !sentence.contains("op "), "{brief}");
+        assert!(brief.lines().count() <= SCREEN_LINES, "{brief}");
+        assert!(
+            read(&place, &["replay", &name, "--seed", "1", "--verbose"]).contains("\nchecked ")
+        );
+    }
+}
+
+#[test]
+fn a_failure_has_one_name_and_one_sentence_everywhere() {
+    let place = Place::new("one-name");
+    let is_it = |it: &(String, String)| it.0 == "token-collision-peer-hidden.scenario";
+    std::fs::write(place.0.join("x.scenario"), failing().into_iter().find(is_it).unwrap().1)
+        .unwrap();
+    let file = |name: &str| std::fs::read_to_string(place.0.join(name)).unwrap();
+    let name = "linearizability/lost-write";
+    let sentence = "8 acknowledged writes were lost: the revision fell from 9 to 2 after the disks \
+                    of n1 and n2 were wiped.";
+    let run = ["run", "x.scenario", "--seed=1", "--shrink=0s", "--out=out", "--junit=junit.xml"];
+    let replay = ["replay", "x.scenario", "--seed=1"];
+    let json = text(&place.run(&[&replay[..], &["--json"]].concat()).stdout);
+    for said in [read(&place, &run), read(&place, &replay), json, file("junit.xml")] {
+        assert!(said.contains(sentence), "{said}");
+        let first = said.find(name).unwrap_or_else(|| panic!("{said}"));
+        assert!(said.find("replicas/").is_none_or(|other| first < other), "{said}");
+    }
+    assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
+    assert!(read(&place, &["query", "wipe", "out"]).starts_with(name));
+    let diff = read(&place, &["diff", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
+    assert!(diff.contains("the world: kill"), "{diff}");
+}

@@ -50,7 +50,7 @@ build release "-Cprofile-generate=$counts/raw"
 say "running it"
 rm -rf "$counts/raw" # Discard the profiles of build scripts.
 detsim=$target/release/detsim
-"$detsim" bench idle paced saturated >&2
+"$detsim" bench simulator idle paced saturated >&2
 "$detsim" sweep --seeds 1..40 --out "$counts/sweep" >&2
 
 say "building detsim with what was counted"

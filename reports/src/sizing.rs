@@ -3,9 +3,10 @@
 pub mod report;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use crate::record::{
-    Call, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
+    Call, History, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -43,7 +44,8 @@ impl Measurements {
     pub fn of(run: &RunRecord) -> Measurements {
         let fault = first_fault(run);
         let until = fault.map_or(Time::NEVER, |fault| fault.at);
-        let mut figures = Measurements { events: events(run, until), ..Measurements::default() };
+        let events = event_latencies(&run.history, Time::ZERO..until);
+        let mut figures = Measurements { events, ..Measurements::default() };
         let returned = returned(run, until);
         for operation in run.history.operations.iter().filter(|it| succeeded(it)) {
             let took = operation.completed.since(operation.invoked).as_nanos() as u64;
@@ -129,16 +131,17 @@ fn first(soonest: &mut Option<u64>, operation: &Operation, since: Time) {
     *soonest = Some(soonest.map_or(after, |it| it.min(after)));
 }
 
-/// Event latencies, for watches that already existed when the write was invoked.
-fn events(run: &RunRecord, until: Time) -> Vec<u64> {
-    let operations = run.history.operations.iter();
+/// Nanoseconds from the invocation of a put to the arrival of its event, within a period, for
+/// watches that already existed when the put was invoked.
+pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
+    let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
     let written = operations.filter_map(|it| match (&it.call, &it.outcome) {
         (Call::Put(_), Some(Outcome::Ok(reply))) => Some((reply.header.revision, it.invoked)),
         _ => None,
     });
     let written: BTreeMap<i64, Time> = written.collect();
     let (mut created, mut took) = (BTreeMap::new(), Vec::new());
-    for watched in run.history.watched.iter().filter(|it| it.at < until) {
+    for watched in history.watched.iter().filter(|it| it.at < period.end) {
         let since = *created.entry(watched.op).or_insert(watched.at);
         let asked = watched.message.events.iter();
         let asked = asked.filter_map(|event| written.get(&event.kv.mod_revision));

@@ -115,7 +115,7 @@ pub fn table(figures: &[Figure]) -> String {
             table,
             "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8.2} {:>18}",
             figure.name,
-            per_cpu(u128::from(figure.simulated.as_secs())),
+            format!("{:.2}", figure.simulated.as_secs_f64() / total.as_secs_f64()),
             per_cpu(u128::from(figure.operations)),
             per_input,
             checking,

@@ -62,24 +62,37 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         rendered.extend(decisive(certainty, earlier));
         return rendered;
     }
-    rendered.push(format!(
+    let certain = format!(
         "It was certain from {} on: {} branches from there fail the same way.",
         at(from),
         share(from)
-    ));
+    );
     let decided = certainty.decided.and_then(|(from, to)| Some((find(from)?, find(to)?)));
     let Some((before, behind)) = decided else {
-        rendered.push("Its probability rose gradually, with no decisive moment.".to_owned());
-        return rendered;
+        return vec![certain, "Its probability rose gradually, with no decisive moment.".into()];
     };
-    rendered.push(format!(
-        "It was decided between {} and {}: {} branches fail from the first, {} from the second.",
+    let rise = format!(
+        "between {} and {}: {} branches fail from the first, {} from the second.",
         at(before),
         at(behind),
         share(before),
         share(behind)
-    ));
-    rendered.extend(decisive(certainty, before));
+    );
+    // The steepest rise has decided nothing if a later branch still passes.
+    let mut open = certainty.moments.iter().filter(|odds| odds.failed < odds.runs);
+    match open.rfind(|odds| odds.at >= behind.at) {
+        None => {
+            rendered.extend([certain, format!("It was decided {rise}")]);
+            rendered.extend(decisive(certainty, before));
+        }
+        Some(open) => {
+            rendered.push(format!("Its probability rose most {rise}"));
+            rendered.extend(decisive(certainty, before));
+            let (then, odds) = (at(*open), share(*open));
+            rendered.push(format!("It could still be averted at {then}: {odds} branches fail."));
+            rendered.push(certain);
+        }
+    }
     rendered
 }
 
@@ -102,7 +115,7 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
     Some(format!(
         "The deciding source was the {kind}: {}. With only this source reseeded at {} s, {} fail.",
         meaning(kind),
-        seconds(before.at, 3),
+        seconds(odds.at, 3),
         share(*odds)
     ))
 }
@@ -194,6 +207,20 @@ mod tests {
              8 from the second.\n\
              The deciding source was the network: message latency and loss. With only this source \
              reseeded at 4.000 s, 1 of 12 fail."
+        );
+    }
+
+    #[test]
+    fn a_rise_that_leaves_the_failure_avoidable_is_not_said_to_decide_it() {
+        let moments = [odds(7, 1, 8), odds(10, 8, 8), odds(300, 6, 8), odds(664, 8, 8)];
+        assert_eq!(
+            verdict(&of(&moments, &[])),
+            [
+                "Its probability rose most between 0.007 s and 0.010 s: 1 of 8 branches fail from \
+                 the first, 8 of 8 from the second.",
+                "It could still be averted at 0.300 s: 6 of 8 branches fail.",
+                "It was certain from 0.664 s on: 8 of 8 branches from there fail the same way."
+            ]
         );
     }
 

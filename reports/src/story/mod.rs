@@ -10,7 +10,6 @@ pub mod certainty;
 pub mod compare;
 mod events;
 pub mod moments;
-mod needs;
 mod rules;
 mod service;
 mod terminal;
@@ -28,7 +27,6 @@ use crate::words;
 
 pub use bands::{Band, bands};
 pub use events::{Event, Topic};
-pub use needs::needs;
 pub use rules::{Rule, rules};
 pub use service::{Service, services};
 pub use terminal::{Detail, findings, render};

@@ -97,11 +97,3 @@ fn a_healthy_run_has_a_short_story() {
     assert_eq!(story.text(), "     0.000 s  n1 starts\n     1.010 s  n1 serves clients\n");
     assert_eq!(story.left_out, 0);
 }
-
-#[test]
-fn needs_counts_faults_by_kind() {
-    assert_eq!(
-        needs(&stale_read()),
-        "3 members, one network fault for 6.0 s, one process down for 1.0 s, 6 operations"
-    );
-}

@@ -10,8 +10,9 @@ use super::library::Library;
 use super::{Cli, sweep};
 
 /// The (subcommand, argument) pairs that take scenarios.
-const SCENARIOS: [(&str, &str); 5] = [
+const SCENARIOS: [(&str, &str); 6] = [
     ("run", "scenarios"),
+    ("show", "scenario"),
     ("replay", "plan"),
     ("enumerate", "scenario"),
     ("explain", "run"),

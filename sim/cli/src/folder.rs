@@ -270,11 +270,18 @@ pub fn write_with(
     written
 }
 
+/// The scenario's name and the seed. Of a file, only the stem counts: its folders may be those of
+/// an earlier command's output, where its name ends with the seed already.
 fn file_name(record: &RunRecord) -> String {
-    let scenario = record.scenario.trim_end_matches(".scenario").trim_end_matches(".plan");
+    let path = Path::new(&record.scenario);
+    let is_file = path.extension().is_some() || path.is_file();
+    let stem = path.file_stem().filter(|_| is_file).map(|stem| stem.to_string_lossy());
+    let name = stem.as_deref().unwrap_or(&record.scenario);
     let parts: Vec<&str> =
-        scenario.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
-    format!("{}-{}", parts.join("/"), record.seed)
+        name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
+    let (name, seed) = (parts.join("/"), format!("-{}", record.seed));
+    let is_output = path.extension().is_some_and(|it| it != "scenario") && name.ends_with(&seed);
+    if is_output { name } else { name + &seed }
 }
 
 #[cfg(test)]

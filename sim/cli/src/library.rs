@@ -9,6 +9,7 @@ use detsim_reports::words::counted;
 use serde::Deserialize;
 
 use super::Usage;
+use detsim::language::ast::{Expect, Statement};
 use detsim::language::{Script, SyntaxError, parse, refuse_idle};
 use detsim::run::VOCABULARY;
 
@@ -17,6 +18,9 @@ const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.
 
 /// Maximum number of errors reported per file.
 const ERRORS_MAX: usize = 10;
+
+/// Begins the line of a header comment that recommends a scenario to newcomers: `Showcase: 1.`
+const SHOWCASE: &str = "Showcase:";
 
 /// A parsed scenario or plan.
 #[derive(Clone, Debug)]
@@ -34,6 +38,23 @@ impl Loaded {
     pub fn new(name: &str, script: Script) -> Loaded {
         let story = script.story().into_iter().map(str::to_owned).collect();
         Loaded { name: name.to_owned(), script, story }
+    }
+
+    /// The header comment as one paragraph.
+    pub fn description(&self) -> String {
+        let prose = self.story.iter().filter(|line| !line.starts_with(SHOWCASE));
+        prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
+    }
+
+    /// Its place among the scenarios that are recommended to newcomers, if it is one of them.
+    pub fn showcase(&self) -> Option<u32> {
+        let said = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
+        said.trim().trim_end_matches('.').parse().ok()
+    }
+
+    /// Whether it passes only with a finding.
+    pub fn expects_finding(&self) -> bool {
+        self.script.statements().any(|(_, it)| matches!(it, Statement::Expect(Expect::Finding(_))))
     }
 }
 
@@ -58,6 +79,11 @@ impl Library {
         if let Some(root) = root {
             return Library::in_folder(&root);
         }
+        Library::embedded()
+    }
+
+    /// The scenarios that were shipped with the binary.
+    fn embedded() -> Library {
         let embedded =
             EMBEDDED.iter().map(|(name, text)| ((*name).to_owned(), Text::Embedded(text)));
         Library::sorted(embedded.collect())
@@ -111,17 +137,23 @@ impl Library {
 
     fn matching(&self, wanted: &str) -> Result<Vec<Loaded>, Usage> {
         let group = format!("{}/", wanted.trim_end_matches('/'));
-        let found: Vec<&(String, Text)> = self
-            .entries
-            .iter()
-            .filter(|(name, _)| name == wanted || name.starts_with(&group))
-            .collect();
+        let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
+            let entries = library.entries.iter();
+            let found = entries.filter(|(name, _)| name == wanted || name.starts_with(&group));
+            found.map(|(name, text)| load(name, text)).collect()
+        };
+        let found = named_in(self)?;
         if !found.is_empty() {
-            return found.into_iter().map(|(name, text)| load(name, text)).collect();
+            return Ok(found);
         }
         let path = Path::new(wanted);
         if path.is_file() {
             return Ok(vec![load(wanted, &Text::File(path.to_owned()))?]);
+        }
+        // A folder of the user's own scenarios does not hide the shipped ones.
+        let shipped = named_in(&Library::embedded())?;
+        if !shipped.is_empty() {
+            return Ok(shipped);
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);

@@ -13,7 +13,7 @@ use super::folder::{Folder, write};
 use super::library::shown;
 use super::worlds::named;
 use super::{Usage, time};
-use detsim::world::process::load::{Clients, KEYS, Load, Pace, RequestKind, VALUE};
+use detsim::world::process::load::{Clients, Load, Pace, RequestKind, VALUE};
 use detsim::world::process::{Links, ProcessWorld, Retention};
 use detsim::world::{Launch, World};
 
@@ -48,6 +48,10 @@ pub struct Servers {
     #[arg(long, value_name = "N", default_value_t = 1_000,
           value_parser = clap::value_parser!(u64).range(1..=100_000))]
     rate: u64,
+    /// Number of keys, which are written before the timed loads begin.
+    #[arg(long, value_name = "N", default_value_t = 10_000,
+          value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    keys: u64,
     /// Duration of each load.
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
     time: Duration,
@@ -68,11 +72,11 @@ impl Servers {
     /// The loads in order. Reads come right after the initial fill, the only time at which all
     /// servers hold the same data: in a timed load, a faster server writes more.
     fn loads(&self) -> Vec<(String, Load)> {
-        let (time, pace) = (self.time, Pace::Closed);
+        let (time, pace, keys) = (self.time, Pace::Closed, self.keys);
         let usual =
-            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX };
-        let fill = Load { time: Duration::MAX, calls_max: KEYS, ..usual };
-        let mut loads = vec![(format!("put, {KEYS} new keys of {} B", VALUE.len()), fill)];
+            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX, keys };
+        let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
+        let mut loads = vec![(format!("put, {keys} new keys of {} B", VALUE.len()), fill)];
         let clients = || self.clients.iter().copied().map(usize::from);
         for (name, ask) in [
             ("get", RequestKind::Get),
@@ -145,7 +149,7 @@ impl Cluster {
         };
         let mut clients = Clients::connect(load, addresses, connections)?;
         let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
-        let mut latencies = clients.drive()?;
+        let mut latencies = clients.drive(&mut |calls| eprintln!("    {calls} calls so far"))?;
         let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
         let generator_cpu = thread_cpu_time() - own;
         latencies.sort_unstable();
@@ -203,7 +207,9 @@ fn in_turn(
             eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
             let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
             let mut cluster = Cluster::start(program, members).map_err(failed)?;
-            for (load, measured) in &mut loads {
+            let all = loads.len();
+            for (nth, (load, measured)) in (1..).zip(&mut loads) {
+                eprintln!("  load {nth} of {all}, clients: {}: {}", load.clients, measured.name);
                 let round = cluster.measure(*load, command.connections.into());
                 let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
                 measured.rounds[place].push(round);

@@ -8,11 +8,13 @@
 //! runs, the worst `Verdict` decides.
 
 mod archive;
+mod bench;
 mod binary;
 mod campaign;
 mod certainty;
 mod check;
 mod completions;
+mod demonstrations;
 mod determinism;
 mod diff;
 mod drill;
@@ -103,7 +105,8 @@ enum Command {
     ///
     /// The result is a scenario with its seed, which is printed and saved; `detsim replay` reruns
     /// it. As long as the same rule is violated, shrinking removes lines, members and flags,
-    /// reduces times and numbers, and replaces short workloads with explicit requests.
+    /// reduces times and numbers, and replaces short workloads with explicit requests. It never
+    /// destroys more data than the original did, and leaves lines with the comment `# pin` alone.
     Shrink(shrink::Shrink),
     /// Test the harness: find every planted defect, and nothing when its trigger is off.
     Planted(Planted),
@@ -152,8 +155,16 @@ enum Command {
     ///
     /// `--world process --server etcd=PATH` measures the same with real processes.
     Size(size::Size),
-    /// Benchmark the loop world's CPU cost, or real servers.
-    Bench(Bench),
+    /// Measure a cluster's latency, throughput and outages, as its clients see them.
+    ///
+    /// Without arguments: simulated clusters under steady load, with their leaders killed, and
+    /// restored from snapshots. `expect p99 put < 20ms` in a scenario holds a figure to a budget.
+    Bench(bench::Bench),
+    /// Print a scenario, also one that is built into this program, or the plan of a run.
+    Show {
+        /// A scenario's name or file, or a plan, a record or a page of a run.
+        scenario: String,
+    },
     /// List scenarios, or the vocabulary of the scenario language.
     List(List),
     /// Format scenarios and plans canonically.
@@ -196,26 +207,6 @@ struct Check {
     /// the project, and `detsim-out/check` elsewhere.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-}
-
-#[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true)]
-struct Bench {
-    #[command(subcommand)]
-    other: Option<Other>,
-    /// Benchmarks: idle, paced, logical, pages, saturated, crowded. Default: all.
-    #[arg(value_parser = clap::builder::PossibleValuesParser::new(detsim::bench::MEASURES))]
-    measures: Vec<String>,
-    /// Run at 1% of the full size.
-    #[arg(long)]
-    quick: bool,
-}
-
-/// Benchmarks outside the loop world.
-#[derive(Subcommand, Debug)]
-enum Other {
-    /// Compare real servers: CPU time, speed and memory.
-    Process(load::Servers),
 }
 
 #[derive(Args, Debug)]
@@ -314,14 +305,8 @@ fn main() -> ExitCode {
             print!("{}", completions::script(shell));
             Ok(0)
         }
-        Some(Command::Bench(Bench { other: Some(Other::Process(command)), .. })) => {
-            load::servers(&command)
-        }
-        Some(Command::Bench(command)) => {
-            let scale = if command.quick { 1 } else { 100 };
-            print!("{}", detsim::bench::table(&detsim::bench::measure(&command.measures, scale)));
-            Ok(0)
-        }
+        Some(Command::Bench(command)) => bench::bench(&command),
+        Some(Command::Show { scenario }) => words::show(&scenario),
         Some(Command::List(command)) => words::list(command.what, command.json),
         Some(Command::Fmt(command)) => words::format(&command.files, command.check),
     };

@@ -14,6 +14,7 @@ use detsim_reports::words::counted;
 use detsim_reports::{command, summary};
 
 use super::HARNESS;
+use super::demonstrations::Demonstrations;
 use super::folder::{Folder, write_junit};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, shown};
@@ -79,6 +80,7 @@ pub struct Output {
     junit: Option<PathBuf>,
     choice: Choice,
     runs: Vec<Outline>,
+    demonstrations: Demonstrations,
     /// The runs' request coverage.
     asked: RequestCoverage,
     /// The (scenario, failure) pairs already printed.
@@ -103,6 +105,7 @@ impl Output {
             junit,
             choice,
             runs: Vec::new(),
+            demonstrations: Demonstrations::default(),
             asked: RequestCoverage::default(),
             printed: BTreeSet::new(),
             write_error: None,
@@ -144,6 +147,10 @@ impl Output {
             if self.printed.insert((outline.scenario.clone(), outline.failure().to_owned())) {
                 progress.suspend(|| eprintln!("{}", at_once(&outline)));
             }
+        }
+        if let Err(error) = self.demonstrations.add(loaded, record, &mut outline, &mut self.folder)
+        {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
         if self.form == OutputFormat::Json {
             progress.suspend(|| println!("{}", json_line(record, &outline.command)));
@@ -190,11 +197,17 @@ impl Output {
         if let Some(rows) = rows {
             let failures = summary::failures(&self.runs, &shown(self.folder.path()));
             print!("{rows}{}", self.asked.summary(&table));
-            for remark in &self.remarks {
+            for remark in self.skipped().iter().chain(&self.remarks) {
                 println!("{remark}");
+            }
+            if !self.is_long() {
+                print!("{}", self.demonstrations.all());
             }
             if failures.is_empty() {
                 println!("\n{report}");
+                if self.is_long() {
+                    print!("{}", self.demonstrations.showcase());
+                }
             } else {
                 println!("\n{failures}\n{report}");
                 // Print the command for the worst failure's shortest run last, for easy copying.
@@ -209,6 +222,22 @@ impl Output {
             }
         }
         with_write_error(verdict.exit_code(), self.write_error.as_deref())
+    }
+
+    /// One line on the scenarios that were skipped, if the table has no row for each.
+    fn skipped(&self) -> Option<String> {
+        let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for run in self.runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
+            reasons.entry(&run.explanation).or_default().insert(&run.scenario);
+        }
+        let all: usize = reasons.values().map(BTreeSet::len).sum();
+        let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
+        let some =
+            if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
+        let world = if matches!(self.choice, Choice::Loop) { "process" } else { "loop" };
+        let scenarios = if all == 1 { "scenario" } else { "scenarios" };
+        let line = format!("skipped {all} {scenarios}: {some}{reason}; try `--world {world}`");
+        (self.is_long() && matches!(self.form, OutputFormat::Table(_))).then_some(line)
     }
 
     fn scenarios(&self) -> BTreeSet<&str> {
@@ -233,7 +262,13 @@ impl Output {
         }
         let row = |run: &Outline| {
             let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
-            Outline { scenario: counted.unwrap_or_else(|| run.scenario.clone()), ..run.clone() }
+            let mut row = run.clone();
+            row.scenario = counted.unwrap_or(row.scenario);
+            if run.verdict == Verdict::Skipped {
+                // `skipped` says it once for all rows.
+                row.explanation.clear();
+            }
+            row
         };
         self.runs.iter().map(row).collect()
     }

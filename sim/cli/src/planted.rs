@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use detcd::planted::Planted;
 use detsim_reports::record::{Finding, RunRecord, Verdict};
+use detsim_reports::outline;
 use detsim_reports::words::counted;
-use detsim_reports::{outline, story};
 
 use super::Usage;
 use super::campaign::simulate;
@@ -121,7 +121,7 @@ pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8,
             scenario.name,
             lines[lines.len() - 1],
             seconds[seconds.len() - 1],
-            story::needs(&record),
+            detsim::shrink::needs(&record),
             if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
         );
     }

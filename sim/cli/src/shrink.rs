@@ -12,7 +12,7 @@ use detsim_reports::diagnosis::Diagnosis;
 use detsim_reports::outline::{self, Outline, ShrunkRun};
 use detsim_reports::record::{Call, Finding, RunRecord, Verdict};
 use detsim_reports::words::counted;
-use detsim_reports::{command, page, story, summary};
+use detsim_reports::{command, page, summary};
 
 use super::campaign::simulate;
 use super::folder::{Folder, write};
@@ -22,8 +22,9 @@ use super::pool::{self, Pool};
 use super::progress::{Goal, Progress};
 use super::{Usage, output, time};
 use detsim::language::ast::Line;
-use detsim::language::value::duration;
-use detsim::shrink::{self, Attempt, Judge, SAMPLE, Shrunk};
+use detsim::language::steps::PIN;
+use detsim::language::value::{duration, show_duration};
+use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk};
 
 /// How many seeds are searched for a failure if none is given.
 const SEEDS: u64 = 100;
@@ -41,6 +42,9 @@ pub struct Shrink {
     /// Time budget: `10m`, `90s`. Shrinking stops earlier when it makes no more progress.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
     budget: Duration,
+    /// Keep the lines that contain this text as they are, as a comment `# pin` on them does.
+    #[arg(long, value_name = "TEXT")]
+    pin: Vec<String>,
     /// Number of parallel runs. Default: one per core.
     #[arg(long, short)]
     jobs: Option<usize>,
@@ -115,8 +119,9 @@ impl AutoShrinkArgs {
             return Err(Usage("its plan does not fail the same way".to_owned()));
         }
         let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
+        let unfinished = if shrunk.is_unfinished { " or less (`--shrink` ran out)" } else { "" };
         let small = ShrunkRun {
-            needs: story::needs(&shrunk.record),
+            needs: shrink::needs(&shrunk.record) + unfinished,
             scenario: format!("{name}-small.scenario"),
             page: format!("{name}-small.html"),
         };
@@ -134,30 +139,36 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     let interrupt = Interrupt::catch()?;
     let (loaded, record) = failing(command)?;
     eprintln!("{} with seed {}: {}", loaded.name, record.seed, record.signature);
-    let threads = pool::threads(command.jobs);
+    let (threads, seed) = (pool::threads(command.jobs), record.seed);
     let shrunk = shrink_run(&loaded, record, threads, command.budget, &interrupt)?;
     let text = scenario_text(&loaded, &shrunk);
     let kept = match &command.out {
         Some(file) => write(file, &text).map(|()| file.clone()),
         None => {
             let mut folder = Folder::open(None, "shrink")?;
-            let name = folder.name(&shrunk.record);
+            let name = folder.name(&RunRecord::of(&loaded.name, seed));
             folder.put(&format!("{name}.scenario"), &text)
         }
     };
     let kept = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;
     print!("{text}");
-    println!("\n{} replay {}", output::program(), shown(&kept));
+    println!();
+    if shrunk.is_unfinished && !interrupt.is_requested() {
+        let (budget, program) = (show_duration(command.budget), output::program());
+        println!("The budget of {budget} ran out; `{program} shrink {}` goes on.", shown(&kept));
+    }
+    println!("{} replay {}", output::program(), shown(&kept));
     Ok(interrupt.code(0))
 }
 
 /// The named run, or the scenario's first failing run.
 fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
-    let (loaded, seeds) = match super::one(&command.run, command.seed) {
+    let (mut loaded, seeds) = match super::one(&command.run, command.seed) {
         Ok((loaded, seed)) => (loaded, seed..=seed),
         Err(_) if command.seed.is_none() => (Library::find().one(&command.run)?, 1..=SEEDS),
         Err(usage) => return Err(usage),
     };
+    command.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
     let mut last = None;
     for seed in seeds.clone() {
         let record = simulate(&loaded, seed);
@@ -175,6 +186,18 @@ fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
     Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
 }
 
+/// Pins the lines that contain `text`.
+fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
+    let has_it =
+        |line: &&mut Line| Line { comment: None, ..(**line).clone() }.to_string().contains(text);
+    let lines: Vec<&mut Line> = loaded.script.lines.iter_mut().filter(has_it).collect();
+    if lines.is_empty() || text.trim().is_empty() {
+        return Err(Usage(format!("--pin: no line of {} contains `{text}`", loaded.name)));
+    }
+    lines.into_iter().for_each(|line| line.comment = Some(PIN.to_owned()));
+    Ok(())
+}
+
 /// Shrinks a failing run within a time budget.
 pub fn shrink_run(
     loaded: &Loaded,
@@ -187,6 +210,7 @@ pub fn shrink_run(
     let mut runs = Runs {
         name: &loaded.name,
         failure: Failure::of(&record),
+        cause: Cause::of(&record),
         threads,
         deadline: pool::deadline(Some(budget)),
         interrupt,
@@ -207,26 +231,24 @@ pub fn shrink_run(
 
 /// The shrunk scenario's text, with a header on its origin, finding and requirements.
 fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
-    let Shrunk { script, record, often } = shrunk;
+    let Shrunk { script, record, often, is_unfinished } = shrunk;
     let often = match often {
         Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
         None => String::new(),
     };
-    let needs = story::needs(record);
+    let needs = shrink::needs(record);
     let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
-    let comments = [
+    let mut comments = vec![
         format!("{}, from {}.", record.signature, loaded.name),
         found,
-        match record.verdict {
-            // Only the scenario's author knows which lines an expectation depends on.
-            Verdict::Unmet => {
-                format!(
-                    "Its expectations may depend on any line that is not randomly generated.{often}"
-                )
-            }
-            _ => format!("Needs {needs}.{often}"),
-        },
+        format!("Needs {needs}.{often}"),
     ];
+    if record.verdict == Verdict::Unmet {
+        comments.push("The lines that its expectation may depend on were kept.".to_owned());
+    }
+    if *is_unfinished {
+        comments.push("Shrinking ran out of time: it may need less.".to_owned());
+    }
     let mut script = script.clone();
     let comments = comments
         .into_iter()
@@ -278,6 +300,7 @@ struct Runs<'a> {
     /// The scenario's name.
     name: &'a str,
     failure: Failure,
+    cause: Cause,
     threads: usize,
     deadline: Option<Instant>,
     interrupt: &'a Interrupt,
@@ -291,13 +314,15 @@ impl Runs<'_> {
         let pool =
             Pool { threads: self.threads, deadline: self.deadline, stop: self.interrupt.flag() };
         let first = AtomicUsize::new(usize::MAX);
-        let (name, failure) = (self.name, &self.failure);
+        let (name, failure, cause) = (self.name, &self.failure, &self.cause);
         let work = |(at, attempt): (usize, &Attempt)| {
             if at > first.load(Ordering::Relaxed) && !wants_all {
                 return None;
             }
             let record = run(name, attempt);
-            let fails = failure.is_like(&record) && record.operations <= attempt.operations_max;
+            let fails = failure.is_like(&record)
+                && record.operations <= attempt.operations_max
+                && cause.is_kept_by(&record);
             if fails {
                 first.fetch_min(at, Ordering::Relaxed);
             }

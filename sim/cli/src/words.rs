@@ -1,4 +1,4 @@
-//! `detsim list` and `detsim fmt`.
+//! `detsim list`, `detsim show` and `detsim fmt`.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -56,9 +56,12 @@ pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
         ListTopic::Checkers => {
             for checker in Checker::ALL {
                 let (name, rules) = (checker.name(), checker.rules().collect::<Vec<_>>());
+                let meaning = checker.description();
                 match is_json {
-                    true => println!("{}", json!({"name": name, "rules": rules})),
-                    false => println!("{name:16} {}", rules.join(", ")),
+                    true => {
+                        println!("{}", json!({"name": name, "meaning": meaning, "rules": rules}))
+                    }
+                    false => println!("{name:16} {meaning}\n{:16} rules: {}", "", rules.join(", ")),
                 }
             }
         }
@@ -88,7 +91,7 @@ fn list_scenarios(is_json: bool) -> Result<(), Usage> {
         if scenario.script.statements().any(has_obstacle) {
             worlds.retain(|world| world != "process");
         }
-        let story = scenario.story.join(" ");
+        let story = scenario.description();
         let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
         match is_json {
             true => println!("{line}"),
@@ -96,6 +99,12 @@ fn list_scenarios(is_json: bool) -> Result<(), Usage> {
         }
     }
     Ok(())
+}
+
+/// Prints a scenario, or the plan of a run.
+pub fn show(named: &str) -> Result<u8, Usage> {
+    print!("{}", Library::find().one(named)?.script);
+    Ok(0)
 }
 
 /// Names with an example and what it means.

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod browser;
 #[cfg(test)]
+mod demonstrations;
+#[cfg(test)]
 mod histories;
 #[cfg(test)]
 mod wording;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarget};
 
+use super::budget::Budget;
 use super::value::{Settings, word_for};
 use crate::fault::{BackupDamage, ClockFault, DiskFault, MessageClass, Trap};
 use crate::seed::RandomSource;
@@ -28,6 +29,24 @@ pub struct Line {
     pub statement: Option<Statement>,
     /// Its comment, without the `#`.
     pub comment: Option<String>,
+    /// Its part in a `repeat`.
+    pub repeat: Option<Repeat>,
+}
+
+/// What a line has to do with a `repeat`. `Script::steps` unrolls them.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Repeat {
+    /// `repeat N`: the lines up to the matching `end` are executed N times.
+    Begin(u64),
+    /// `end`.
+    End,
+    /// A statement that mentions `${round}`. The line's own statement is that of the first round.
+    Template {
+        /// The statement as it was written.
+        text: String,
+        /// The statement of each round.
+        rounds: Vec<Statement>,
+    },
 }
 
 impl Script {
@@ -46,9 +65,9 @@ impl Script {
         script
     }
 
-    /// The statements with their lines' numbers.
+    /// The statements in the order of execution, with their lines' numbers.
     pub fn statements(&self) -> impl Iterator<Item = (u32, &Statement)> {
-        self.lines.iter().filter_map(|line| Some((line.number, line.statement.as_ref()?)))
+        self.steps().into_iter().map(|step| (step.number, step.statement))
     }
 
     /// The comment lines before the first statement: what the scenario is about.
@@ -354,6 +373,8 @@ pub enum Expect {
     TermBelow(u64),
     /// So far, linearizable reads have failed only around elections and restarts.
     ReadsSucceed,
+    /// So far, clients have seen latencies, outages, errors or a throughput within a limit.
+    Budget(Budget),
     /// A finding of this checker or rule makes the run pass, and its absence makes it fail.
     Finding(String),
     /// A checker reports that it checked this, which shows that the run exercised it.

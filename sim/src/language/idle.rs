@@ -66,6 +66,8 @@ fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
     waiting.end();
     waiting.problems.extend(never_started(script));
     waiting.problems.sort();
+    // A line in a `repeat` has the same problem in each round.
+    waiting.problems.dedup();
     waiting.problems
 }
 
@@ -134,7 +136,9 @@ impl Waiting<'_> {
 fn takes_time(statement: &Statement) -> bool {
     match statement {
         Statement::Run(time) | Statement::Wait(time) => !time.is_zero(),
-        Statement::Expect(expect) => !matches!(expect, Expect::Finding(_) | Expect::Checked(_)),
+        Statement::Expect(expect) => {
+            !matches!(expect, Expect::Finding(_) | Expect::Checked(_) | Expect::Budget(_))
+        }
         Statement::Worlds(_)
         | Statement::Seed(_)
         | Statement::From(_)

@@ -5,6 +5,7 @@
 //! finds statements that can never take effect. The `run` module executes scripts.
 
 pub mod ast;
+pub mod budget;
 mod error;
 pub mod flags;
 mod idle;
@@ -12,6 +13,7 @@ mod lexer;
 mod parser;
 mod print;
 pub mod statements;
+pub mod steps;
 pub mod value;
 
 pub use ast::Script;

@@ -1,5 +1,6 @@
 //! Prints a script in canonical form: single spaces, durations and sizes in their largest unit,
-//! settings in a fixed order, at most one empty line in a row. Comments are kept.
+//! settings in a fixed order, at most one empty line in a row, the body of a `repeat` indented.
+//! Comments are kept, and so are the words of a statement that mentions `${round}`.
 //! Long because it has every statement.
 
 use std::fmt::{self, Write};
@@ -9,7 +10,7 @@ use detsim_reports::record::{AuthCall, Blob, ConcurrencyCall, DowngradeAction};
 
 use super::ast::{
     Action, Address, AlarmOf, Answer, Branch, Compare, Direction, Expect, Extent, Flag, Line,
-    Named, Operation, Request, Restore, Script, Sides, StartAction, Statement, Target,
+    Named, Operation, Repeat, Request, Restore, Script, Sides, StartAction, Statement, Target,
 };
 use super::flags;
 use super::parser::{BACKUP_DAMAGE, CLASSES, CRASH_TRIGGERS, DISK_FAULTS};
@@ -22,8 +23,9 @@ impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut gap = false;
         let mut begun = false;
+        let mut depth: usize = 0;
         for line in &self.lines {
-            if line.statement.is_none() && line.comment.is_none() {
+            if line.statement.is_none() && line.comment.is_none() && line.repeat.is_none() {
                 gap = begun;
                 continue;
             }
@@ -32,7 +34,9 @@ impl fmt::Display for Script {
             }
             gap = false;
             begun = true;
-            writeln!(f, "{line}")?;
+            depth = depth.saturating_sub(usize::from(line.repeat == Some(Repeat::End)));
+            writeln!(f, "{}{line}", "  ".repeat(depth))?;
+            depth += usize::from(matches!(line.repeat, Some(Repeat::Begin(_))));
         }
         Ok(())
     }
@@ -40,11 +44,15 @@ impl fmt::Display for Script {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(statement) = &self.statement {
-            write!(f, "{statement}")?;
+        match (&self.repeat, &self.statement) {
+            (Some(Repeat::Begin(rounds)), _) => write!(f, "repeat {rounds}")?,
+            (Some(Repeat::End), _) => f.write_str("end")?,
+            (Some(Repeat::Template { text, .. }), _) => f.write_str(text)?,
+            (None, Some(statement)) => write!(f, "{statement}")?,
+            (None, None) => {}
         }
         let Some(comment) = &self.comment else { return Ok(()) };
-        if self.statement.is_some() {
+        if self.statement.is_some() || self.repeat.is_some() {
             f.write_char(' ')?;
         }
         let blank = if comment.is_empty() || comment.starts_with([' ', '#']) { "" } else { " " };
@@ -334,6 +342,7 @@ impl fmt::Display for Expect {
                 write_via(f, via.as_ref())?;
                 f.write_str(&lasting("within", *within))
             }
+            Expect::Budget(budget) => write!(f, "{budget}"),
             Expect::ReadsSucceed => f.write_str("reads-succeed"),
             Expect::TermBelow(term) => write!(f, "term below={term}"),
             Expect::Checked(what) => write!(f, "checked {}", quoted_if_needed(what)),

@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 72] = [
+pub const STATEMENTS: [StatementHelp; 74] = [
     phrase("worlds", "worlds loop", "only this world can express the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -66,10 +66,12 @@ pub const STATEMENTS: [StatementHelp; 72] = [
     phrase("nemesis", "nemesis kill every=5s..15s", "random faults: `detsim list nemeses`"),
     phrase("run", "run 60s", "time passes, with nemeses and `at` lines"),
     phrase("wait", "wait 2s", "time passes without them"),
+    phrase("repeat", "repeat 3", "the lines up to `end`, three times; `${round}` is 1, 2, 3"),
+    phrase("end", "end", "closes a `repeat`"),
     phrase("settle", "settle", "workloads end"),
     phrase("converge", "converge within=10s", "all members serve and have caught up"),
     phrase("check", "check all", "checks the whole run: `detsim list checkers`"),
-    phrase("expect", "expect leader within=3s", "waits until it holds, or fails"),
+    phrase("expect", "expect leader within=3s", "it must hold; budgets: `expect p99 put < 20ms`"),
     phrase("allow", "allow finding linearizability", "such a finding does not make the run fail"),
     phrase("put", "put k v", "writes a key"),
     phrase("get", "get k prefix; expect count=2", "reads keys"),
@@ -124,8 +126,12 @@ pub const WORDS: [&str; STATEMENTS.len()] = {
 };
 
 /// Other tools' keywords, with our equivalents.
-const ELSEWHERE: [(&str, &str); 52] = [
+const ELSEWHERE: [(&str, &str); 56] = [
     ("sleep", "wait 2s"),
+    ("loop", "repeat 3"),
+    ("for", "repeat 3"),
+    ("done", "end"),
+    ("}", "end"),
     ("pass", "run 10s"),
     ("advance", "wait 2s"),
     ("partition", "cut leader | rest"),
@@ -201,7 +207,12 @@ mod tests {
             true => "",
             false => "cluster n1 n2 n3\nmember n4\nsave monday\n",
         };
-        let below = if statement.starts_with("at ") { "\nrun 5s" } else { "" };
+        let (statement, below) = match statement.split(' ').next() {
+            Some("at") => (statement, "\nrun 5s"),
+            Some("repeat") => (statement, "\nwait 1s\nend"),
+            Some("end") => ("repeat 2\nwait 1s\nend", ""),
+            _ => (statement, ""),
+        };
         let above = above.replace(
             "member n4\n",
             if statement.starts_with("member ") { "" } else { "member n4\n" },

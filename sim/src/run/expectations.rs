@@ -101,6 +101,7 @@ impl Runner<'_> {
             }
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
             Expect::ReadsSucceed => self.expect_reads_succeed()?,
+            Expect::Budget(budget) => self.expect_budget(budget)?,
             Expect::Finding(what) => self.wanted.push(what.clone()),
             Expect::Checked(what) => self.wanted_checks.push(what.clone()),
         }

@@ -7,6 +7,7 @@
 mod actions;
 mod active_faults;
 mod branches;
+pub mod budgets;
 mod calls;
 mod converge;
 mod damage;
@@ -36,7 +37,7 @@ use detsim_reports::record::{
 };
 
 use crate::check::{self, Checker, Selection};
-use crate::language::ast::Statement;
+use crate::language::ast::{Action, Statement};
 use crate::language::value::show_duration;
 use crate::language::{Script, Vocabulary};
 use crate::workload;
@@ -45,6 +46,7 @@ use crate::world::{Bypass, World};
 
 pub use options::{OPTIONS, Options};
 use plan::Head;
+pub use plan::stopped_at;
 use runner::{Runner, Stop};
 
 /// The worlds that scripts can name.
@@ -167,30 +169,39 @@ pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     let waiting = std::mem::take(&mut runner.timed).into_iter();
     let waiting =
         waiting.chain(std::mem::take(&mut runner.nemeses).into_iter().map(Statement::Nemesis));
-    let rest = setup.script.statements().skip(executed).map(|(_, statement)| statement.clone());
-    let rest = waiting.chain(rest);
+    runner.plan.push_scheduled(waiting.map(|said| (said.clone(), said)));
+    if matches!(stop, Some(Stop::Failed)) {
+        runner.plan.stop();
+    }
+    let rest = &setup.script.steps()[executed..];
     let plan = std::mem::take(&mut runner.plan).finish(setup.script, &head, rest);
     conclude(setup, runner, stop, plan.to_string())
 }
 
 /// Executes a script. Returns why it stopped early, if it did, and how many statements completed.
 fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
-    for (executed, (number, statement)) in script.statements().enumerate() {
-        match runner.execute(statement) {
-            Ok(()) => {}
-            Err(stop) => {
-                let place = if number > 0 { format!("line {number}: ") } else { String::new() };
-                let locate = |what: String| format!("{place}`{statement}`: {what}");
-                let stop = match stop {
-                    Stop::Harness(what) => Stop::Harness(locate(what)),
-                    Stop::Impossible(what) => runner.unmet("possible", locate(what)),
-                    stop => stop,
-                };
-                return (Some(stop), executed);
+    let steps = script.steps();
+    for (executed, step) in steps.iter().enumerate() {
+        let next = steps.get(executed + 1).map(|next| next.statement);
+        runner.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
+        runner.plan.reach(step);
+        let Err(stop) = runner.execute(step.statement) else { continue };
+        let place = step.place().map(|place| format!("{place}: ")).unwrap_or_default();
+        let locate = |what: String| format!("{place}`{}`: {what}", step.statement);
+        let stop = match stop {
+            Stop::Harness(what) => Stop::Harness(locate(what)),
+            Stop::Impossible(what) => runner.unmet("possible", locate(what)),
+            // The statement's text does not tell one round from another.
+            Stop::Failed if step.round.is_some() => {
+                let unmet = runner.findings.last_mut().filter(|it| it.severity == Severity::Unmet);
+                unmet.into_iter().for_each(|it| it.explanation.insert_str(0, &place));
+                Stop::Failed
             }
-        }
+            stop => stop,
+        };
+        return (Some(stop), executed);
     }
-    (None, script.statements().count())
+    (None, steps.len())
 }
 
 /// Settles the workloads before checking. Returns the best verdict still possible, and its reason.

@@ -1,7 +1,7 @@
 //! Runs one script in one world: executes statements in order, advances time, and collects the
 //! run's results. Sibling modules implement the statements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -79,12 +79,16 @@ pub struct Runner<'w> {
     pub(super) is_config_doubtful: bool,
     pub(super) history: History,
     pub(super) traffic: Traffic,
+    /// The key prefixes of the workloads that write each element once.
+    prefixes: BTreeSet<String>,
     pub(super) faults: Faults,
     /// Active faults, by member or link.
     pub(super) active_faults: ActiveFaults,
     /// The current action is a scheduled fault, which healing undoes.
     pub(super) in_fault: bool,
     pub(super) schedule: Schedule,
+    /// The next statement is `heal`, which ends the faults that a `run` leaves.
+    pub(super) is_heal_next: bool,
     /// Detached operations in flight.
     pub(super) asked: BTreeMap<OpId, PendingRequest>,
     /// Members to restart after a trap, with their restart times.
@@ -128,6 +132,7 @@ impl<'w> Runner<'w> {
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
             branches: Vec::new(),
             traffic: Traffic::new(options.client_timeout()),
+            prefixes: BTreeSet::new(),
             options,
             members: Vec::new(),
             founders: 0,
@@ -140,6 +145,7 @@ impl<'w> Runner<'w> {
             active_faults: ActiveFaults::default(),
             in_fault: false,
             schedule: Schedule::default(),
+            is_heal_next: false,
             asked: BTreeMap::new(),
             returning: Vec::new(),
             timed: Vec::new(),
@@ -322,6 +328,7 @@ impl<'w> Runner<'w> {
             Some(entry) => self.avoiding(named, entry).with_defaults(entry.parameters),
             None => Settings::default(),
         };
+        let settings = self.with_fresh_keys(&named.kind, settings);
         let Some(workload) = workload::build(&named.kind, &settings) else {
             return Err(Stop::Harness(format!("there is no workload `{}`", named.kind)));
         };
@@ -331,6 +338,21 @@ impl<'w> Runner<'w> {
         traffic.add(&named.kind, workload, &streams, &mut context);
         self.plan.push(Statement::Workload(Named { kind: named.kind.clone(), settings }));
         Ok(())
+    }
+
+    /// The settings with another `prefix=`, if the workload's checkers need every element to be
+    /// written once and an earlier workload had these keys, as in a `repeat`.
+    fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
+        let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
+        if let Some((_, Value::Text(prefix))) = prefix
+            && matches!(kind, "append" | "wr" | "set")
+        {
+            let numbered = (2..).map(|number| format!("{number}{prefix}"));
+            let mut all = std::iter::once(prefix.clone()).chain(numbered);
+            let fresh = all.find(|it| self.prefixes.insert(it.clone()));
+            *prefix = fresh.expect("numbers do not end");
+        }
+        settings
     }
 
     /// The workload's settings, plus `avoid=` for known defects of the world's servers.

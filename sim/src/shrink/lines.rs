@@ -10,9 +10,24 @@ use crate::language::value::{Kind, Settings, Value, show_duration};
 use crate::language::{Script, parse, refuse_idle};
 use crate::run::{OPTIONS, VOCABULARY};
 
-/// Settings that are never shrunk. They define the guarantees checked or the server under test, so
-/// changing them would produce a different failure.
-const KEPT: [&str; 4] = ["planted=", "recovery=", "within=", "client-timeout="];
+/// Settings that are never shrunk. They define the guarantees checked, the server under test, or
+/// which cluster a member belongs to and where its revisions go on. Without one of them a run could
+/// fail in the same way for another reason: a restore without its bump takes revisions back.
+const KEPT: [&str; 8] = [
+    "planted=",
+    "recovery=",
+    "within=",
+    "client-timeout=",
+    "token=",
+    "state=",
+    "bump-revision=",
+    "mark-compacted",
+];
+
+/// The last word of a line that its author has pinned.
+const PINNED: &str = "# pin";
+/// The last word of a line on which an unmet expectation depends. It is pinned without a comment.
+const NEEDED: &str = "#";
 
 /// The fractions to which a number is reduced, most aggressive first.
 const SHARES: [(u32, u32); 6] = [(0, 1), (1, 16), (1, 4), (1, 2), (3, 4), (9, 10)];
@@ -24,9 +39,6 @@ pub type Place = (usize, usize);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lines {
     lines: Vec<Vec<String>>,
-    /// The failure is an unmet expectation, which may depend on any hand-written line. Only
-    /// generated lines may be removed.
-    expects: bool,
 }
 
 /// A `run` statement with the `at` statements scheduled during it.
@@ -40,22 +52,30 @@ pub struct RunPhase {
 
 impl Lines {
     /// A script's lines without comments, default options and the seed, which each attempt sets.
-    pub fn of(script: &Script, expects: bool) -> Lines {
-        let statements = script.statements().filter_map(|(_, statement)| match statement {
-            Statement::Seed(_) => None,
-            Statement::Option(settings) => {
-                let explicit = settings.0.iter().filter(|(name, value)| !is_usual(name, value));
-                let explicit = Settings(explicit.cloned().collect());
-                (!explicit.0.is_empty()).then_some(Statement::Option(explicit))
-            }
-            other => Some(other.clone()),
+    /// The statements whose indices are `needed` stay as they are, like the pinned ones.
+    pub fn of(script: &Script, needed: &BTreeSet<usize>) -> Lines {
+        let lines = script.steps().into_iter().enumerate().filter_map(|(at, step)| {
+            let statement = match step.statement {
+                Statement::Seed(_) | Statement::Worlds(_) => return None,
+                Statement::Option(settings) => {
+                    let explicit = settings.0.iter().filter(|(name, value)| !is_usual(name, value));
+                    let explicit = Settings(explicit.cloned().collect());
+                    (!explicit.0.is_empty()).then_some(Statement::Option(explicit))?
+                }
+                other => other.clone(),
+            };
+            let mut line = words(&statement.to_string());
+            let mark = step.is_pinned.then_some(PINNED).or(needed.contains(&at).then_some(NEEDED));
+            line.extend(mark.map(str::to_owned));
+            Some(line)
         });
-        let lines = statements.map(|statement| words(&statement.to_string())).collect();
-        Lines { lines, expects }
+        Lines { lines: lines.collect() }
     }
 
-    fn with(&self, lines: Vec<Vec<String>>) -> Lines {
-        Lines { lines, ..*self }
+    /// Whether these lines have all the pinned ones of `other`, word for word.
+    pub fn keeps_pins_of(&self, other: &Lines) -> bool {
+        let (own, others) = (self.lines.iter(), other.lines.iter());
+        own.filter(|line| is_pinned(line)).eq(others.filter(|line| is_pinned(line)))
     }
 
     /// The number of lines.
@@ -65,7 +85,11 @@ impl Lines {
 
     /// The lines as text.
     pub fn text(&self) -> String {
-        self.lines.iter().map(|line| line.join(" ") + "\n").collect()
+        let text = |line: &Vec<String>| {
+            let words = line.iter().map(String::as_str).filter(|word| *word != NEEDED);
+            words.collect::<Vec<&str>>().join(" ") + "\n"
+        };
+        self.lines.iter().map(text).collect()
     }
 
     /// Parses the lines with a seed; `None` if they are not a valid script.
@@ -83,14 +107,13 @@ impl Lines {
 
     /// The lines that may be removed.
     pub fn free(&self) -> Vec<usize> {
-        let is_drawn = |line: usize| matches!(self.lines[line][0].as_str(), "at" | "workload");
-        (0..self.lines.len()).filter(|line| !self.expects || is_drawn(*line)).collect()
+        (0..self.lines.len()).filter(|line| !is_pinned(&self.lines[*line])).collect()
     }
 
     /// A copy without the given lines.
     pub fn without_lines(&self, lines: &BTreeSet<usize>) -> Lines {
         let kept = self.lines.iter().enumerate().filter(|(at, _)| !lines.contains(at));
-        self.with(kept.map(|(_, line)| line.clone()).collect())
+        Lines { lines: kept.map(|(_, line)| line.clone()).collect() }
     }
 
     /// The words that may be removed: all but statement keywords and `KEPT` settings.
@@ -119,16 +142,13 @@ impl Lines {
             let left: Vec<String> = words.map(|(_, word)| word.clone()).collect();
             (line.len() == 1 || left.len() > 1).then_some(left)
         });
-        self.with(lines.collect())
+        Lines { lines: lines.collect() }
     }
 
     /// The members that may be removed.
     pub fn members(&self) -> Vec<String> {
-        if self.expects {
-            return Vec::new();
-        }
         let is_declared = |line: &&Vec<String>| matches!(line[0].as_str(), "cluster" | "member");
-        let declared = self.lines.iter().filter(is_declared);
+        let declared = self.lines.iter().filter(is_declared).filter(|line| !is_pinned(line));
         let names = declared.flat_map(|line| line[1..].iter().filter(|word| !word.contains('=')));
         names.cloned().collect()
     }
@@ -142,7 +162,7 @@ impl Lines {
         let lines = self.lines.iter().map(|line| {
             line.iter().filter(|word| !names_one(word)).cloned().collect::<Vec<String>>()
         });
-        let mut left = self.with(lines.filter(|line| !line.is_empty()).collect());
+        let mut left = Lines { lines: lines.filter(|line| !line.is_empty()).collect() };
         // Removing a declaration can invalidate more lines, so repeat until the script parses.
         while let Err(errors) = parse("", &left.text(), VOCABULARY) {
             let wrong = errors.iter().map(|error| (error.line as usize).saturating_sub(1));
@@ -182,11 +202,8 @@ impl Lines {
         rounder(self.word(place)).into_iter().map(|word| self.with_word(place, word)).collect()
     }
 
-    /// Every `run` with its `at` lines; empty if times must not change.
+    /// Every `run` with its `at` lines.
     pub fn phases(&self) -> Vec<RunPhase> {
-        if self.expects {
-            return Vec::new();
-        }
         let mut phases = Vec::new();
         let mut moments = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
@@ -247,13 +264,13 @@ impl Lines {
         let at = self.beginning(word).first().copied().unwrap_or(self.lines.len());
         let mut lines = self.lines.clone();
         lines.splice(at..at, statements.iter().map(|statement| words(&statement.to_string())));
-        self.with(lines)
+        Lines { lines }
     }
 
     /// The setup before the first `run`, without workloads, nemeses and `at` lines.
     pub fn before_run(&self) -> Lines {
         let end = self.beginning("run").first().copied().unwrap_or(self.lines.len());
-        let before = self.with(self.lines[..end].to_vec());
+        let before = Lines { lines: self.lines[..end].to_vec() };
         let waits = |word| before.beginning(word);
         before.without_lines(&["at", "workload", "nemesis"].into_iter().flat_map(waits).collect())
     }
@@ -269,6 +286,10 @@ impl RunPhase {
     pub fn lasts(&self) -> Duration {
         self.end.0
     }
+}
+
+fn is_pinned(line: &[String]) -> bool {
+    line.last().is_some_and(|word| word == PINNED || word == NEEDED)
 }
 
 /// Whether an option has its default value.
@@ -353,7 +374,7 @@ mod tests {
     use super::*;
 
     fn lines(text: &str) -> Lines {
-        Lines::of(&parse("it", text, VOCABULARY).expect("it is legal"), false)
+        Lines::of(&parse("it", text, VOCABULARY).expect("it is legal"), &BTreeSet::new())
     }
 
     const PLAN: &str = "seed 7\noption planted=none recovery=16s\ncluster n1 n2 n3 n4\nmember n5\n\

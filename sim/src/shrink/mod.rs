@@ -5,11 +5,17 @@
 //! Changing a script perturbs its run, so the same failure may need a different seed. Each
 //! candidate is tried with several seeds, and with more if the failure is rare. This module runs
 //! nothing: a `Judge` decides whether an attempt reproduces the failure.
+//!
+//! The same rule can often be broken for a trivial reason, such as the only disk being wiped. A
+//! judge therefore also asks `Cause` whether an attempt is any harder on the cluster.
 
 mod lines;
+mod loss;
+mod needs;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod unmet;
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,9 +23,13 @@ use std::ops::Range;
 
 use detsim_reports::record::{RunRecord, Time, Verdict};
 
-use crate::language::Script;
+use crate::language::{Script, parse};
+use crate::run::VOCABULARY;
 
 use lines::Lines;
+use loss::Loss;
+pub use needs::needs;
+use unmet::Unmet;
 
 /// The number of other seeds sampled to estimate how often a script fails.
 pub const SAMPLE: u64 = 8;
@@ -59,6 +69,33 @@ pub trait Judge {
     fn now_has(&mut self, lines: usize);
 }
 
+/// What a smaller run must share with a failed one, beyond the rule, to fail for the same reason.
+#[derive(Clone, Debug)]
+pub struct Cause {
+    loss: Loss,
+    unmet: Option<Unmet>,
+}
+
+impl Cause {
+    /// The circumstances of a run's failure.
+    pub fn of(record: &RunRecord) -> Cause {
+        let plan = plan_of(record);
+        Cause { loss: Loss::of(record, &plan), unmet: Unmet::of(record, &plan) }
+    }
+
+    /// Whether another run, which violates the same rule, gives the cluster no better excuse.
+    pub fn is_kept_by(&self, record: &RunRecord) -> bool {
+        let other = Cause::of(record);
+        let mut unmet = self.unmet.iter();
+        other.loss <= self.loss
+            && unmet.all(|unmet| other.unmet.as_ref().is_some_and(|it| unmet.is_kept_by(it)))
+    }
+}
+
+fn plan_of(record: &RunRecord) -> Script {
+    parse("", &record.plan, VOCABULARY).unwrap_or_default()
+}
+
 /// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
@@ -68,20 +105,24 @@ pub struct Shrunk {
     pub record: RunRecord,
     /// How many of `SAMPLE` other seeds reproduce the failure; `None` if time ran out.
     pub often: Option<u64>,
+    /// Time ran out before every candidate was tried.
+    pub is_unfinished: bool,
 }
 
 /// Shrinks a script, given the record of a failing run.
 pub fn shrink(script: &Script, record: RunRecord, judge: &mut dyn Judge) -> Shrunk {
-    let lines = Lines::of(script, record.verdict == Verdict::Unmet);
+    let needed = (record.verdict == Verdict::Unmet).then(|| unmet::needed(script));
+    let lines = Lines::of(script, &needed.unwrap_or_default());
     let (seed, tried) = (record.seed, BTreeSet::new());
     let mut shrinker = Shrinker { judge, lines, seed, record, often: 0, tried };
     shrinker.reduce();
     shrinker.write_out();
     shrinker.round();
+    let is_unfinished = !shrinker.judge.has_time();
     let often = shrinker.failing_seeds();
     let Shrinker { lines, seed, record, .. } = shrinker;
     let script = lines.script(seed).unwrap_or_else(|| script.clone());
-    Shrunk { script, record, often }
+    Shrunk { script, record, often, is_unfinished }
 }
 
 /// The state of a shrink in progress.
@@ -140,7 +181,8 @@ impl Shrinker<'_> {
         let mut attempts = Vec::new();
         let mut owners = Vec::new();
         for (owner, (_, lines)) in some.iter().enumerate() {
-            if *lines == self.lines || self.tried.contains(&digest(lines)) {
+            let is_new = *lines != self.lines && lines.keeps_pins_of(&self.lines);
+            if !is_new || self.tried.contains(&digest(lines)) {
                 continue;
             }
             attempts.extend(with_seeds(lines, &seeds, operations_max));

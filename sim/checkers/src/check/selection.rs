@@ -10,10 +10,10 @@ use super::exemptions::Exemption;
 const SEARCH_STEPS: u64 = 20_000_000;
 
 macro_rules! checkers {
-    ($($(#[$doc:meta])* $checker:ident $name:literal;)*) => {
+    ($(#[doc = $doc:literal] $checker:ident $name:literal;)*) => {
         /// A checker.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Checker { $($(#[$doc])* $checker,)* }
+        pub enum Checker { $(#[doc = $doc] $checker,)* }
 
         impl Checker {
             /// All checkers, in the order in which they run.
@@ -22,6 +22,11 @@ macro_rules! checkers {
             /// The checker's name in scenarios, reports and signatures.
             pub const fn name(self) -> &'static str {
                 match self { $(Checker::$checker => $name,)* }
+            }
+
+            /// What the checker checks, in one sentence.
+            pub const fn description(self) -> &'static str {
+                match self { $(Checker::$checker => $doc.trim_ascii(),)* }
             }
         }
     };

@@ -35,6 +35,11 @@ impl Cursor {
         self.tokens.get(self.at).map_or(self.end, |token| token.column)
     }
 
+    /// How many characters the line has up to the end of its last token.
+    pub fn width(&self) -> usize {
+        self.end as usize - 1
+    }
+
     /// The next token.
     pub fn peek(&self) -> Option<&TokenKind> {
         self.tokens.get(self.at).map(|token| &token.kind)

@@ -7,7 +7,7 @@ use super::super::error::{Problem, nearest};
 use super::super::lexer::TokenKind;
 use super::super::value::{Kind, Parameter, Settings};
 use super::cursor::{Cursor, Parsed};
-use super::{Scope, WITHIN};
+use super::{Scope, WITHIN, budgets};
 
 const FOR: Parameter =
     Parameter { name: "for", kind: Kind::Duration, default: "", meaning: "how long it must hold" };
@@ -80,6 +80,12 @@ impl Scope {
                 Some(term) => Ok(Expect::TermBelow(term)),
                 None => Err(cursor.unexpected()),
             };
+        }
+        // A member may be called `p1`.
+        if !cursor.peek_word().is_some_and(|word| self.is_member_or_bound(word))
+            && let Some(budget) = budgets::budget(cursor)?
+        {
+            return Ok(Expect::Budget(budget));
         }
         if self.is_about_the_leader(cursor) {
             cursor.advance();

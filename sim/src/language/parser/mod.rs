@@ -5,15 +5,19 @@
 
 mod actions;
 mod backups;
+mod budgets;
 mod cursor;
 mod expectations;
+mod repeats;
 mod requests;
 
 pub(super) use actions::DISK_FAULTS;
 pub use actions::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL};
 pub(super) use backups::BACKUP_DAMAGE;
 
-use super::ast::{Action, Branch, Flag, Line, Named, Request, Script, Statement, Target, Targets};
+use super::ast::{
+    Action, Branch, Flag, Line, Named, Repeat, Request, Script, Statement, Target, Targets,
+};
 use super::error::{Problem, SyntaxError, nearest};
 use super::flags;
 use super::lexer::{self, TokenKind};
@@ -21,6 +25,7 @@ use super::statements::{WORDS, equivalent_keyword};
 use super::value::{Entry, Kind, Parameter, meant, words};
 use crate::seed::RandomSource;
 use cursor::{Cursor, Parsed};
+use repeats::{OpenRepeat, ROUND};
 
 /// Words that may follow a member's name, and so cannot be one.
 const RESERVED: [&str; 23] = [
@@ -84,6 +89,10 @@ struct Scope {
     /// Names of saved snapshots.
     backups: Vec<String>,
     has_cluster: bool,
+    /// The `repeat`s around this line, outermost first.
+    repeats: Vec<OpenRepeat>,
+    /// How many lines have had a statement, valid or not.
+    statements: usize,
 }
 
 /// Parses a script. `file` is only used in errors.
@@ -94,6 +103,8 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         bound: Vec::new(),
         backups: Vec::new(),
         has_cluster: false,
+        repeats: Vec::new(),
+        statements: 0,
     };
     let mut script = Script::default();
     let mut errors = Vec::new();
@@ -104,6 +115,10 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
                 errors.push(SyntaxError { file: file.to_owned(), line: number, column, problem });
             }
         }
+    }
+    for open in &scope.repeats {
+        let problem = Problem::Invalid("`repeat` has no `end` below it".to_owned());
+        errors.push(SyntaxError { file: file.to_owned(), line: open.line, column: 1, problem });
     }
     if errors.is_empty() && script.statements().next().is_none() {
         let what = "expected a statement: the script is empty";
@@ -116,17 +131,22 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
 
 impl Scope {
     fn line(&mut self, number: u32, text: &str) -> Parsed<Line> {
-        let lexed = lexer::lex(text).map_err(|(column, what)| (column, Problem::Invalid(what)))?;
-        let mut cursor = Cursor::new(lexed.tokens, lexed.end);
-        let statement = match cursor.at_end() {
-            true => None,
-            false => {
-                let statement = self.statement(&mut cursor)?;
-                cursor.end()?;
-                Some(statement)
-            }
-        };
-        Ok(Line { number, statement, comment: lexed.comment })
+        let (mut cursor, comment) = tokens(text)?;
+        let mut line = Line { number, comment, ..Line::default() };
+        line.repeat = self.repeat(number, &mut cursor)?;
+        if line.repeat.is_some() || cursor.at_end() {
+            return cursor.end().map(|()| line);
+        }
+        self.statements += 1;
+        let text: String = text.chars().take(cursor.width()).collect();
+        if let Some(at) = text.find(ROUND) {
+            let rounds = self.rounds(&text, at)?;
+            line.statement = rounds.first().cloned();
+            line.repeat = Some(Repeat::Template { text: text.trim_start().to_owned(), rounds });
+            return Ok(line);
+        }
+        line.statement = Some(self.statement(&mut cursor)?);
+        cursor.end().map(|()| line)
     }
 
     fn statement(&mut self, cursor: &mut Cursor) -> Parsed<Statement> {
@@ -135,6 +155,10 @@ impl Scope {
         let is_setup = matches!(word, "worlds" | "seed" | "from" | "option" | "cluster");
         if !is_setup && !self.has_cluster {
             let what = format!("`{word}` needs a cluster: put `cluster n1 n2 n3` above it");
+            return Err((column, Problem::Invalid(what)));
+        }
+        if (is_setup || word == "member") && !self.repeats.is_empty() {
+            let what = format!("`{word}` cannot be repeated: put it above `repeat`");
             return Err((column, Problem::Invalid(what)));
         }
         match word {
@@ -430,6 +454,12 @@ impl Scope {
         }
         Ok(())
     }
+}
+
+/// A cursor over a line's tokens, and its comment.
+fn tokens(text: &str) -> Parsed<(Cursor, Option<String>)> {
+    let lexed = lexer::lex(text).map_err(|(column, what)| (column, Problem::Invalid(what)))?;
+    Ok((Cursor::new(lexed.tokens, lexed.end), lexed.comment))
 }
 
 /// Takes a statement's keyword. For another tool's keyword, the error suggests our equivalent.

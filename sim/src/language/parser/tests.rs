@@ -427,3 +427,52 @@ fn a_statement_needs_a_cluster_above_it() {
         "test:1:1: `start` needs a cluster: put `cluster n1 n2 n3` above it"
     );
 }
+
+#[test]
+fn repeats_are_indented_and_unrolled() {
+    let text = "cluster n1\nrepeat  2 # pin\nput k${round} v\nrepeat 2\n# Why.\nwait ${round}s\nend\nend\n";
+    let canonical = "cluster n1\nrepeat 2 # pin\n  put k${round} v\n  repeat 2\n    # Why.\n    \
+                     wait ${round}s\n  end\nend\n";
+    check(text, canonical);
+    let script = parse("test", text, VOCABULARY).expect("it is legal");
+    let steps = script.steps();
+    let said: Vec<String> = steps[1..].iter().map(|step| step.statement.to_string()).collect();
+    assert_eq!(said, ["put k1 v", "wait 1s", "wait 2s", "put k2 v", "wait 1s", "wait 2s"]);
+    assert!(!steps[0].is_pinned && steps[1..].iter().all(|step| step.is_pinned));
+    assert_eq!(steps[4].place().as_deref(), Some("line 3, round 2 of 2"));
+}
+
+#[test]
+fn a_wrong_repeat_or_budget_gets_one_error() {
+    for (lines, error) in [
+        ("repeat 2\nput k v", "2:1: `repeat` has no `end` below it"),
+        ("put k v\nend", "3:1: `end` has no `repeat N` above it"),
+        ("repeat 2\nend", "3:1: the `repeat` in line 2 repeats nothing"),
+        ("repeat 0\nput k v\nend", "2:1: `repeat` takes 1 to 10000 rounds"),
+        ("repeat 200\nrepeat 200\nput k v\nend\nend", "3:1: `repeat` takes 1 to 10000 rounds"),
+        ("repeat often\nput k v\nend", "2:8: expected a whole number"),
+        ("repeat 2\nmember n2\nend", "3:1: `member` cannot be repeated"),
+        ("repeat 2\nkill n${round}\nend", "3:6: expected a member"),
+        ("put k ${round}", "2:7: `${round}` has a value only between `repeat N` and `end`"),
+        ("expect p101 put < 1s", "2:8: a percentile is above p0 and at most p100"),
+        ("expect p99 pot < 1s", "2:12: expected `<` or a request"),
+        ("expect outage > 2s", "2:15: expected `<`"),
+    ] {
+        let errors = parse("", &format!("cluster n1\n{lines}\n"), VOCABULARY).expect_err(lines);
+        assert!(errors.len() == 1 && errors[0].to_string()[1..].starts_with(error), "{errors:?}");
+    }
+}
+
+#[test]
+fn budgets_round_trip() {
+    same("expect p99.9 put < 20ms last=5s");
+    same("expect max serializable-get < 1s");
+    same("expect outage < 2s");
+    same("expect errors all < 0.5%");
+    same("expect throughput write > 100/s");
+    let (short, long) = ("expect median < 5ms", "expect p50 all < 5ms");
+    check(
+        &format!("cluster p1\n{short}\nexpect p1 ready\n"),
+        &format!("cluster p1\n{long}\nexpect p1 ready\n"),
+    );
+}

@@ -2,7 +2,7 @@
 //!
 //! A nemesis repeatedly waits, begins a fault, and ends it later. Each fault is drawn from the
 //! nemesis' own stream and written to the plan as fully resolved `at` lines, so a replay draws
-//! nothing here.
+//! nothing here. A fault that would outlast its `run` ends with it.
 //!
 //! Faults are bounded so that etcd's guarantees remain provable: they only hit healthy members, and
 //! destroy durable data on at most a minority, which then counts as failed.
@@ -25,7 +25,7 @@ use super::member::{Member, Role};
 use super::runner::{Runner, Stop};
 use crate::fault::End;
 use crate::language::ast::{Action, Named, Statement};
-use crate::language::value::{Entry, Settings, meant};
+use crate::language::value::{Entry, Settings, Value, meant};
 use crate::seed::{Draw, Stream};
 
 pub use kinds::KINDS;
@@ -44,8 +44,8 @@ pub struct Schedule {
     nemeses: Vec<Nemesis>,
     /// The nemeses of earlier `run`s. Numbering continues, so that no two share a random stream.
     earlier: usize,
-    /// What was done, for the plan.
-    done: Vec<(Duration, Action)>,
+    /// What was done, as `at` lines for the plan, each with the statement behind it.
+    done: Vec<(Statement, Statement)>,
 }
 
 enum Pending {
@@ -114,9 +114,7 @@ impl Runner<'_> {
             let why = format!("never fired in `{}`", Statement::Run(time));
             self.omissions.leave_out(&nemesis.said, &why);
         }
-        for (after, action) in schedule.done {
-            self.plan.push(Statement::At(after, action));
-        }
+        self.plan.push_scheduled(schedule.done);
         // On failure, the plan gets this statement with the unexecuted rest of the script.
         if passed.is_ok() {
             self.plan.push(Statement::Run(time));
@@ -144,13 +142,14 @@ impl Runner<'_> {
             let Some(((at, _), pending)) = self.schedule.pending.pop_first() else { return Ok(()) };
             match pending {
                 Pending::Timed(action) => {
-                    if !self.do_fault(at, &action)? {
-                        let said = Statement::At(at.since(self.schedule.began), action);
+                    let said = Statement::At(at.since(self.schedule.began), action.clone());
+                    if !self.do_fault(at, &action, said.clone())? {
                         self.omissions.did_nothing(&said);
                     }
                 }
                 Pending::Part(nemesis, action) => {
-                    let is_done = self.do_fault(at, &action)?;
+                    let said = self.schedule.nemeses[nemesis].said.clone();
+                    let is_done = self.do_fault(at, &action, said)?;
                     self.schedule.nemeses[nemesis].has_struck |= is_done;
                 }
                 Pending::Begin(index) => self.begin_fault(at, index),
@@ -159,8 +158,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Performs a scheduled action. Returns whether it had any effect.
-    fn do_fault(&mut self, at: Time, action: &Action) -> Result<bool, Stop> {
+    /// Performs an action that `said` has scheduled. Returns whether it had any effect.
+    fn do_fault(&mut self, at: Time, action: &Action, said: Statement) -> Result<bool, Stop> {
         self.in_fault = true;
         let done = self.act(action, Source::Fault);
         self.in_fault = false;
@@ -168,16 +167,22 @@ impl Runner<'_> {
         let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
         let Some(done) = done else { return Ok(false) };
         let after = at.since(self.schedule.began);
-        self.schedule.done.push((after, done));
+        self.schedule.done.push((Statement::At(after, done), said));
         Ok(true)
     }
 
     fn begin_fault(&mut self, at: Time, index: usize) {
         let view = self.view();
         let nemesis = &mut self.schedule.nemeses[index];
-        let parts = draw(nemesis.entry.name, &nemesis.settings, &view, &mut nemesis.stream);
+        // The steps of a membership change need their time, and are no fault to be ended.
+        let must_end = !self.is_heal_next && nemesis.entry.name != "membership";
+        let left = self.schedule.ends.before(Duration::from_nanos(1)).since(at);
+        let longest = if must_end { left } else { Duration::MAX };
+        let settings = lasting_at_most(&nemesis.settings, longest);
+        let parts = draw(nemesis.entry.name, &settings, &view, &mut nemesis.stream);
         let mut last = at;
         for (after, action) in parts {
+            let after = after.min(longest);
             last = last.max(at.after(after));
             self.schedule.push(at.after(after), Pending::Part(index, action));
         }
@@ -226,6 +231,17 @@ impl Runner<'_> {
             flags: self.members.iter().map(flags).collect(),
         }
     }
+}
+
+/// The settings with `for=` cut down to `longest`.
+fn lasting_at_most(settings: &Settings, longest: Duration) -> Settings {
+    let cut = |(name, value): &(String, Value)| match value {
+        Value::Span(low, high) if name == "for" => {
+            (name.clone(), Value::Span(longest.min(*low), longest.min(*high)))
+        }
+        other => (name.clone(), other.clone()),
+    };
+    Settings(settings.0.iter().map(cut).collect())
 }
 
 /// Draws a fault; empty if it has no eligible target. `settings` must include the defaults.

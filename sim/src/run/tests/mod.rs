@@ -1,9 +1,11 @@
 //! Tests of the runner in a fake world.
 
 mod branches;
+mod budgets;
 mod fake;
 mod idle;
 mod imports;
+mod plans;
 
 use std::time::Duration;
 

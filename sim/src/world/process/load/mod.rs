@@ -22,8 +22,11 @@ const SILENCE: Duration = Duration::from_secs(30);
 /// The value of every put.
 pub const VALUE: &[u8] = &[b'v'; 256];
 
-/// The size of the key space. This many consecutive calls touch each key once.
-pub const KEYS: u64 = 100_000;
+/// A prime above any number of keys: as a stride, it visits all keys in scattered order.
+const STRIDE: u64 = 2_654_435_761;
+
+/// The time between two reports of progress.
+const PROGRESS: Duration = Duration::from_secs(5);
 
 /// What clients ask for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,9 +45,8 @@ pub enum RequestKind {
 
 impl RequestKind {
     /// The method and the message of the nth call.
-    fn request(self, number: u64) -> (&'static str, Bytes) {
-        // A prime stride visits all keys in scattered order.
-        let key = format!("key{:012}", number * 7_919 % KEYS).into();
+    fn request(self, number: u64, keys: u64) -> (&'static str, Bytes) {
+        let key = format!("key{:012}", number % keys * STRIDE % keys).into();
         match self {
             RequestKind::Put | RequestKind::PutWatched(_) => {
                 let put = pb::PutRequest { key, value: VALUE.into(), ..Default::default() };
@@ -78,6 +80,8 @@ pub struct Load {
     /// No call starts after this time, or after `calls_max` calls.
     pub time: Duration,
     pub calls_max: u64,
+    /// The size of the key space. This many consecutive calls touch each key once.
+    pub keys: u64,
 }
 
 /// A call's connection index and stream ID.
@@ -124,12 +128,18 @@ impl Clients {
         Ok(clients)
     }
 
-    /// Makes the calls. Returns how long each took, in nanoseconds.
-    pub fn drive(&mut self) -> io::Result<Vec<u64>> {
-        let Load { clients, ask, pace, time, calls_max } = self.load;
+    /// Makes the calls. Returns how long each took, in nanoseconds. `progress` is told now and
+    /// then how many have been answered.
+    pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Vec<u64>> {
+        let Load { clients, ask, pace, time, calls_max, keys } = self.load;
+        let mut report_at = Instant::now() + PROGRESS;
         let (began, mut calls, mut latencies) = (Instant::now(), 0, Vec::new());
         loop {
             let (now, mut next) = (Instant::now(), None);
+            if now >= report_at {
+                report_at = now + PROGRESS;
+                progress(latencies.len());
+            }
             while now - began < time
                 && calls < calls_max
                 && let Some(place) = self.idle.front().copied()
@@ -143,7 +153,7 @@ impl Clients {
                     break;
                 }
                 self.idle.pop_front();
-                let (method, message) = ask.request(calls);
+                let (method, message) = ask.request(calls, keys);
                 self.waiting.insert((place, self.callers[place].call(method, &message)), due);
                 calls += 1;
             }

@@ -1,0 +1,86 @@
+//! Runs that pass because they find what their scenarios expect. `passed` alone would hide the
+//! accident that they are there to show, so each such scenario gets a page and a paragraph.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::io;
+
+use detsim_reports::names::Names;
+use detsim_reports::outline::Outline;
+use detsim_reports::page;
+use detsim_reports::record::{RunRecord, Verdict};
+
+use super::folder::Folder;
+use super::library::{Loaded, shown};
+use super::output::program;
+
+/// The first run of each scenario that expects a finding, by the scenario's name.
+#[derive(Debug, Default)]
+pub struct Demonstrations(BTreeMap<String, Demonstration>);
+
+#[derive(Debug)]
+struct Demonstration {
+    showcase: Option<u32>,
+    seed: u64,
+    signature: String,
+    sentence: String,
+    page: String,
+    command: String,
+}
+
+impl Demonstrations {
+    /// Keeps a run if it is the demonstration with the lowest seed so far, and writes its page,
+    /// whose path is stored in `outline`.
+    pub fn add(
+        &mut self,
+        loaded: &Loaded,
+        record: &RunRecord,
+        outline: &mut Outline,
+        folder: &mut Folder,
+    ) -> io::Result<()> {
+        let is_first = self.0.get(&loaded.name).is_none_or(|known| record.seed < known.seed);
+        let is_shown = record.verdict == Verdict::Passed && is_first && loaded.expects_finding();
+        let Some(finding) = record.expected.first().filter(|_| is_shown) else { return Ok(()) };
+        let file = format!("{}.html", folder.name(record));
+        let page = folder.put(&file, page::page_with(record, &outline.command))?;
+        outline.page = Some(file);
+        let demonstration = Demonstration {
+            showcase: loaded.showcase(),
+            seed: record.seed,
+            signature: finding.signature(),
+            sentence: Names::of(record).replace_ids(&finding.explanation).into_owned(),
+            page: shown(&page),
+            command: outline.command.clone(),
+        };
+        self.0.insert(loaded.name.clone(), demonstration);
+        Ok(())
+    }
+
+    /// A paragraph for each of them.
+    pub fn all(&self) -> String {
+        paragraphs(self.0.iter().collect())
+    }
+
+    /// A paragraph for each of those that are recommended to newcomers; for all, if none is.
+    pub fn showcase(&self) -> String {
+        let chosen: Vec<_> = self.0.iter().filter(|(_, it)| it.showcase.is_some()).collect();
+        let Some((name, _)) = chosen.iter().min_by_key(|(_, it)| it.showcase) else {
+            return self.all();
+        };
+        let show = format!("`{} show {name}` prints the first", program());
+        format!(
+            "\nWorth opening: accidents that scenarios stage on purpose. {show}.\n{}",
+            paragraphs(chosen)
+        )
+    }
+}
+
+fn paragraphs(mut chosen: Vec<(&String, &Demonstration)>) -> String {
+    chosen.sort_by_key(|(_, it)| it.showcase.unwrap_or(u32::MAX));
+    let mut text = String::new();
+    for (name, Demonstration { signature, sentence, page, command, .. }) in chosen {
+        let _ = writeln!(text, "\n{name} found {signature}, as it expects");
+        let _ = writeln!(text, "  {sentence}\n  {page}\n  {command}");
+    }
+    text
+}

@@ -1,0 +1,92 @@
+//! Budgets: expectations on the latency, outages, errors and throughput that clients see.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::value::{Value, show_duration, word_for};
+
+/// The percentile that `max` stands for, in hundredths of a percent.
+pub const MAX: u32 = 10_000;
+
+/// A limit, and the part of the run to which it applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// What is limited.
+    pub limit: Limit,
+    /// Only this much of the recent past counts; by default, the whole run so far.
+    pub last: Option<Duration>,
+}
+
+/// A measure with its exclusive bound. Shares are in hundredths of a percent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Limit {
+    /// `p99 put < 20ms`.
+    Latency { percentile: u32, of: RequestClass, below: Duration },
+    /// `outage < 2s`.
+    Outage { below: Duration },
+    /// `errors put < 1%`.
+    Errors { of: RequestClass, below: u32 },
+    /// `throughput put > 500/s`.
+    Throughput { of: RequestClass, above: u64 },
+}
+
+/// The requests that a measure is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum RequestClass {
+    Put,
+    /// Linearizable ranges.
+    Get,
+    SerializableGet,
+    Delete,
+    Txn,
+    /// Puts, deletes, and transactions that may write.
+    Write,
+    LeaseGrant,
+    LeaseKeepAlive,
+    /// Watch events, each from the invocation of its put to its arrival.
+    Watch,
+    /// All of the above but watch events.
+    All,
+}
+
+impl RequestClass {
+    /// The classes by keyword.
+    pub const WORDS: [(&'static str, RequestClass); 10] = [
+        ("put", RequestClass::Put),
+        ("get", RequestClass::Get),
+        ("serializable-get", RequestClass::SerializableGet),
+        ("delete", RequestClass::Delete),
+        ("txn", RequestClass::Txn),
+        ("write", RequestClass::Write),
+        ("lease-grant", RequestClass::LeaseGrant),
+        ("lease-keep-alive", RequestClass::LeaseKeepAlive),
+        ("watch", RequestClass::Watch),
+        ("all", RequestClass::All),
+    ];
+}
+
+impl fmt::Display for RequestClass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(word_for(&RequestClass::WORDS, self))
+    }
+}
+
+impl fmt::Display for Budget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.limit {
+            Limit::Latency { percentile: MAX, of, below } => {
+                write!(f, "max {of} < {}", show_duration(below))
+            }
+            Limit::Latency { percentile, of, below } => {
+                let share = Value::Percent(percentile).to_string();
+                write!(f, "p{} {of} < {}", share.trim_end_matches('%'), show_duration(below))
+            }
+            Limit::Outage { below } => write!(f, "outage < {}", show_duration(below)),
+            Limit::Errors { of, below } => write!(f, "errors {of} < {}", Value::Percent(below)),
+            Limit::Throughput { of, above } => write!(f, "throughput {of} > {above}/s"),
+        }?;
+        self.last.map_or(Ok(()), |last| write!(f, " last={}", show_duration(last)))
+    }
+}

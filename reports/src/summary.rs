@@ -113,6 +113,11 @@ pub fn inconclusive(runs: &[Outline]) -> usize {
     remarked.sum::<usize>() + skipped
 }
 
+/// What the durations of runs are: `simulated`, or `elapsed` if any ran as real processes.
+pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a Outline>) -> &'static str {
+    if runs.into_iter().all(|run| run.world == "loop") { "simulated" } else { "elapsed" }
+}
+
 /// A table of runs, with totals.
 pub fn table(runs: &[Outline], colours: Colours) -> String {
     let mut rows: BTreeMap<(&str, &str), Figures<'_>> = BTreeMap::new();
@@ -128,7 +133,7 @@ pub fn table(runs: &[Outline], colours: Colours) -> String {
         Column::number("runs"),
         Column::text("verdict"),
         Column::number("operations"),
-        Column::number("simulated s"),
+        Column::number(format!("{} s", clock(runs))),
         Column::number("cpu s"),
     ]);
     for ((scenario, world), figures) in &rows {
@@ -246,6 +251,12 @@ quiet     loop   1..3      3  1 undecided, 2 passed                     6       
 all                        5  2 safety, 1 undecided, 2 passed         912         54.0   0.50
 ";
         assert_eq!(text, expected);
+    }
+
+    #[test]
+    fn the_time_of_real_processes_is_not_called_simulated() {
+        let real = Outline { world: "process".to_owned(), ..run("quiet", 1, &healthy()) };
+        assert!(table(&[real], Colours::None).contains("  elapsed s  "));
     }
 
     #[test]

@@ -26,7 +26,10 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     let mut figures = vec![
         ("seed", run.seed.to_string()),
         ("world", run.world.clone()),
-        ("simulated", format!("{} s", seconds(run.simulated_ns, 3))),
+        (
+            if run.world == "loop" { "simulated" } else { "elapsed" },
+            format!("{} s", seconds(run.simulated_ns, 3)),
+        ),
         ("operations", format!("{}: {}", grouped(run.operations), outcomes(run))),
     ];
     if run.source.is_some() {

@@ -1,6 +1,7 @@
 //! The page of many runs: verdicts, failures grouped by signature with links to their pages, a row
 //! per scenario with a cell per seed, and the slowest runs.
 
+pub mod catalog;
 pub mod correlation;
 pub mod requests;
 pub mod swarm;
@@ -9,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
+use self::catalog::Catalog;
 use crate::cells;
 use crate::html::{self, address, document, grouped, script, seconds};
 use crate::outline::Outline;
 use crate::record::Verdict;
-use crate::summary::{Group, groups, verdicts};
+use crate::summary::{Group, clock, groups, verdicts};
 use crate::table::{Cell, Column, Table};
 
 const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sweep.css"));
@@ -27,8 +29,8 @@ const LISTED_MAX: usize = 25;
 const SLOWEST: usize = 10;
 
 /// The page of many runs, ending with the sections in `last`. Links are the outlines' page paths.
-pub fn index(title: &str, runs: &[Outline], last: &Markup) -> String {
-    document(title, STYLE, &body(title, runs, &[], (&Markup::default(), last)))
+pub fn index(title: &str, runs: &[Outline], catalog: &Catalog, last: &Markup) -> String {
+    document(title, STYLE, &body(title, runs, catalog, &[], (&catalog.demonstrations(), last)))
 }
 
 /// The page body, with extra header `figures`, and extra sections after the failures (`second`) and
@@ -36,12 +38,13 @@ pub fn index(title: &str, runs: &[Outline], last: &Markup) -> String {
 fn body(
     title: &str,
     runs: &[Outline],
+    catalog: &Catalog,
     figures: &[(&str, String)],
     (second, last): (&Markup, &Markup),
 ) -> Markup {
     html! {
         (header(title, runs, figures))
-        main { (failures(runs)) (second) (scenarios(runs)) (slowest(runs)) (last) }
+        main { (failures(runs)) (second) (scenarios(runs, catalog)) (slowest(runs)) (last) }
         (script(&[SCRIPT]))
     }
 }
@@ -54,7 +57,7 @@ fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> Markup {
         ("runs", grouped(runs.len() as u64)),
         ("scenarios", grouped(scenarios.len() as u64)),
         ("operations", grouped(sum(|run| run.operations))),
-        ("simulated", format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
+        (clock(runs), format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
         ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
     ];
     html! {
@@ -117,8 +120,9 @@ fn failure(group: &Group<'_>) -> Markup {
 }
 
 fn failed_runs(runs: &[&Outline]) -> Table {
+    let time = format!("{} s", clock(runs.iter().copied()));
     let names = ["scenario", "world"].map(Column::text);
-    let numbers = ["seed", "operations", "simulated s"].map(Column::number);
+    let numbers = ["seed", "operations", time.as_str()].map(Column::number);
     let mut table = Table::new(names.into_iter().chain(numbers));
     for run in runs {
         let seed = Cell::from(run.seed_label()).link(run.page.as_deref());
@@ -133,13 +137,14 @@ fn scenario(run: &Outline) -> Cell {
     Cell::from(&run.scenario).class("name").link(run.page.as_deref())
 }
 
-fn scenarios(runs: &[Outline]) -> Markup {
+fn scenarios(runs: &[Outline], catalog: &Catalog) -> Markup {
     let mut rows: BTreeMap<(&str, &str), Vec<&Outline>> = BTreeMap::new();
     for run in runs {
         rows.entry((&run.scenario, &run.world)).or_default().push(run);
     }
     let names = ["scenario", "world", "verdict", "seeds"].map(Column::text);
-    let numbers = ["runs", "operations", "simulated s", "cpu s"].map(Column::number);
+    let time = format!("{} s", clock(runs));
+    let numbers = ["runs", "operations", time.as_str(), "cpu s"].map(Column::number);
     let mut table = Table::new(names.into_iter().chain(numbers));
     for ((scenario, world), mut runs) in rows {
         runs.sort_by_key(|run| run.seed);
@@ -147,7 +152,7 @@ fn scenarios(runs: &[Outline]) -> Markup {
         let worst = counts.last_key_value().map_or(Verdict::Skipped, |(it, _)| *it);
         let sum = |of: fn(&Outline) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
         let row = cells![
-            Cell::from(scenario).class("name"),
+            Cell::from(scenario).markup(catalog.describe(scenario)).class("name"),
             world,
             Cell::from(verdicts(&counts)).class(worst.name()),
             Cell::default().markup(seeds(&runs, &counts)),
@@ -201,7 +206,7 @@ fn slowest(runs: &[Outline]) -> Markup {
         Column::number("seed"),
         Column::text("verdict"),
         Column::number("cpu s"),
-        Column::number("simulated s"),
+        Column::number(format!("{} s", clock(runs))),
         Column::number("operations"),
         Column::text("replay"),
     ]);
@@ -237,7 +242,7 @@ mod tests {
 
     #[test]
     fn failures_are_grouped_with_links_to_their_pages() {
-        let text = index("nightly", &runs(3), &html! {});
+        let text = index("nightly", &runs(3), &Catalog::default(), &html! {});
         assert_eq!(text.matches("<article").count(), 1);
         assert!(text.contains("linearizability/stale-read <span class=\"many\">2 runs</span>"));
         assert!(text.contains("<a href=\"./partition/leader%20%237.html\">7</a>"));
@@ -247,8 +252,19 @@ mod tests {
     }
 
     #[test]
+    fn a_scenario_has_its_description_and_a_link_to_its_text() {
+        let run = Outline::of(&healthy());
+        let (description, text) = ("Nothing <breaks>.".to_owned(), "cluster n1".to_owned());
+        let entry = catalog::Entry { description, text, ..catalog::Entry::default() };
+        let catalog = Catalog { scenarios: [(run.scenario.clone(), entry)].into(), found: vec![] };
+        let text = index("run", &[run], &catalog, &html! {});
+        assert!(text.contains("Nothing &lt;breaks&gt;.") && text.contains("scenarios.html#s0"));
+        assert!(catalog.page().contains("id=\"s0\"") && catalog.page().contains("cluster n1"));
+    }
+
+    #[test]
     fn many_seeds_become_proportions() {
-        let text = index("nightly", &runs(500), &html! {});
+        let text = index("nightly", &runs(500), &Catalog::default(), &html! {});
         assert!(text.contains("style=\"flex-grow:500\" title=\"500 passed\""));
         assert!(!text.contains("title=\"seed 3: passed\""));
     }
@@ -258,7 +274,7 @@ mod tests {
         let scenario = "<img src=x onerror=alert(1)>\"".to_owned();
         let page = Some("javascript:alert(1)\"".to_owned());
         let run = Outline { scenario, page, ..Outline::of(&stale_read()) };
-        let text = index("<script>", &[run], &html! {});
+        let text = index("<script>", &[run], &Catalog::default(), &html! {});
         assert!(!text.contains("<img"));
         assert!(text.contains("<h1>&lt;script&gt;</h1>"));
         assert!(text.contains("href=\"./javascript%3Aalert%281%29%22\""));
@@ -266,7 +282,10 @@ mod tests {
 
     #[test]
     fn the_page_says_when_no_run_failed() {
-        assert!(index("run", &[Outline::of(&healthy())], &html! {}).contains("No run failed."));
-        assert!(index("run", &[], &html! {}).contains("No run failed."));
+        assert!(
+            index("run", &[Outline::of(&healthy())], &Catalog::default(), &html! {})
+                .contains("No run failed.")
+        );
+        assert!(index("run", &[], &Catalog::default(), &html! {}).contains("No run failed."));
     }
 }

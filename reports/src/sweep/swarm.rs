@@ -223,7 +223,11 @@ pub fn page(
         (asked(runs).section(&coverage.asked))
         (obligations(runs, coverage).section())
     };
-    document(title, super::STYLE, &body(title, &outlines, &more, (&own, last)))
+    document(
+        title,
+        super::STYLE,
+        &body(title, &outlines, &super::Catalog::default(), &more, (&own, last)),
+    )
 }
 
 fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use detsim_reports::outline::Outline;
 use detsim_reports::record::{RunRecord, Verdict};
-use detsim_reports::{page, summary};
+use detsim_reports::table::{Column, Table};
+use detsim_reports::{cells, page, summary};
 
 use super::campaign::{Campaign, Series};
 use super::folder::Folder;
@@ -28,7 +29,7 @@ use detsim::run::budgets::{Outage, Requests, longest_outage, period, show_measur
 pub struct Bench {
     #[command(subcommand)]
     other: Option<Other>,
-    /// Scenarios by name, groups of them, or files. Their budgets are not enforced: `run` does that.
+    /// Scenarios by name, groups of them, or files. Only `run` enforces their budgets.
     #[arg(default_value = "benchmarks")]
     scenarios: Vec<String>,
     /// The seeds whose requests are measured together.
@@ -120,7 +121,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     })?;
     println!("What clients saw with seeds {}, in {clock} time.", command.seeds);
     for (name, figures) in &figures {
-        println!("\n{name}\n{}  {}", figures.table(), figures.footnote);
+        println!("\n{name}\n{}{}", figures.table(), figures.footnote);
     }
     let failures = summary::failures(&runs, &shown(folder.path()));
     if !failures.is_empty() {
@@ -143,11 +144,8 @@ impl Figures {
 
     /// A row for each class of requests that occurred, and a line on outages.
     fn table(&self) -> String {
-        let row = |name: &str, cells: [String; 6]| {
-            let cells = cells.map(|cell| format!(" {cell:>10}"));
-            format!("  {name:16}{}\n", cells.concat())
-        };
-        let mut text = String::new();
+        let numbers = ["count", "throughput", "p50", "p99", "max", "errors"].map(Column::number);
+        let mut table = Table::new(std::iter::once(Column::text("request")).chain(numbers));
         for (requests, (name, _)) in self.requests.iter().zip(RequestClass::WORDS) {
             let Some(errors) = requests.errors() else { continue };
             let latency = |share| requests.latency(share).map(|(time, _)| show_measured(time));
@@ -155,17 +153,16 @@ impl Figures {
                 [MAX / 2, MAX / 100 * 99, MAX].map(|it| latency(it).unwrap_or_default());
             let rate = format!("{}/s", requests.throughput().unwrap_or_default());
             let errors = Value::Percent(errors).to_string();
-            text += &row(name, [requests.ended.to_string(), rate, p50, p99, max, errors]);
+            table.row(cells![name, requests.ended, rate, p50, p99, max, errors]);
         }
-        if text.is_empty() {
-            return "  no request was measured\n".to_owned();
+        if table.is_empty() {
+            return "no request was measured\n".to_owned();
         }
-        let headings = ["count", "throughput", "p50", "p99", "max", "errors"].map(str::to_owned);
-        text.insert_str(0, &row("request", headings));
+        let mut text = table.text();
         if let (Some(least), Some(most)) = (self.outages.first(), self.outages.last()) {
             let (least, most) = (show_measured(least.lasts), show_measured(most.lasts));
             let range = if least == most { most } else { format!("{least} to {most}") };
-            let _ = writeln!(text, "  longest outage of a run: {range}");
+            let _ = writeln!(text, "longest outage of a run: {range}");
         }
         text
     }

@@ -9,6 +9,7 @@ use detsim_reports::names::Names;
 use detsim_reports::outline::Outline;
 use detsim_reports::page;
 use detsim_reports::record::{RunRecord, Verdict};
+use detsim_reports::sweep::catalog::Found;
 
 use super::folder::Folder;
 use super::library::{Loaded, shown};
@@ -24,6 +25,8 @@ struct Demonstration {
     seed: u64,
     signature: String,
     sentence: String,
+    /// The path of its page within the folder, and as it is printed.
+    file: String,
     page: String,
     command: String,
 }
@@ -43,12 +46,13 @@ impl Demonstrations {
         let Some(finding) = record.expected.first().filter(|_| is_shown) else { return Ok(()) };
         let file = format!("{}.html", folder.name(record));
         let page = folder.put(&file, page::page_with(record, &outline.command))?;
-        outline.page = Some(file);
+        outline.page = Some(file.clone());
         let demonstration = Demonstration {
             showcase: loaded.showcase(),
             seed: record.seed,
             signature: finding.signature(),
             sentence: Names::of(record).replace_ids(&finding.explanation).into_owned(),
+            file,
             page: shown(&page),
             command: outline.command.clone(),
         };
@@ -56,27 +60,44 @@ impl Demonstrations {
         Ok(())
     }
 
+    /// All of them, those that are recommended to newcomers first.
+    fn in_order(&self) -> Vec<(&String, &Demonstration)> {
+        let mut all: Vec<_> = self.0.iter().collect();
+        all.sort_by_key(|(_, it)| it.showcase.unwrap_or(u32::MAX));
+        all
+    }
+
+    /// All of them, for the index.
+    pub fn found(&self) -> Vec<Found> {
+        let found = |(name, it): (&String, &Demonstration)| Found {
+            scenario: name.clone(),
+            sentence: it.sentence.clone(),
+            page: it.file.clone(),
+        };
+        self.in_order().into_iter().map(found).collect()
+    }
+
     /// A paragraph for each of them.
     pub fn all(&self) -> String {
-        paragraphs(self.0.iter().collect())
+        paragraphs(&self.in_order())
     }
 
     /// A paragraph for each of those that are recommended to newcomers; for all, if none is.
     pub fn showcase(&self) -> String {
-        let chosen: Vec<_> = self.0.iter().filter(|(_, it)| it.showcase.is_some()).collect();
-        let Some((name, _)) = chosen.iter().min_by_key(|(_, it)| it.showcase) else {
+        let mut chosen = self.in_order();
+        chosen.retain(|(_, it)| it.showcase.is_some());
+        let Some((name, _)) = chosen.first() else {
             return self.all();
         };
         let show = format!("`{} show {name}` prints the first", program());
         format!(
             "\nWorth opening: accidents that scenarios stage on purpose. {show}.\n{}",
-            paragraphs(chosen)
+            paragraphs(&chosen)
         )
     }
 }
 
-fn paragraphs(mut chosen: Vec<(&String, &Demonstration)>) -> String {
-    chosen.sort_by_key(|(_, it)| it.showcase.unwrap_or(u32::MAX));
+fn paragraphs(chosen: &[(&String, &Demonstration)]) -> String {
     let mut text = String::new();
     for (name, Demonstration { signature, sentence, page, command, .. }) in chosen {
         let _ = writeln!(text, "\n{name} found {signature}, as it expects");

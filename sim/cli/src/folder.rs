@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_reports::outline::Outline;
 use detsim_reports::record::RunRecord;
+use detsim_reports::sweep::catalog::{self, Catalog};
 use detsim_reports::{Markup, junit, page, sweep};
 
 use super::Usage;
@@ -179,9 +180,15 @@ impl Folder {
         Ok(())
     }
 
-    /// Writes the index of all runs, with extra sections, and returns its path.
-    pub fn index(&self, runs: &[Outline], sections: &Markup) -> io::Result<PathBuf> {
-        self.put("index.html", sweep::index("detsim run", runs, sections))
+    /// Writes the scenarios' texts and the index of all runs, and returns the index's path.
+    pub fn index(
+        &self,
+        runs: &[Outline],
+        catalog: &Catalog,
+        sections: &Markup,
+    ) -> io::Result<PathBuf> {
+        self.put(catalog::FILE, catalog.page())?;
+        self.put("index.html", sweep::index("detsim run", runs, catalog, sections))
     }
 }
 

@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::summary::Colours;
+use detsim_reports::sweep::catalog::{Catalog, Entry};
 use detsim_reports::sweep::requests::{RequestCoverage, Table};
 use detsim_reports::words::counted;
 use detsim_reports::{command, summary};
@@ -81,6 +82,7 @@ pub struct Output {
     choice: Choice,
     runs: Vec<Outline>,
     demonstrations: Demonstrations,
+    catalog: Catalog,
     /// The runs' request coverage.
     asked: RequestCoverage,
     /// The (scenario, failure) pairs already printed.
@@ -106,6 +108,7 @@ impl Output {
             choice,
             runs: Vec::new(),
             demonstrations: Demonstrations::default(),
+            catalog: Catalog::default(),
             asked: RequestCoverage::default(),
             printed: BTreeSet::new(),
             write_error: None,
@@ -152,6 +155,11 @@ impl Output {
         {
             self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
+        self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
+            description: loaded.description(),
+            text: loaded.script.to_string(),
+            explain: outline.command.replacen(" replay ", " explain ", 1),
+        });
         if self.form == OutputFormat::Json {
             progress.suspend(|| println!("{}", json_line(record, &outline.command)));
         }
@@ -171,7 +179,9 @@ impl Output {
             .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
         // Request coverage is meaningful only across many scenarios.
         let table = if self.is_long() { requests::table() } else { Table::default() };
-        let report = match self.folder.index(&self.runs, &self.asked.section(&table)) {
+        self.catalog.found = self.demonstrations.found();
+        let report = match self.folder.index(&self.runs, &self.catalog, &self.asked.section(&table))
+        {
             Ok(path) => shown(&path),
             Err(error) => {
                 self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));

@@ -30,7 +30,7 @@ impl Runner<'_> {
 
     /// Waits for a condition. Returns it with targets resolved.
     pub(super) fn expect(&mut self, expect: &Expect) -> Result<Expect, Stop> {
-        let mut concrete = expect.clone();
+        let (mut concrete, what) = (expect.clone(), expect.to_string());
         match &mut concrete {
             Expect::Exits { targets, code, log, within } => {
                 for place in self.name_targets(targets)? {
@@ -39,65 +39,64 @@ impl Runner<'_> {
             }
             Expect::Running { targets, lasts } => {
                 let places = self.name_targets(targets)?;
-                self.lasting(lasts.unwrap_or(LASTS), "running", &expect.to_string(), |runner| {
+                self.lasting(lasts.unwrap_or(LASTS), "running", &what, |runner| {
                     places.iter().all(|place| runner.members[*place].is_up)
                 })?;
             }
             Expect::Ready { targets, within } => {
                 let places = self.name_targets(targets)?;
-                self.becoming(within.unwrap_or(WITHIN), "ready", &expect.to_string(), |runner| {
+                self.becoming(within.unwrap_or(WITHIN), "ready", &what, |runner| {
                     places.iter().all(|place| runner.world.status(*place).ready)
                 })?;
             }
             Expect::Log { targets, text, within } => {
                 let places = self.name_targets(targets)?;
                 let text = super::member::expand(&*self.world, &self.members, text);
-                self.becoming(within.unwrap_or(WITHIN), "log", &expect.to_string(), |runner| {
+                self.becoming(within.unwrap_or(WITHIN), "log", &what, |runner| {
                     places.iter().all(|place| runner.world.log_contains(*place, &text))
                 })?;
             }
             Expect::NoLog { targets, text, lasts } => {
                 let places = self.name_targets(targets)?;
                 let text = super::member::expand(&*self.world, &self.members, text);
-                self.lasting(lasts.unwrap_or(LASTS), "no-log", &expect.to_string(), |runner| {
+                self.lasting(lasts.unwrap_or(LASTS), "no-log", &what, |runner| {
                     !places.iter().any(|place| runner.world.log_contains(*place, &text))
                 })?;
             }
             Expect::Leader { among, within } => {
                 let places = self.name_targets(among)?;
-                self.becoming(within.unwrap_or(WITHIN), "leader", &expect.to_string(), |runner| {
+                self.becoming(within.unwrap_or(WITHIN), "leader", &what, |runner| {
                     runner.agreed_leader(&places).is_some()
                 })?;
             }
             Expect::NoLeader { among, within } => {
                 let places = self.name_targets(among)?;
-                let what = expect.to_string();
                 self.becoming(within.unwrap_or(WITHIN), "no-leader", &what, |runner| {
                     places.iter().all(|place| runner.world.status(*place).leader.is_none())
                 })?;
             }
             Expect::SameData { targets, within } => {
                 let places = self.name_targets(targets)?;
-                self.expect_same_data(&places, within.unwrap_or(WITHIN), &expect.to_string())?;
+                self.expect_same_data(&places, within.unwrap_or(WITHIN), &what)?;
             }
             Expect::DifferentData { targets } => {
                 let places = self.name_targets(targets)?;
-                self.expect_different_data(&places, &expect.to_string())?;
+                self.expect_different_data(&places, &what)?;
             }
             Expect::SameCluster { targets, within } => {
                 let places = self.name_targets(targets)?;
                 let within = within.unwrap_or(WITHIN);
-                self.expect_clusters(&places, within, true, &expect.to_string())?;
+                self.expect_clusters(&places, within, true, &what)?;
             }
             Expect::DifferentCluster { targets } => {
                 let places = self.name_targets(targets)?;
-                self.expect_clusters(&places, WITHIN, false, &expect.to_string())?;
+                self.expect_clusters(&places, WITHIN, false, &what)?;
             }
             Expect::Members { names, via, within } => {
                 let place = self.one(via.as_ref().unwrap_or(&Target::Leader))?;
                 *via = Some(Target::Name(self.members[place].name.clone()));
                 let within = within.unwrap_or(WITHIN);
-                self.expect_members(names, place, within, &expect.to_string())?;
+                self.expect_members(names, place, within, &what)?;
             }
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
             Expect::ReadsSucceed => self.expect_reads_succeed()?,

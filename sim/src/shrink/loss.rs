@@ -1,6 +1,6 @@
 //! How much acknowledged data a run's own faults destroy. Raft survives the loss of a minority's
-//! disks, and no server survives the loss of all: a smaller run that destroys more than the original
-//! loses writes whatever the server does, and no longer shows why the original did.
+//! disks, and no server survives the loss of all: a smaller run that destroys more than the
+//! original loses writes whatever the server does, and no longer shows why the original did.
 
 use std::collections::BTreeSet;
 

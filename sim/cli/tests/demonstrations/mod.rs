@@ -77,8 +77,8 @@ fn bench_measures_a_cluster_beyond_its_budget() {
     std::fs::write(place.0.join("it"), script).unwrap();
     let output = place.run(&["bench", "it", "--seeds", "1..1"]);
     let printed = text(&output.stdout);
-    assert!(output.status.success() && printed.contains("\n  put "), "{printed}");
-    let outage = printed.lines().find_map(|line| line.strip_prefix("  longest outage of a run: "));
+    assert!(output.status.success() && printed.contains("\nput "), "{printed}");
+    let outage = printed.lines().find_map(|line| line.strip_prefix("longest outage of a run: "));
     let outage = outage.and_then(detsim::language::value::duration).unwrap();
     assert!((800..3_000).contains(&outage.as_millis()), "{printed}");
     assert_eq!(place.run(&["run", "it", "--seed", "1", "--shrink", "0s"]).status.code(), Some(7));

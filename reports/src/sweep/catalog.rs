@@ -1,0 +1,88 @@
+//! The scenarios behind an index: their descriptions for its rows, and a page of their texts, to
+//! which the rows link.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use super::STYLE;
+use crate::html::{address, document};
+
+/// The file name of the page of texts, beside the index.
+pub const FILE: &str = "scenarios.html";
+
+/// The scenarios that were run.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// All of them, by name.
+    pub scenarios: BTreeMap<String, Entry>,
+    /// What they found as expected, the most instructive first.
+    pub found: Vec<Found>,
+}
+
+/// What is shown of one scenario.
+#[derive(Clone, Debug, Default)]
+pub struct Entry {
+    /// Its header comment, as one paragraph.
+    pub description: String,
+    /// The script.
+    pub text: String,
+    /// The command that writes the page of one of its runs.
+    pub explain: String,
+}
+
+/// A finding that a scenario expects.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// The scenario's name.
+    pub scenario: String,
+    /// What happened, in one sentence.
+    pub sentence: String,
+    /// The relative path of the run's page.
+    pub page: String,
+}
+
+impl Catalog {
+    /// The page of all texts.
+    pub fn page(&self) -> String {
+        let body = html! {
+            header { h1 { "Scenarios" } p { a href="index.html" { "Back to the runs" } } }
+            main { @for (number, (name, entry)) in self.scenarios.iter().enumerate() {
+                section id={ "s" (number) } {
+                    h2 { (name) }
+                    pre.script { (entry.text) }
+                    p.command { "To get the page of a run: " code { (entry.explain) } }
+                }
+            } }
+        };
+        document("scenarios", STYLE, &body)
+    }
+
+    /// A scenario's name, linked to its text, above its description.
+    pub(super) fn describe(&self, name: &str) -> Markup {
+        let known = self.scenarios.iter().enumerate().find(|(_, (known, _))| *known == name);
+        let Some((number, (_, entry))) = known else { return html! { (name) } };
+        html! {
+            a href={ (FILE) "#s" (number) } { (name) }
+            p.description { (entry.description) }
+        }
+    }
+
+    /// The findings that scenarios expect, and how to get the page of any other run.
+    pub(super) fn demonstrations(&self) -> Markup {
+        html! {
+            @if !self.found.is_empty() {
+                section {
+                    h2 { "Accidents that scenarios stage on purpose" }
+                    @for it in &self.found {
+                        p.explanation { a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence) }
+                    }
+                }
+            }
+            p.rest {
+                "A run that passed without a finding has no page until "
+                code { "detsim explain NAME --seed N" } " writes it."
+            }
+        }
+    }
+}

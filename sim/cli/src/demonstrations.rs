@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::io;
 
-use detsim_reports::names::Names;
+use detsim_reports::diagnosis::Diagnosis;
 use detsim_reports::outline::Outline;
 use detsim_reports::page;
 use detsim_reports::record::{RunRecord, Verdict};
@@ -43,15 +43,16 @@ impl Demonstrations {
     ) -> io::Result<()> {
         let is_first = self.0.get(&loaded.name).is_none_or(|known| record.seed < known.seed);
         let is_shown = record.verdict == Verdict::Passed && is_first && loaded.expects_finding();
-        let Some(finding) = record.expected.first().filter(|_| is_shown) else { return Ok(()) };
+        let diagnosis = if is_shown { Diagnosis::expected(record) } else { None };
+        let Some(Diagnosis { signature, sentence, .. }) = diagnosis else { return Ok(()) };
         let file = format!("{}.html", folder.name(record));
         let page = folder.put(&file, page::page_with(record, &outline.command))?;
         outline.page = Some(file.clone());
         let demonstration = Demonstration {
             showcase: loaded.showcase(),
             seed: record.seed,
-            signature: finding.signature(),
-            sentence: Names::of(record).replace_ids(&finding.explanation).into_owned(),
+            signature,
+            sentence,
             file,
             page: shown(&page),
             command: outline.command.clone(),

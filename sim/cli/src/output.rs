@@ -245,8 +245,8 @@ impl Output {
         let some =
             if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
         let world = if matches!(self.choice, Choice::Loop) { "process" } else { "loop" };
-        let scenarios = if all == 1 { "scenario" } else { "scenarios" };
-        let line = format!("skipped {all} {scenarios}: {some}{reason}; try `--world {world}`");
+        let all = counted(all, "scenarios");
+        let line = format!("skipped {all}: {some}{reason}; try `--world {world}`");
         (self.is_long() && matches!(self.form, OutputFormat::Table(_))).then_some(line)
     }
 

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use detcd::planted::Planted;
-use detsim_reports::record::{Finding, RunRecord, Verdict};
 use detsim_reports::outline;
+use detsim_reports::record::{Finding, RunRecord, Verdict};
 use detsim_reports::words::counted;
 
 use super::Usage;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use detsim_reports::record::RunRecord;
+use detsim_reports::words::counted;
 
 use super::plan_of;
 use crate::fault::{ClockFault, DiskFault};
@@ -34,21 +35,13 @@ pub fn needs(record: &RunRecord) -> String {
     let faults = kinds.into_iter().map(|(kind, many, members)| {
         let members = members.into_iter().collect::<Vec<String>>().join(" ");
         let members = if members.is_empty() { members } else { format!(" ({members})") };
-        counted(many, &kind) + &members
+        let ending = if kind.ends_with('s') { "es" } else { "s" };
+        counted(many, &(kind + ending)) + &members
     });
-    let mut parts = vec![counted(record.history.members.len() as u64, "member")];
+    let mut parts = vec![counted(record.history.members.len(), "members")];
     parts.extend(faults);
-    parts.push(counted(record.operations, "operation"));
+    parts.push(counted(record.operations, "operations"));
     parts.join(", ")
-}
-
-fn counted(many: u64, noun: &str) -> String {
-    let ending = match many {
-        1 => "",
-        _ if noun.ends_with('s') => "es",
-        _ => "s",
-    };
-    format!("{many} {noun}{ending}")
 }
 
 fn fault<'a>(kind: &str, targets: &'a [Target]) -> Vec<Fault<'a>> {

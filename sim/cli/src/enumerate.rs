@@ -345,7 +345,7 @@ impl Failures {
     /// Prints the failures and returns their count.
     fn print(&self) -> usize {
         for (kind, outlines) in &self.by_kind {
-            println!("\n{kind}: {} points", outlines.len());
+            println!("\n{kind}: {}", counted(outlines.len(), "points"));
             for outline in outlines.iter().take(SHOWN_MAX) {
                 println!("  {}: {}", outline.scenario, outline.explanation);
             }

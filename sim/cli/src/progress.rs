@@ -8,6 +8,7 @@ use std::io::IsTerminal;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use detsim_reports::words::counted;
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::interrupt::Interrupt;
@@ -152,13 +153,14 @@ fn per_mille(goal: Goal, now: &Figures) -> u64 {
 
 /// `40 of 500 runs, 2 findings, 3.1 runs/s, 2m 28s left`.
 fn line(goal: Goal, now: &Figures) -> String {
-    let of = goal.runs.map_or_else(String::new, |all| format!(" of {all}"));
-    let findings = if now.findings == 1 { "finding" } else { "findings" };
-    let findings = now.state.clone().unwrap_or_else(|| format!("{} {findings}", now.findings));
+    let runs = match goal.runs {
+        Some(all) => format!("{} of {}", now.runs, counted(all, "runs")),
+        None => counted(now.runs, "runs"),
+    };
+    let findings = now.state.clone().unwrap_or_else(|| counted(now.findings, "findings"));
     let millis = now.elapsed.as_millis() as u64;
     let tenths = now.runs * 10_000 / millis.max(1);
-    let mut text =
-        format!("{}{of} runs, {findings}, {}.{} runs/s", now.runs, tenths / 10, tenths % 10);
+    let mut text = format!("{runs}, {findings}, {}.{} runs/s", tenths / 10, tenths % 10);
     if let Some(left) = left(goal, now) {
         text.push_str(&format!(", {} left", rough_duration(left)));
     }

@@ -114,10 +114,20 @@ fn runs_are_grouped_by_signature_with_the_shortest_first() {
 #[test]
 fn a_failed_determinism_check_does_not_hide_a_safety_violation() {
     let checked = |verdict| {
-        let signature = "watch/lost".to_owned();
-        let mut record = RunRecord { verdict, signature, ..RunRecord::of(NAME, 1) };
+        let mut record = RunRecord::of(NAME, 1);
+        if verdict == Verdict::Safety {
+            record.findings.push(Finding {
+                checker: "watch".to_owned(),
+                rule: "lost".to_owned(),
+                severity: Severity::Safety,
+                explanation: String::new(),
+                operations: Vec::new(),
+                members: Vec::new(),
+                at: detsim_reports::record::Time::NEVER,
+            });
+        }
         add_determinism_finding(&mut record, String::new());
-        assert_eq!(record.findings.len(), 1);
+        assert_eq!(record.findings.last().map(|it| it.severity), Some(Severity::Harness));
         (record.verdict, record.signature)
     };
     assert_eq!(checked(Verdict::Safety), (Verdict::Safety, "watch/lost".to_owned()));

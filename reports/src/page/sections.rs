@@ -116,7 +116,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                 @if number == 1 && !rule.is_expected { p.rest { "Its consequences:" } }
                 @let class = if rule.is_expected { "finding expected" } else { "finding found" };
                 details class=(class) id={ "finding-" (rule.found[0].0) }
-                    open[number == 0 && !rule.is_expected] {
+                    open[number == 0] {
                     (finding(run, rule, story))
                 }
             }
@@ -186,7 +186,7 @@ fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
     let members: Vec<&str> = members.into_iter().map(|place| name(run, place)).collect();
     let members: Vec<&str> = members.into_iter().filter(|name| !name.is_empty()).collect();
     html! {
-        (severity) " · " (moment_link(run, finding, place))
+        span.severity { (severity) " · " } (moment_link(run, finding, place))
         @if !members.is_empty() { " · " (members.join(", ")) }
     }
 }

@@ -17,7 +17,9 @@ function fit() {
     it.height = Math.round(height * scale);
   }
   histogram = count();
-  draw();
+  // Resizing has cleared the canvases, so this cannot wait for the next frame.
+  drawLanes();
+  drawOverview();
 }
 
 // Shows all clients, or the first few again.

@@ -19,7 +19,7 @@ impl Names {
     pub fn of(run: &RunRecord) -> Names {
         let mut places: BTreeMap<u64, usize> = BTreeMap::new();
         let inside = run.internals.identities.iter().enumerate().map(|(place, it)| (*it, place));
-        let raft = run.internals.raft.iter().map(|state| (state.identity, state.member));
+        let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
         places.extend(inside.chain(raft));
         for (identity, name) in listed(run) {
             let place = run.history.members.iter().position(|member| member.0 == name);

@@ -1,7 +1,7 @@
 //! The digest kept for each of many runs: verdict and statistics, without the history. Also renders
 //! a run as one line of JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,9 @@ pub struct Outline {
     pub branch: u64,
     /// The world.
     pub world: String,
+    /// The real servers with their versions: `etcd 3.6.18`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<String>,
     /// The verdict.
     pub verdict: Verdict,
     /// The primary finding's [`signature`]; empty when there is none.
@@ -73,6 +76,7 @@ impl Outline {
             seed: run.seed,
             branch: 0,
             world: run.world.clone(),
+            servers: run.evidence.servers.clone(),
             verdict: run.verdict,
             signature: signature(run),
             explanation,
@@ -107,6 +111,12 @@ impl Outline {
     }
 }
 
+/// The real servers of many runs, each once: `detcd 0.1.0, etcd 3.6.18`. `None` if there are none.
+pub fn servers(runs: &[Outline]) -> Option<String> {
+    let all: BTreeSet<&str> = runs.iter().flat_map(|run| &run.servers).map(|it| &**it).collect();
+    (!all.is_empty()).then(|| Vec::from_iter(all).join(", "))
+}
+
 /// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.
 pub fn signature(run: &RunRecord) -> String {
     run.primary().map_or_else(|| run.signature.clone(), |it| diagnosis::signature(run, it))
@@ -118,6 +128,8 @@ struct Line<'a> {
     scenario: &'a str,
     seed: u64,
     world: &'a str,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    servers: &'a [String],
     verdict: Verdict,
     signature: String,
     /// The failure in one sentence.
@@ -146,6 +158,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         scenario: &run.scenario,
         seed: run.seed,
         world: &run.world,
+        servers: &run.evidence.servers,
         verdict: run.verdict,
         signature: signature(run),
         sentence: Diagnosis::of(run).map(|it| it.sentence),

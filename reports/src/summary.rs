@@ -144,6 +144,9 @@ pub fn table(runs: &[Outline], colours: Colours) -> String {
         }
     }
     table.row(all.cells(["all", "", ""], colours));
+    if let Some(servers) = crate::outline::servers(runs) {
+        table.note(format!("real servers: {servers}"));
+    }
     table.text()
 }
 
@@ -213,12 +216,20 @@ pub fn failures(runs: &[Outline], folder: &str) -> String {
         if let Some(page) = &first.page {
             let _ = writeln!(text, "  {folder}/{page}");
         }
+        text.extend(evidence(first, folder).map(|line| format!("  {line}\n")));
         if let Some(small) = &first.small {
             let _ = writeln!(text, "  needs {}: {folder}/{}", small.needs, small.scenario);
         }
         let _ = writeln!(text, "  {}", first.command);
     }
     text
+}
+
+/// Where the files of a run's real servers are, if it has a page in `folder`.
+pub fn evidence(run: &Outline, folder: &str) -> Option<String> {
+    let page = run.page.as_ref().filter(|_| !run.servers.is_empty())?;
+    let (servers, files) = (run.servers.join(" and "), crate::record::members_folder(page));
+    Some(format!("logs and data directories of {servers}: {folder}/{files}"))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use detsim::fault::{End, MessageClass, NetworkFault};
-use detsim::world::process::{Links, ProcessWorld, Retention};
+use detsim::world::process::{Links, ProcessWorld};
 use detsim::world::{Exit, Launch, World, WorldEvent};
 use detsim_reports::record::{
     Blob, Body, Call, ClientId, MemberName, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
@@ -28,7 +28,7 @@ impl Cluster {
 
     fn linked(test: &str, size: usize, links: Links) -> Option<Cluster> {
         let etcd = peers::etcd(test)?;
-        let mut world = ProcessWorld::new(&[&*etcd], links, Retention::Nothing).unwrap();
+        let mut world = ProcessWorld::new(&[&*etcd], links).unwrap();
         for place in 0..size {
             assert_eq!(world.add_member(&MemberName(format!("n{}", place + 1))).unwrap(), place);
         }

@@ -190,7 +190,7 @@ function drawMembers() {
       paint.fillRect(left, top, size, MEMBER);
       const text = what <= UP ? STATES[what] : what === FOLLOWER ? `term ${term}` : `${STATES[what]} · term ${term}`;
       const colour = what === LEADER ? "#ffffff" : what === FOLLOWER ? colours.dim : colours.text;
-      if (what !== UP) write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
+      write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
       if (from >= state.from) {
         paint.fillStyle = colours.ground;
         paint.fillRect(left, top, 1, MEMBER);

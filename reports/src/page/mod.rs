@@ -8,6 +8,7 @@
 mod certainty;
 mod keys;
 mod lanes;
+mod logs;
 mod observed;
 mod order;
 mod sections;
@@ -27,7 +28,7 @@ use crate::story::Story;
 pub use sections::plan_of;
 
 /// In page order: at load time, a script may use only those before it.
-const SCRIPTS: [&str; 7] = [
+const SCRIPTS: [&str; 8] = [
     include_str!("data.js"),
     include_str!("scroll.js"),
     include_str!("latency.js"),
@@ -35,8 +36,10 @@ const SCRIPTS: [&str; 7] = [
     include_str!("timeline.js"),
     include_str!("lists.js"),
     include_str!("start.js"),
+    include_str!("logs.js"),
 ];
-const STYLE: &str = concat!(include_str!("../page.css"), include_str!("run.css"));
+const STYLE: &str =
+    concat!(include_str!("../page.css"), include_str!("run.css"), include_str!("logs.css"));
 
 /// The page of a run.
 pub fn page(run: &RunRecord) -> String {
@@ -45,6 +48,11 @@ pub fn page(run: &RunRecord) -> String {
 
 /// Like `page`, with an explicit replay command for options that the record lacks.
 pub fn page_with(run: &RunRecord, command: &str) -> String {
+    page_beside(run, command, None)
+}
+
+/// Like `page_with`, with links to the members' files in `folder`, a path relative to the page.
+pub fn page_beside(run: &RunRecord, command: &str, folder: Option<&str>) -> String {
     let story = Story::of(run);
     let findings = run.findings.iter().chain(&run.expected);
     let proving: BTreeSet<OpId> = findings.flat_map(|it| it.operations.clone()).collect();
@@ -60,6 +68,7 @@ pub fn page_with(run: &RunRecord, command: &str) -> String {
             (order::section(run, &story.names))
             (certainty::section(run, &story))
             (PreEscaped(include_str!("frame.html")))
+            (logs::section(run, &story.names, folder))
             (sections::checks(run))
             @if run.source.is_none() { (sections::plan(run)) }
         }

@@ -35,6 +35,9 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     if run.source.is_some() {
         figures.splice(..3, [("format", run.world.clone())]);
     }
+    if !run.evidence.servers.is_empty() {
+        figures.insert(2, ("servers", run.evidence.servers.join(", ")));
+    }
     if run.cpu_ns > 0 {
         figures.push(("cpu", format!("{} s", seconds(run.cpu_ns, 3))));
     }

@@ -144,7 +144,7 @@ impl<'a> View<'a> {
             ended: history.ended.0,
             healed: history.healed.map(|at| at.0),
             members: history.members.iter().map(|name| name.0.as_str()).collect(),
-            has_roles: !run.internals.raft.is_empty(),
+            has_roles: !run.raft_states().is_empty(),
             is_timed: run.clock() == Clock::Nanoseconds,
             has_keys: !history.operations.iter().any(|it| matches!(it.call, Call::Foreign { .. })),
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Certainty, CheckReport, Clock, Finding, History, Internals, Obligations, OpId, Operation,
-    Severity, Source,
+    Certainty, CheckReport, Clock, Evidence, Finding, History, Internals, Obligations, OpId,
+    Operation, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -124,6 +124,9 @@ pub struct RunRecord {
     pub history: History,
     /// White-box observations.
     pub internals: Internals,
+    /// The members' logs, and which real servers they were.
+    #[serde(default)]
+    pub evidence: Evidence,
 }
 
 impl RunRecord {
@@ -182,6 +185,12 @@ impl RunRecord {
         rules.collect()
     }
 
+    /// The members' raft states over time, for display: as observed in a simulation, or as real
+    /// servers logged them.
+    pub fn raft_states(&self) -> &[RaftState] {
+        if self.internals.raft.is_empty() { &self.evidence.roles } else { &self.internals.raft }
+    }
+
     /// An empty record with a passing verdict.
     pub fn of(scenario: &str, seed: u64) -> RunRecord {
         RunRecord {
@@ -207,6 +216,7 @@ impl RunRecord {
             source: None,
             history: History::default(),
             internals: Internals::default(),
+            evidence: Evidence::default(),
         }
     }
 }

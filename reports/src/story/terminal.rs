@@ -34,7 +34,8 @@ const CONSEQUENCES_MAX: usize = 3;
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {
     let (name, verdict) = (&run.scenario, run.verdict.name());
-    let mut text = format!("{name} with seed {} in the {} world: {verdict}", run.seed, run.world);
+    let (seed, world, servers) = (run.seed, &run.world, run.evidence.with_servers());
+    let mut text = format!("{name} with seed {seed} in the {world} world{servers}: {verdict}");
     let is_expected = run.findings.is_empty() && !run.expected.is_empty();
     text.push_str(if is_expected { ", with a finding that it expects\n" } else { "\n" });
     if !run.reason.is_empty() {

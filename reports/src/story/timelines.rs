@@ -1,5 +1,5 @@
-//! Member timelines: when each member ran, its role and term, and its leader. Roles are known only
-//! in white-box worlds; elsewhere a member is just up or down.
+//! Member timelines: when each member ran, its role and term, and its leader. Those of real
+//! servers are what their logs tell; where nothing tells, a member is just up or down.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ impl MemberTimelines {
     pub fn of(run: &RunRecord) -> MemberTimelines {
         let places = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
-        let mut raft = run.internals.raft.iter().peekable();
+        let mut raft = run.raft_states().iter().peekable();
         for incident in &run.history.incidents {
             while let Some(state) = raft.next_if(|state| state.at < incident.at) {
                 see(&mut members, &places, state);
@@ -90,7 +90,7 @@ impl MemberTimelines {
 /// Member indices by member ID.
 fn identities(run: &RunRecord) -> BTreeMap<u64, usize> {
     let known = run.internals.identities.iter().enumerate().map(|(place, it)| (*it, place));
-    let seen = run.internals.raft.iter().map(|state| (state.identity, state.member));
+    let seen = run.raft_states().iter().map(|state| (state.identity, state.member));
     known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
 }
 

@@ -53,13 +53,14 @@ fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> Markup {
     let worst = runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped).name();
     let sum = |of: fn(&Outline) -> u64| runs.iter().map(of).sum::<u64>();
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
-    let figures = [
+    let mut figures = vec![
         ("runs", grouped(runs.len() as u64)),
         ("scenarios", grouped(scenarios.len() as u64)),
         ("operations", grouped(sum(|run| run.operations))),
         (clock(runs), format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
         ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
     ];
+    figures.extend(crate::outline::servers(runs).map(|servers| ("servers", servers)));
     html! {
         header {
             h1 { (title) }

@@ -5,6 +5,7 @@
 pub mod disk;
 pub mod open;
 pub mod peers;
+pub mod roles;
 #[cfg(test)]
 mod tests;
 pub mod workers;

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use detsim_reports::outline::Outline;
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::table::{Column, Table};
-use detsim_reports::{cells, page, summary};
+use detsim_reports::{cells, summary};
 
 use super::campaign::{Campaign, Series};
 use super::folder::Folder;
@@ -68,7 +68,7 @@ struct Figures {
     requests: [Requests; RequestClass::WORDS.len()],
     /// The longest outage of each run.
     outages: Vec<Outage>,
-    /// The page of the first seed, or why there is none.
+    /// The page of the first seed if it passed, or why it was skipped. Failures list their own.
     footnote: String,
 }
 
@@ -107,17 +107,23 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
         let again = replay_command(job.scenario, &record, &campaign.choice);
         let figures = figures.entry(job.scenario.name.clone()).or_default();
         figures.add(&record);
+        let mut outline = Outline { command: again, ..Outline::of(&record) };
         if record.verdict == Verdict::Skipped {
             figures.footnote = format!("skipped: {}", record.reason);
+        } else if outline.has_failed() {
+            let name = folder.name(&record);
+            if let Err(error) = folder.keep(&name, &record, &mut outline) {
+                write_error = Some(format!("{name}: {error}"));
+            }
         } else if job.seed == command.seeds.first {
             let file = format!("{}.html", folder.name(&record));
-            match folder.put(&file, page::page_with(&record, &again)) {
+            match folder.put_run(&file, &record, &outline.command) {
                 Ok(path) => figures.footnote = shown(&path),
                 Err(error) => write_error = Some(format!("{file}: {error}")),
             }
         }
         progress.done(record.verdict > Verdict::Passed);
-        runs.push(Outline { command: again, ..Outline::of(&record) });
+        runs.push(outline);
     })?;
     println!("What clients saw with seeds {}, in {clock} time.", command.seeds);
     for (name, figures) in &figures {

@@ -125,8 +125,10 @@ pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<St
     let script = &job.scenario.script;
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
+    // The world outlives a panic of the harness, so that what its members left is not lost.
+    let mut made = None;
     let ran = catch_unwind(AssertUnwindSafe(|| {
-        let mut world = choice.make(job.seed, script)?;
+        let world = made.insert(choice.make(job.seed, script)?);
         if keep == Keep::Trace {
             world.keep_trace();
         }
@@ -143,6 +145,12 @@ pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<St
             (broken(&setup, what), Vec::new())
         }
     };
+    if let Some(mut world) = made {
+        record.evidence = world.evidence();
+        if record.history.members.is_empty() {
+            record.history.members = world.members().to_vec();
+        }
+    }
     record.cpu_ns = thread_cpu_time().saturating_sub(began).as_nanos() as u64;
     record.binary = binary::digest().to_owned();
     (record, trace)

@@ -7,7 +7,6 @@ use std::io;
 
 use detsim_reports::diagnosis::Diagnosis;
 use detsim_reports::outline::Outline;
-use detsim_reports::page;
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::sweep::catalog::Found;
 
@@ -46,7 +45,7 @@ impl Demonstrations {
         let diagnosis = if is_shown { Diagnosis::expected(record) } else { None };
         let Some(Diagnosis { signature, sentence, .. }) = diagnosis else { return Ok(()) };
         let file = format!("{}.html", folder.name(record));
-        let page = folder.put(&file, page::page_with(record, &outline.command))?;
+        let page = folder.put_run(&file, record, &outline.command)?;
         outline.page = Some(file.clone());
         let demonstration = Demonstration {
             showcase: loaded.showcase(),

@@ -3,31 +3,31 @@
 use std::path::Path;
 
 use detsim_reports::record::RunRecord;
-use detsim_reports::{page, story};
+use detsim_reports::story;
 
 use super::campaign::{self, Job, Keep};
-use super::folder::{Folder, write};
+use super::folder::Folder;
 use super::library::shown;
 use super::worlds::Choice;
-use super::{Explain, Usage, certainty, output, pool};
+use super::{Explain, Usage, certainty, evidence, output, pool};
 
 /// Writes the page and prints its path.
 pub fn explain(command: &Explain) -> Result<u8, Usage> {
     let path = Path::new(&command.run);
-    let (record, text) = match is_record(path) && command.certainty.is_none() {
-        true => {
-            let record = read_record(path)?;
-            let text = page::page(&record);
-            (record, text)
-        }
-        false => run(command)?,
+    let (record, again) = if is_record(path) && command.certainty.is_none() {
+        let mut record = read_record(path)?;
+        evidence::find_beside(path, &mut record);
+        let again = detsim_reports::command::replay(&record);
+        (record, again)
+    } else {
+        run(command)?
     };
     let out = match &command.out {
-        Some(file) => write(file, &text).map(|()| file.clone()),
+        Some(file) => evidence::write_page(file, &record, &again).map(|()| file.clone()),
         None => {
             let mut folder = Folder::open(None, "explain")?;
             let name = format!("{}.html", folder.name(&record));
-            folder.put(&name, &text)
+            folder.put_run(&name, &record, &again)
         }
     };
     let out = out.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
@@ -47,6 +47,7 @@ pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
     RunRecord::from_json(&text).map_err(|error| fail(format!("not a run record: {error}")))
 }
 
+/// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
     let (loaded, seed) = super::one(&command.run, command.seed)?;
     let choice = Choice::new(&command.place)?;
@@ -60,6 +61,5 @@ fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
         println!("{}", story::certainty::render(&record));
     }
     let command = output::replay_command(&loaded, &record, &choice);
-    let text = page::page_with(&record, &command);
-    Ok((record, text))
+    Ok((record, command))
 }

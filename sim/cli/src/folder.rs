@@ -3,7 +3,8 @@
 //! overwritten or mixed.
 //!
 //! To bound the output, records and pages are kept only for the first few runs of each failure, and
-//! for any later run that is shorter. Plans are always kept.
+//! for any later run that is shorter. Plans are always kept, and so are the logs of real servers,
+//! which no plan can make again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -14,10 +15,10 @@ use std::path::{Path, PathBuf};
 use detsim_reports::outline::Outline;
 use detsim_reports::record::RunRecord;
 use detsim_reports::sweep::catalog::{self, Catalog};
-use detsim_reports::{Markup, junit, page, sweep};
+use detsim_reports::{Markup, junit, sweep};
 
-use super::Usage;
 use super::library::shown;
+use super::{Usage, evidence};
 
 /// The number of runs per failure whose records and pages are kept regardless of length.
 const ALIKE: u32 = 10;
@@ -114,6 +115,14 @@ impl Folder {
         Ok(path)
     }
 
+    /// Writes the page of a run, with its members' files beside it, and returns its path.
+    pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> io::Result<PathBuf> {
+        let path = self.directory.join(name);
+        evidence::write_page(&path, record, command)?;
+        self.link();
+        Ok(path)
+    }
+
     /// Writes the page of a measurement, which shows the command line, and prints where it is.
     pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
         let words: Vec<String> = std::env::args().skip(1).collect();
@@ -170,12 +179,16 @@ impl Folder {
         let alike = (outline.scenario.clone(), outline.failure().to_owned());
         let (many, fewest) = self.kept.get(&alike).copied().unwrap_or((0, u64::MAX));
         if many >= ALIKE && record.operations >= fewest {
+            if record.evidence.directory.is_some() {
+                let page = self.directory.join(format!("{name}.html"));
+                evidence::write_logs(&evidence::beside(&page), record)?;
+            }
             return Ok(());
         }
         self.kept.insert(alike, (many + 1, record.operations.min(fewest)));
         self.put(&format!("{name}.json"), record.to_json())?;
         let file = format!("{name}.html");
-        self.put(&file, page::page_with(record, &outline.command))?;
+        self.put_run(&file, record, &outline.command)?;
         outline.page = Some(file);
         Ok(())
     }

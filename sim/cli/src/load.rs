@@ -14,7 +14,7 @@ use super::library::shown;
 use super::worlds::named;
 use super::{Usage, time};
 use detsim::world::process::load::{Clients, Load, Pace, RequestKind, VALUE};
-use detsim::world::process::{Links, ProcessWorld, Retention};
+use detsim::world::process::{Links, ProcessWorld, version};
 use detsim::world::{Launch, World};
 
 /// The time limit for electing the first leader.
@@ -103,8 +103,7 @@ struct Cluster {
 impl Cluster {
     fn start(program: &Path, members: u8) -> Result<Cluster, String> {
         let to_text = |error: detsim::world::WorldError| error.to_string();
-        let mut world =
-            ProcessWorld::new(&[program], Links::Direct, Retention::Nothing).map_err(to_text)?;
+        let mut world = ProcessWorld::new(&[program], Links::Direct).map_err(to_text)?;
         for place in 1..=members {
             world.add_member(&MemberName(format!("n{place}"))).map_err(to_text)?;
         }
@@ -168,12 +167,15 @@ impl Cluster {
 pub fn servers(command: &Servers) -> Result<u8, Usage> {
     let mut servers =
         command.servers.iter().map(|said| named(said)).collect::<Result<Vec<_>, _>>()?;
+    for (name, program) in &mut servers {
+        *name = version(program).map_err(|error| Usage(format!("--server: {error}")))?;
+    }
     for place in 1..servers.len() {
         let (before, rest) = servers.split_at_mut(place);
         let (name, _) = &mut rest[0];
         // Distinguish two builds of the same server by position.
         if before.iter().any(|(known, _)| known == name) {
-            *name = format!("{name} {}", place + 1);
+            *name = format!("{name} ({})", place + 1);
         }
     }
     let folder = Folder::open(command.out.as_deref(), "bench")?;

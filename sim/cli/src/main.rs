@@ -19,6 +19,7 @@ mod determinism;
 mod diff;
 mod drill;
 mod enumerate;
+mod evidence;
 mod explain;
 mod folder;
 mod interrupt;
@@ -373,6 +374,9 @@ fn replay(command: Replay) -> Result<u8, Usage> {
         run::write_trace(file, &trace)?;
     }
     let again = output::replay_command(&loaded, &record, &choice);
+    if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
+        eprintln!("{what}");
+    }
     if command.json {
         println!("{}", json_line(&record, &again));
         return Ok(record.verdict.exit_code());

@@ -12,7 +12,7 @@ use detsim_reports::diagnosis::Diagnosis;
 use detsim_reports::outline::{self, Outline, ShrunkRun};
 use detsim_reports::record::{Call, Finding, RunRecord, Verdict};
 use detsim_reports::words::counted;
-use detsim_reports::{command, page, summary};
+use detsim_reports::{command, summary};
 
 use super::campaign::simulate;
 use super::folder::{Folder, write};
@@ -128,7 +128,7 @@ impl AutoShrinkArgs {
         let command = command::line(["detsim", "replay", &small.scenario]);
         folder
             .put(&small.scenario, scenario_text(&loaded, &shrunk))
-            .and_then(|_| folder.put(&small.page, page::page_with(&shrunk.record, &command)))
+            .and_then(|_| folder.put_run(&small.page, &shrunk.record, &command))
             .map_err(|error| Usage(format!("{}: {error}", shown(folder.path()))))?;
         Ok(small)
     }

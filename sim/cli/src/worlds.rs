@@ -9,7 +9,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Statement};
 use detsim::run::{WORLDS, loop_world};
 use detsim::world::World;
-use detsim::world::process::{Links, ProcessWorld, Retention, fills_a_disk};
+use detsim::world::process::{Links, ProcessWorld, fills_a_disk};
 
 /// Options that select the world.
 #[derive(Args, Clone, Debug)]
@@ -80,8 +80,8 @@ impl Choice {
             Choice::Process(servers) => {
                 let links = if breaks_links(script) { Links::Relayed } else { Links::Direct };
                 let programs: Vec<&Path> = servers.iter().map(|(_, program)| &**program).collect();
-                let mut world = ProcessWorld::new(&programs, links, Retention::Nothing)
-                    .map_err(|error| error.to_string())?;
+                let mut world =
+                    ProcessWorld::new(&programs, links).map_err(|error| error.to_string())?;
                 if script.statements().any(|(_, statement)| fills_a_disk(statement)) {
                     world.use_small_disks();
                 }

@@ -5,6 +5,8 @@ mod browser;
 #[cfg(test)]
 mod demonstrations;
 #[cfg(test)]
+mod evidence;
+#[cfg(test)]
 mod histories;
 #[cfg(test)]
 mod wording;

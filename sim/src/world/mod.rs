@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_reports::record::{
-    Call, ClientId, FaultKind, Imported, Internals, MemberName, OpId, Outcome, Time,
+    Call, ClientId, Evidence, FaultKind, Imported, Internals, MemberName, OpId, Outcome, Time,
 };
 use thiserror::Error;
 
@@ -361,4 +361,9 @@ pub trait World {
     }
     /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
     fn free_members(&mut self) {}
+    /// Takes what the members left: their logs and, of real servers, versions and files. The world
+    /// must not advance afterwards.
+    fn evidence(&mut self) -> Evidence {
+        Evidence::default()
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
-use detcd::api::{CallError, Response};
+use detcd::api::{ApiError, CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::Member;
@@ -16,6 +16,13 @@ use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, Port
 use crate::grpc::Broadcasts;
 use crate::grpc::{Handled, Health, Traced};
 use crate::ids;
+
+/// Whether a request timed out in the cluster.
+pub fn is_timeout<T>(result: &Result<T, CallError>) -> bool {
+    use ApiError::{Timeout, TimeoutConnectionLost, TimeoutLeaderFailure};
+    let error = result.as_ref().err().and_then(CallError::api);
+    matches!(error, Some(Timeout | TimeoutConnectionLost | TimeoutLeaderFailure))
+}
 
 /// All client connections.
 #[derive(Debug)]

@@ -15,11 +15,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use detcd::api::{ApiError, CallError};
 use detcd::config::Config;
 use detcd::driver::disk::{DatabaseDone, DatabaseJob, DiskEvent, DiskQueue, Lane, LogDone, LogJob};
 use detcd::driver::open::OpenError;
 use detcd::driver::peers::READ_TIMEOUT_NS;
+use detcd::driver::roles::RoleLog;
 use detcd::member::bootstrap::Resolution;
 use detcd::member::io::{Input, Note, Output, Outputs};
 use detcd::member::work::{Work, WorkDone};
@@ -32,7 +32,7 @@ use detcd::time::Now;
 pub use self::metrics::{Histogram, Page};
 pub use self::peers::{EOF, PeerConnections, PeerContext, UNREADABLE};
 
-use self::clients::Clients;
+use self::clients::{Clients, is_timeout};
 use self::metrics::Metrics;
 use self::traces::Traces;
 use crate::client::{MetricsRequest, PortRole};
@@ -125,16 +125,10 @@ pub struct Node {
     actions: Vec<NodeAction>,
     metrics: Metrics,
     traces: Option<Traces>,
+    roles: RoleLog,
     /// The fatal error has been logged.
     has_said_why: bool,
     ending: Ending,
-}
-
-/// Whether a request timed out in the cluster.
-fn is_timeout<T>(result: &Result<T, CallError>) -> bool {
-    use ApiError::{Timeout, TimeoutConnectionLost, TimeoutLeaderFailure};
-    let error = result.as_ref().err().and_then(CallError::api);
-    matches!(error, Some(Timeout | TimeoutConnectionLost | TimeoutLeaderFailure))
 }
 
 impl Node {
@@ -158,6 +152,7 @@ impl Node {
             outputs: Outputs::with_broadcasts(),
             broadcasts: Broadcasts::default(),
             actions: Vec::new(),
+            roles: RoleLog::default(),
             has_said_why: false,
             ending: Ending::None,
         }
@@ -494,7 +489,11 @@ impl Node {
             Output::Resolve(host) => self.actions.push(NodeAction::Resolve(host)),
             Output::LogLine(line) => self.log(line),
             Output::Stop(stop) => self.stopped(&stop),
-            Output::Note(Note::Role { leader, .. }) => self.metrics.follows(leader.0),
+            Output::Note(note @ Note::Role { leader, .. }) => {
+                self.metrics.follows(leader.0);
+                let id = self.member.as_ref().and_then(Member::id).unwrap_or_default();
+                self.roles.lines(id, &note).into_iter().for_each(|line| self.log(line));
+            }
             Output::Ready => self.actions.push(NodeAction::Ready),
             Output::Note(_) => {}
             Output::Send { .. }

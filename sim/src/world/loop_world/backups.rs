@@ -225,7 +225,7 @@ impl LoopWorld {
         }
         host.is_powered = true;
         host.incarnation += 1;
-        host.lines.clear();
+        host.lines.begin_process();
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::peers::{Attempt, Peers};
+use detcd::driver::roles::RoleLog;
 use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::PeerHeader;
 use detcd::member::{DiskImage, RaftView};
@@ -20,6 +21,7 @@ use rand_chacha::rand_core::RngCore;
 use super::clock::Clocks;
 use super::connection::ConnRef;
 use super::device::Device;
+use super::log::HostLog;
 use super::machine::Machine;
 use super::meter::Meter;
 use super::packet::{CarriedDatabase, Event, ProcessRef};
@@ -30,9 +32,6 @@ use crate::seed::Streams;
 use crate::world::Exit;
 use crate::world::convert::Shape;
 use crate::world::effect_counts::EffectCounts;
-
-/// The maximum number of log lines kept per process; older ones are dropped.
-const LINES_MAX: usize = 20_000;
 
 /// A machine.
 #[derive(Debug)]
@@ -67,8 +66,8 @@ pub struct Host {
     pub identity: Option<(MemberId, ClusterId)>,
     /// How the last process ended.
     pub exit: Option<Exit>,
-    /// Log lines of the process, or of the last one.
-    pub lines: VecDeque<(u64, LogLine)>,
+    /// What its processes logged.
+    pub lines: HostLog,
 }
 
 impl Host {
@@ -90,7 +89,7 @@ impl Host {
             process: None,
             identity: None,
             exit: None,
-            lines: VecDeque::new(),
+            lines: HostLog::default(),
         }
     }
 
@@ -114,10 +113,7 @@ impl Host {
 
     /// Adds a log line.
     pub fn log(&mut self, time: u64, line: LogLine) {
-        if self.lines.len() == LINES_MAX {
-            self.lines.pop_front();
-        }
-        self.lines.push_back((time, line));
+        self.lines.write(time, line);
     }
 
     /// A reference to the running process, if any. `place` is this host's index.
@@ -186,6 +182,8 @@ pub struct Process {
     pub stage: Stage,
     /// The etcd version whose messages the process uses.
     pub compat: CompatVersion,
+    /// What the process has logged of its role.
+    pub roles: RoleLog,
     /// The member is ready to serve clients.
     pub is_ready: bool,
     /// Settings of client connections, with `wire=bytes`.
@@ -241,6 +239,7 @@ impl Process {
     pub fn starting(config: Config) -> Process {
         Process {
             compat: config.compat,
+            roles: RoleLog::default(),
             catchup_entries: config.snapshot_catchup_entries,
             cuts_early: config.compat >= CompatVersion::V3_6,
             files_max: (config.max_snapshots as u64, config.max_wals as u64),

@@ -368,6 +368,13 @@ impl LoopWorld {
     }
 
     fn noted(&mut self, place: usize, note: &Note) {
+        if matches!(note, Note::Role { .. }) {
+            let process = self.process(place);
+            let (id, _) = process.identity.unwrap_or_default();
+            for line in process.roles.lines(id, note) {
+                self.hosts[place].log(self.now, line);
+            }
+        }
         if !self.options.observe {
             return;
         }

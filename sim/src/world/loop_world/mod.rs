@@ -21,6 +21,7 @@ mod host;
 mod interner;
 mod kernel;
 mod ledger;
+mod log;
 mod logical;
 mod machine;
 mod meter;
@@ -59,7 +60,9 @@ use detcd::storage::backend::{BoltEngine, Engine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
-use detsim_reports::record::{Call, ClientId, Imported, Internals, MemberName, OpId, Time};
+use detsim_reports::record::{
+    Call, ClientId, Evidence, Imported, Internals, MemberName, OpId, Time,
+};
 
 use self::client::Clients;
 use self::connection::{ConnRef, Connections};
@@ -305,7 +308,7 @@ impl LoopWorld {
 
     /// The log lines of a member's last process, with their times.
     pub fn lines(&self, place: usize) -> impl Iterator<Item = (Time, String)> {
-        self.hosts[place].lines.iter().map(|(at, line)| {
+        self.hosts[place].lines.of_last_process().map(|(at, line)| {
             let fields: Vec<String> =
                 line.fields.iter().map(|(name, value)| format!(" {name}={value:?}")).collect();
             (Time(*at), format!("{:?} {}{}", line.level, line.message, fields.concat()))
@@ -473,7 +476,7 @@ impl World for LoopWorld {
     }
 
     fn log_contains(&mut self, member: usize, text: &str) -> bool {
-        self.hosts[member].lines.iter().any(|(_, line)| {
+        self.hosts[member].lines.of_last_process().any(|(_, line)| {
             line.message.contains(text) || line.fields.iter().any(|(_, value)| value.contains(text))
         })
     }
@@ -529,5 +532,10 @@ impl World for LoopWorld {
 
     fn free_members(&mut self) {
         self.hosts.iter_mut().for_each(|host| host.process = None);
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        let logs = self.hosts.iter_mut().map(|host| std::mem::take(&mut host.lines).into_record());
+        Evidence { logs: logs.collect(), ..Evidence::default() }
     }
 }

@@ -1,11 +1,11 @@
 //! The process lifecycle: start, read the disk, run, and exit or be killed.
 
-use detcd::config::Config;
+use detcd::config::{Config, flags};
 use detcd::driver::open::OpenError;
 use detcd::id::MemberId;
 use detcd::member::io::{Input, Output};
 use detcd::message::RaftMessage;
-use detcd::report::Stop;
+use detcd::report::{Level, LogLine, Stop};
 use detcd::storage::backend::Failure;
 use detcd::storage::schema::DatabaseImage;
 
@@ -63,7 +63,7 @@ impl LoopWorld {
         self.trace.fact(self.now, ("start", place, &launch.flags, launch.wipe));
         host.incarnation += 1;
         host.exit = None;
-        host.lines.clear();
+        host.lines.begin_process();
         let was_dark = !std::mem::replace(&mut host.is_powered, true);
         host.is_paused = false;
         host.busy_until = self.now;
@@ -81,7 +81,11 @@ impl LoopWorld {
                 thrifty_reads: self.options.thrifty_reads,
                 ..config
             },
-            Err((exit, lines)) => {
+            Err((exit, mut lines)) => {
+                if lines.is_empty() {
+                    // The process prints this bare, before it has a log.
+                    lines.push(LogLine::new(Level::Fatal, &*exit.reason));
+                }
                 for line in lines {
                     self.hosts[place].log(self.now, line);
                 }
@@ -95,6 +99,9 @@ impl LoopWorld {
 
     /// Continues startup after flag parsing: binds the peer addresses and reads the disk.
     fn boot(&mut self, place: usize, config: Config) {
+        for line in flags::warnings(&config) {
+            self.hosts[place].log(self.now, line);
+        }
         let hosts = &self.hosts;
         let runs = |other: usize| hosts[other].process.is_some();
         // A wildcard stands for the host's own address, and for those that it advertises.
@@ -107,8 +114,11 @@ impl LoopWorld {
         }
         if let Err(address) = self.network.listen(place, &urls, runs) {
             let reason = format!("listen tcp {address}: bind: address already in use");
+            let line = LogLine::new(Level::Fatal, "discovery failed").with("error", &*reason);
+            self.hosts[place].log(self.now, line);
             return self.exited_at_start(place, Exit { code: 1, reason });
         }
+        self.hosts[place].log(self.now, config.startup_line());
         let client_settings = self.sockets.carry_bytes().then(|| client::settings(&config));
         let peer_side = self.peer_links_carry_bytes().then(|| PeerSide::new(&config));
         let process = Process { client_settings, peer_side, ..Process::starting(config) };
@@ -201,6 +211,7 @@ impl LoopWorld {
     pub(super) fn panicked(&mut self, place: usize, reason: String) {
         self.outputs.drain().for_each(drop);
         self.outputs.take_spent();
+        self.hosts[place].log(self.now, LogLine::new(Level::Fatal, format!("panic: {reason}")));
         self.end(place, Ending::Exits(Exit { code: PANICKED, reason }));
     }
 
@@ -210,6 +221,11 @@ impl LoopWorld {
         let code = if is_asked && stop.exit_code == 0 { TERMINATED } else { stop.exit_code.into() };
         let exit = Exit { code, reason: stop.reason };
         if stop.exit_code != 0 {
+            let host = &mut self.hosts[place];
+            if !host.lines.of_last_process().any(|(_, line)| line.level == Level::Fatal) {
+                let line = LogLine::new(Level::Fatal, "server stopped");
+                host.log(self.now, line.with("error", &*exit.reason));
+            }
             return self.end(place, Ending::Exits(exit));
         }
         self.leave_clients(place);
@@ -230,7 +246,9 @@ impl LoopWorld {
         if let Some(Stage::Ending(exit)) = stage
             && !host.device.is_busy()
         {
-            self.end(place, Ending::Exits(exit.clone()));
+            let exit = exit.clone();
+            self.hosts[place].log(self.now, LogLine::new(Level::Info, "closed etcd server"));
+            self.end(place, Ending::Exits(exit));
         }
     }
 
@@ -268,6 +286,8 @@ impl LoopWorld {
         let process = host.process.as_mut().expect("it runs");
         if process.is_ready {
             process.is_stopping = true;
+            let line = LogLine::new(Level::Info, "received signal; shutting down");
+            host.log(self.now, line.with("signal", "terminated"));
             self.deliver_input(at, Input::Shutdown);
         } else {
             let reason = "signal: terminated".to_owned();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use detsim_reports::record::{Body, Header, OpId, Outcome, Reply};
 use serde_json::Value;
@@ -168,7 +168,9 @@ impl ProcessWorld {
         let disk = self.members[member].host.data("");
         let harness = |error| WorldError::Harness(format!("{}: {error}", disk.display()));
         std::fs::create_dir_all(&disk).map_err(harness)?;
+        let started = Instant::now();
         let output = run(command.current_dir(&disk))?;
+        self.members[member].host.log_tool(started, &output.stderr).map_err(harness)?;
         let result = if output.status.success() { Ok(()) } else { Err(exit(&output)) };
         self.waiting.push_back(WorldEvent::Restored { member, result });
         Ok(())

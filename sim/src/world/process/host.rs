@@ -1,18 +1,21 @@
 //! A member's host on this machine: its directory, log file and process.
 //!
 //! The process logs directly to a file that all its incarnations share. It is reaped only here, on
-//! the thread that also signals it, so a signal never reaches a reused PID.
+//! the thread that also signals it, so a signal never reaches a reused PID. What a disk held
+//! before it was wiped or replaced is set aside, as `disk-1-before-wipe` and so on.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
+use std::time::Instant;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
+use super::files::{copy_folder, empty};
 use super::log;
 use super::small_disk::SmallDisk;
 use crate::world::{Exit, WorldError};
@@ -26,8 +29,22 @@ pub struct Host {
     child: Option<Child>,
     is_paused: bool,
     is_stopping: bool,
-    log_start: u64,
+    /// The servers and tools that wrote to the log, oldest first.
+    incarnations: Vec<Incarnation>,
+    /// How many disks were set aside.
+    former_disks: u32,
     exit: Option<Exit>,
+}
+
+/// One process of a server or a tool.
+#[derive(Clone, Copy, Debug)]
+pub struct Incarnation {
+    /// Where its lines begin in the log, in bytes.
+    log_start: u64,
+    /// When it was started.
+    pub started: Instant,
+    /// When it was seen to have ended.
+    pub ended: Option<Instant>,
 }
 
 impl Host {
@@ -39,8 +56,17 @@ impl Host {
             symlink(disk.path(), &link).map_err(|error| harness(&link, &error))?;
         }
         let (child, is_paused, is_stopping) = (None, false, false);
-        let (log_start, exit) = (0, None);
-        Ok(Host { directory, small_disk, child, is_paused, is_stopping, log_start, exit })
+        let (incarnations, former_disks, exit) = (Vec::new(), 0, None);
+        Ok(Host {
+            directory,
+            small_disk,
+            child,
+            is_paused,
+            is_stopping,
+            incarnations,
+            former_disks,
+            exit,
+        })
     }
 
     /// Fills the member's disk. Returns false if the member uses the machine's disk.
@@ -88,29 +114,41 @@ impl Host {
     }
 
     /// Restores the copy saved by `remember`.
-    pub fn roll_back(&self) -> std::io::Result<()> {
+    pub fn roll_back(&mut self) -> std::io::Result<()> {
         let (disk, aside) = (self.directory.join("disk"), self.directory.join("remembered"));
         if !aside.exists() {
             return Ok(());
         }
-        empty(&disk)?;
+        self.set_disk_aside("rollback")?;
         copy_folder(&aside, &disk)?;
         std::fs::remove_dir_all(&aside)
     }
 
     /// Replaces the disk's content with a copy of `other`'s.
-    pub fn copy_disk(&self, other: &Host) -> std::io::Result<()> {
+    pub fn copy_disk(&mut self, other: &Host) -> std::io::Result<()> {
         if self.is_running() || other.is_running() {
             return Err(std::io::Error::other("a process has it open"));
         }
+        self.set_disk_aside("copy")?;
+        copy_folder(&other.directory.join("disk"), &self.directory.join("disk"))
+    }
+
+    /// Empties the disk, and keeps what it held before this `event` beside it.
+    fn set_disk_aside(&mut self, event: &str) -> std::io::Result<()> {
         let disk = self.directory.join("disk");
-        empty(&disk)?;
-        copy_folder(&other.directory.join("disk"), &disk)
+        if std::fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
+            self.former_disks += 1;
+            let name = format!("disk-{}-before-{event}", self.former_disks);
+            copy_folder(&disk, &self.directory.join(name))?;
+        }
+        empty(&disk)
     }
 
     /// The path of the log file.
-    pub fn log_path(&self) -> PathBuf {
-        self.directory.join("log")
+    fn log_path(&self) -> PathBuf {
+        let mut path = self.directory.clone().into_os_string();
+        path.push(".log");
+        path.into()
     }
 
     /// Whether the process runs, as far as `reap` has seen.
@@ -140,8 +178,30 @@ impl Host {
 
     /// Removes everything on the member's disk.
     pub fn wipe(&mut self) -> Result<(), WorldError> {
-        let disk = self.directory.join("disk");
-        empty(&disk).map_err(|error| harness(&disk, &error))
+        self.set_disk_aside("wipe").map_err(|error| harness(&self.directory, &error))
+    }
+
+    /// Opens the log for a process that starts at this time.
+    fn begin_incarnation(&mut self, started: Instant) -> std::io::Result<File> {
+        let mut file = OpenOptions::new().create(true).append(true).open(self.log_path())?;
+        let log_start = file.seek(SeekFrom::End(0))?;
+        self.incarnations.push(Incarnation { log_start, started, ended: None });
+        Ok(file)
+    }
+
+    fn end_incarnation(&mut self) {
+        self.incarnations.last_mut().expect("a process was started").ended = Some(Instant::now());
+    }
+
+    /// Adds to the log what a tool printed that ran from `started` until now.
+    pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
+        if self.is_running() {
+            // The server has the log, and the tool's exit says why it could not work.
+            return Ok(());
+        }
+        self.begin_incarnation(started)?.write_all(printed)?;
+        self.end_incarnation();
+        Ok(())
     }
 
     /// Starts a process with an empty environment, because an inherited `ETCD_...` or proxy
@@ -151,12 +211,7 @@ impl Host {
         let disk = self.directory.join("disk");
         std::fs::create_dir_all(&disk).map_err(|error| harness(&disk, &error))?;
         let log = self.log_path();
-        let mut file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&log)
-            .map_err(|error| harness(&log, &error))?;
-        self.log_start = file.seek(SeekFrom::End(0)).map_err(|error| harness(&log, &error))?;
+        let file = self.begin_incarnation(Instant::now()).map_err(|error| harness(&log, &error))?;
         let output = file.try_clone().map_err(|error| harness(&log, &error))?;
         let child = bound(program)
             .args(arguments)
@@ -180,6 +235,7 @@ impl Host {
         // This fails only if the process has already exited.
         let _ = child.kill();
         let _ = child.wait();
+        self.end_incarnation();
         self.is_paused = false;
         self.exit = Some(Exit { code: 137, reason: "killed".to_owned() });
     }
@@ -212,6 +268,7 @@ impl Host {
     pub fn reap(&mut self) -> Option<Exit> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
+        self.end_incarnation();
         self.is_paused = false;
         let exit = self.describe(status);
         self.exit = Some(exit.clone());
@@ -222,11 +279,24 @@ impl Host {
     pub fn log(&self) -> String {
         let mut bytes = Vec::new();
         let read = File::open(self.log_path()).and_then(|mut file| {
-            file.seek(SeekFrom::Start(self.log_start))?;
+            file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, |it| it.log_start)))?;
             file.read_to_end(&mut bytes)
         });
         // A member that was never started has no log file.
         read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
+    }
+
+    /// Each process with its part of the log, oldest first.
+    pub fn logs(&self) -> Vec<(Incarnation, String)> {
+        // A member that was never started has no log file.
+        let mut bytes = std::fs::read(self.log_path()).unwrap_or_default();
+        let part = |it: &Incarnation| {
+            let own = bytes.split_off(bytes.len().min(it.log_start as usize));
+            (*it, String::from_utf8_lossy(&own).into_owned())
+        };
+        let mut logs: Vec<_> = self.incarnations.iter().rev().map(part).collect();
+        logs.reverse();
+        logs
     }
 
     fn describe(&self, status: ExitStatus) -> Exit {
@@ -274,38 +344,6 @@ fn through_setpriv(program: &Path) -> Command {
 
 fn harness(path: &Path, error: &std::io::Error) -> WorldError {
     WorldError::Harness(format!("{}: {error}", path.display()))
-}
-
-/// Removes a directory's content, if the directory exists.
-fn empty(folder: &Path) -> std::io::Result<()> {
-    let entries = match std::fs::read_dir(folder) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => std::fs::remove_dir_all(entry.path())?,
-            false => std::fs::remove_file(entry.path())?,
-        }
-    }
-    Ok(())
-}
-
-/// Copies a folder with everything below it; files keep their permissions.
-fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(to)?;
-    std::fs::set_permissions(to, std::fs::metadata(from)?.permissions())?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_folder(&entry.path(), &target)?;
-        } else {
-            std::fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

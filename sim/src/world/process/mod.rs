@@ -17,6 +17,8 @@ mod backups;
 mod capabilities;
 mod client;
 mod damage;
+mod evidence;
+mod files;
 mod gateway;
 mod host;
 mod known;
@@ -30,17 +32,22 @@ mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use detsim_reports::record::{Body, Call, ClientId, MemberName, OpId, Outcome, Time};
+use detsim_reports::record::{
+    Body, Call, ClientId, Evidence, MemberName, OpId, Outcome, Time, file_stem,
+};
 use ureq::Agent;
 
 pub use self::capabilities::{fills_a_disk, obstacle};
+pub use self::files::copy_folder;
+pub use self::server::version;
 
 use self::address::{Addresses, PLACES};
 use self::client::StatusReply;
+use self::files::Scratch;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
 use self::server::Server;
@@ -55,17 +62,6 @@ use crate::language::ast::Statement;
 
 /// How often to poll for exited processes.
 const REAP_EVERY: Duration = Duration::from_millis(5);
-
-/// Which files are kept when a world ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Retention {
-    /// Nothing.
-    Nothing,
-    /// Each member's log.
-    Logs,
-    /// Logs and data directories.
-    Everything,
-}
 
 /// How members reach each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,13 +78,15 @@ pub enum Links {
 pub struct ProcessWorld {
     /// The available server binaries; the first is the default.
     servers: Vec<Server>,
-    directory: PathBuf,
-    retention: Retention,
+    /// Holds `NAME.log` and `NAME/` of each member, and the saved snapshots.
+    directory: Arc<Scratch>,
     relays: Option<Relays>,
     /// Every member has a disk of its own.
     has_small_disks: bool,
     addresses: Addresses,
     began: Instant,
+    /// The same moment on the clock of the servers' logs.
+    began_unix_ns: i64,
     names: Vec<MemberName>,
     members: Vec<Member>,
     watches: BTreeMap<OpId, Closer>,
@@ -115,27 +113,25 @@ struct Member {
     has_listened: bool,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
+    /// The versions of the servers that it has run.
+    servers: Vec<String>,
 }
 
 impl ProcessWorld {
     /// A world without members. Members run the first of `programs` unless they select another.
-    pub fn new(
-        programs: &[&Path],
-        links: Links,
-        retention: Retention,
-    ) -> Result<ProcessWorld, WorldError> {
-        static WORLDS: AtomicU32 = AtomicU32::new(0);
-        let number = WORLDS.fetch_add(1, Ordering::Relaxed);
-        let name = format!("detsim-{}-{number}", std::process::id());
+    pub fn new(programs: &[&Path], links: Links) -> Result<ProcessWorld, WorldError> {
         let (reporter, reports) = mpsc::channel();
         Ok(ProcessWorld {
             servers: server::identify(programs)?,
-            directory: std::env::temp_dir().join(name),
-            retention,
+            directory: Arc::new(Scratch::unique()),
             relays: (links == Links::Relayed).then(Relays::default),
             has_small_disks: false,
             addresses: Addresses::find()?,
             began: Instant::now(),
+            began_unix_ns: SystemTime::now()
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_nanos() as i64,
             names: Vec::new(),
             members: Vec::new(),
             watches: BTreeMap::new(),
@@ -151,19 +147,9 @@ impl ProcessWorld {
         self.has_small_disks = SmallDisk::new().is_ok();
     }
 
-    /// The directory that holds the world's logs and data directories.
-    pub fn directory(&self) -> &Path {
-        &self.directory
-    }
-
     /// A member's process ID, while it runs.
     pub fn process_id(&self, member: usize) -> Option<u32> {
         self.members.get(member)?.host.pid()
-    }
-
-    /// Changes which files are kept.
-    pub fn set_retention(&mut self, retention: Retention) {
-        self.retention = retention;
     }
 
     /// `etcdctl` and `etcdutl` of the first server.
@@ -290,11 +276,9 @@ impl World for ProcessWorld {
         if place == PLACES {
             return self.unsupported(&format!("hold more than {PLACES} members"));
         }
-        let plain: String =
-            name.0.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
         let disk = self.has_small_disks.then(SmallDisk::new).transpose();
         let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
-        let host = Host::new(self.directory.join(format!("{place}-{plain}")), disk)?;
+        let host = Host::new(self.directory.join(file_stem(name, place)), disk)?;
         if let Some(relays) = &mut self.relays {
             let (at, upstream) = (self.addresses.peer(place), self.addresses.behind_relay(place));
             relays.add(place, Dialers::Peers, &at, &upstream)?;
@@ -307,7 +291,9 @@ impl World for ProcessWorld {
         let log = host.data("data/member/wal");
         let snap = host.data("data/member/snap");
         let (agent, has_listened, identity) = (client::agent(), false, None);
-        let member = Member { host, agent, endpoint, direct, log, snap, has_listened, identity };
+        let servers = Vec::new();
+        let member =
+            Member { host, agent, endpoint, direct, log, snap, has_listened, identity, servers };
         self.members.push(member);
         self.names.push(name.clone());
         Ok(place)
@@ -320,8 +306,8 @@ impl World for ProcessWorld {
             return Err(WorldError::Harness(format!("{name} is already running")));
         }
         let server = self.server(launch)?;
-        let (program, arguments) =
-            (server.program.clone(), self.arguments(member, server, launch)?);
+        let arguments = self.arguments(member, server, launch)?;
+        let (program, version) = (server.program.clone(), server.version.clone());
         let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
         let listens = value("--listen-client-urls=").expect("it has a default");
         let direct = listens.split(',').next().unwrap_or_default();
@@ -339,6 +325,7 @@ impl World for ProcessWorld {
             member.host.wipe()?;
         }
         member.host.start(&program, &arguments)?;
+        evidence::add_once(&mut member.servers, &version);
         member.agent = client::agent();
         (member.endpoint, member.direct) = (endpoint, direct);
         (member.log, member.snap) = (log, snap);
@@ -395,14 +382,17 @@ impl World for ProcessWorld {
     }
 
     fn copy_disk(&mut self, from: usize, to: usize) -> Result<(), WorldError> {
-        let copied = self.members[to].host.copy_disk(&self.members[from].host);
+        let Ok([source, target]) = self.members.get_disjoint_mut([from, to]) else {
+            return Err(WorldError::Harness("copying a disk onto itself".to_owned()));
+        };
+        let copied = target.host.copy_disk(&source.host);
         copied.map_err(|error| WorldError::Harness(format!("copying a disk: {error}")))?;
         self.members[to].identity = self.members[from].identity.take();
         Ok(())
     }
 
     fn disk(&mut self, member: usize, fault: &DiskFault) -> Result<(), WorldError> {
-        let log = &self.members[member].log;
+        let log = &self.members[member].log.clone();
         let damaged = match fault {
             DiskFault::Recover => return self.members[member].host.make_room(),
             DiskFault::Full => {
@@ -551,31 +541,22 @@ impl World for ProcessWorld {
             }
         }
     }
+
+    fn free_members(&mut self) {
+        self.members.iter_mut().for_each(|member| member.host.kill());
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        self.free_members();
+        self.collect_evidence()
+    }
 }
 
 impl Drop for ProcessWorld {
     fn drop(&mut self) {
-        for member in &mut self.members {
-            member.host.kill();
-        }
+        self.free_members();
         for closer in self.watches.values() {
             closer.close();
-        }
-        // Errors are ignored: leftovers stay in the temporary directory.
-        match self.retention {
-            Retention::Everything => {
-                for member in &mut self.members {
-                    let _ = member.host.keep_disk();
-                }
-            }
-            Retention::Nothing => {
-                let _ = std::fs::remove_dir_all(&self.directory);
-            }
-            Retention::Logs => {
-                for member in &mut self.members {
-                    let _ = member.host.wipe();
-                }
-            }
         }
     }
 }

@@ -37,6 +37,8 @@ const GATES: [(&str, &str); 6] = [
 pub struct Server {
     /// The binary's path.
     pub program: PathBuf,
+    /// Its name and version: `etcd 3.6.18`, `detcd 0.1.0`.
+    pub version: String,
     /// etcd's minor version (`6` for 3.6); `None` for detcd, which supports every version.
     minor: Option<u32>,
     /// The minor version that detcd emulates, unless the scenario sets `compat-version`.
@@ -55,12 +57,9 @@ impl Server {
             .output()
             .map_err(|error| harness(error.to_string()))?;
         let said = String::from_utf8_lossy(&output.stdout);
-        if said.contains("detcd") {
-            return Ok(Server { program, minor: None, compat: None });
-        }
-        let minor =
-            minor_of(&said).ok_or_else(|| harness("it is neither etcd nor detcd".into()))?;
-        Ok(Server { program, minor: Some(minor), compat: None })
+        let version =
+            version_of(&said).ok_or_else(|| harness("it is neither etcd nor detcd".into()))?;
+        Ok(Server { program, minor: minor_of(&version), version, compat: None })
     }
 
     /// The server's known defects.
@@ -104,14 +103,25 @@ pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, WorldError> {
     Ok(servers)
 }
 
+/// A binary's name and version: `etcd 3.6.18`, `detcd 0.1.0`. Fails if it is neither.
+pub fn version(program: &Path) -> Result<String, WorldError> {
+    Ok(Server::identify(program)?.version)
+}
+
 fn cannot(what: String) -> WorldError {
     WorldError::Unsupported { world: "process", what }
 }
 
-/// The `6` in `etcd Version: 3.6.16`.
-fn minor_of(said: &str) -> Option<u32> {
-    let version = said.lines().find_map(|line| line.strip_prefix("etcd Version: 3."))?;
-    version.split('.').next()?.parse().ok()
+/// Name and version, from what `--version` prints. detcd has its own where etcd has its commit.
+fn version_of(said: &str) -> Option<String> {
+    let after = |prefix: &str| said.lines().find_map(|line| line.strip_prefix(prefix));
+    let detcd = after("Git SHA: detcd-").map(|version| format!("detcd {version}"));
+    detcd.or_else(|| Some(format!("etcd 3.{}", after("etcd Version: 3.")?)))
+}
+
+/// The `6` in `etcd 3.6.16`.
+fn minor_of(version: &str) -> Option<u32> {
+    version.strip_prefix("etcd 3.")?.split('.').next()?.parse().ok()
 }
 
 fn old_gates(gates: &str) -> Result<Vec<(String, String)>, WorldError> {
@@ -130,8 +140,12 @@ fn old_gates(gates: &str) -> Result<Vec<(String, String)>, WorldError> {
 mod tests {
     use super::*;
 
+    fn server(minor: Option<u32>, compat: Option<u32>) -> Server {
+        Server { program: PathBuf::new(), version: String::new(), minor, compat }
+    }
+
     fn translated(minor: u32, flag: &str, value: &str) -> Result<String, String> {
-        let server = Server { program: PathBuf::new(), minor: Some(minor), compat: None };
+        let server = server(Some(minor), None);
         let flags = server.translate(vec![(flag.to_owned(), value.to_owned())]);
         let flags = flags.map_err(|error| error.to_string())?;
         Ok(flags
@@ -143,8 +157,11 @@ mod tests {
 
     #[test]
     fn a_version_is_read_from_what_etcd_prints() {
-        assert_eq!(minor_of("etcd Version: 3.6.16\nGit SHA: x\n"), Some(6));
-        assert_eq!(minor_of("bash 5.2"), None);
+        assert_eq!(version_of("etcd Version: 3.6.16\nGit SHA: x\n").unwrap(), "etcd 3.6.16");
+        let detcd = "etcd Version: 3.7.5\nGit SHA: detcd-0.1.0\n";
+        assert_eq!(version_of(detcd).unwrap(), "detcd 0.1.0");
+        assert_eq!(version_of("bash 5.2"), None);
+        assert_eq!((minor_of("etcd 3.6.16"), minor_of("detcd 3.1.0")), (Some(6), None));
     }
 
     #[test]
@@ -167,7 +184,7 @@ mod tests {
 
     #[test]
     fn detcd_defaults_to_the_version_of_the_accompanying_etcd() {
-        let server = Server { program: PathBuf::new(), minor: None, compat: Some(7) };
+        let server = server(None, Some(7));
         let flag = |minor| vec![("compat-version".to_owned(), format!("3.{minor}"))];
         assert_eq!(server.translate(Vec::new()).unwrap(), flag(7));
         assert_eq!(server.translate(flag(5)).unwrap(), flag(5));
@@ -175,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_detcd_beside_an_older_etcd_gets_the_older_names() {
-        let server = Server { program: PathBuf::new(), minor: None, compat: Some(5) };
+        let server = server(None, Some(5));
         let flag = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         assert_eq!(
             server.translate(vec![flag("corrupt-check-time", "1s")]).unwrap(),

@@ -237,6 +237,7 @@ impl Machine for Script {
 /// Flags of scripts: `pre-vote=false` makes one that never becomes ready.
 fn parse(flags: &[(String, String)]) -> Result<Config, (Exit, Vec<LogLine>)> {
     let mut config = Config::default();
+    config.flags = detcd::config::flags::Settings::defaults(config.compat);
     for (name, value) in flags {
         match name.as_str() {
             "name" => config.name.clone_from(value),

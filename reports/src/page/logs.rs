@@ -1,0 +1,169 @@
+//! The members' logs on a run's page: one list by time, which `logs.js` draws beside the events.
+//!
+//! A page holds a bounded part of them. What fills a log is a few messages that repeat, so those
+//! are thinned out: each kind of message keeps its first line, then those nearest to the finding.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use maud::{Markup, html};
+use serde::Serialize;
+
+use crate::html::{address, embedded, grouped};
+use crate::names::Names;
+use crate::record::{LogEvent, LogLevel, MemberLog, RunRecord, Time, file_stem};
+use crate::words;
+
+/// The budget of all members' lines together, which they share equally.
+const BYTES_MAX: usize = 600_000;
+/// What a line costs beside its text.
+const LINE_BYTES: usize = 32;
+/// A longer message, or a longer list of fields, is cut.
+const TEXT_CHARS_MAX: usize = 2_500;
+
+/// Time in nanoseconds, member, level, message, fields.
+#[derive(Debug, Serialize)]
+struct Row(u64, usize, LogLevel, String, String);
+
+/// The section; nothing if the run has no logs. `folder` has the files, relative to the page.
+pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
+    let logs = &run.evidence.logs;
+    if logs.is_empty() {
+        return html! {};
+    }
+    let focus = run.primary().or(run.expected.first()).map_or(run.history.ended, |it| it.at);
+    let of_member = |(member, log)| rows(member, log, names, focus, BYTES_MAX / logs.len());
+    let mut rows: Vec<Row> = logs.iter().enumerate().flat_map(of_member).collect();
+    rows.sort_by_key(|row| row.0);
+    let held = logs.iter().map(|log| log.lines.len() as u64).sum::<u64>();
+    let dropped = logs.iter().map(|log| log.dropped).sum::<u64>();
+    html! {
+        section id="logs" {
+            div.bar { h2 { "Member logs" } span.hint id="logs-count" {} }
+            div.filters {
+                input type="search" id="logs-text" placeholder="text" aria-label="text";
+                select id="logs-member" aria-label="member" { option value="" { "all members" } }
+                select id="logs-level" aria-label="level" {
+                    option value="debug" { "all levels" }
+                    option value="warn" { "warn and above" }
+                    option value="error" { "error and above" }
+                }
+            }
+            div.heads id="logs-heads" {
+                span.n { "time (s)" } span { "member" } span { "level" } span { "message" }
+            }
+            div.list id="logs-list" {}
+            p.v id="logs-line" hidden {}
+            @if (rows.len() as u64) < held + dropped {
+                p.cut {
+                    "Cut: this page has " (grouped(rows.len() as u64)) " of "
+                    (grouped(held + dropped)) " lines. "
+                    @if (rows.len() as u64) < held {
+                        "Of messages that repeat, it keeps the first and those nearest to the \
+                         finding. "
+                    }
+                    @if dropped > 0 { "The " (grouped(dropped)) " oldest were not recorded." }
+                }
+            }
+            @if let Some(folder) = folder { (files(run, folder)) }
+            (embedded("logs-data", &rows))
+        }
+    }
+}
+
+/// Links to each member's log, and to its data directories if they were kept.
+fn files(run: &RunRecord, folder: &str) -> Markup {
+    let members = run.history.members.iter().zip(&run.evidence.logs).enumerate();
+    html! {
+        ul.files {
+            @for (member, (name, log)) in members {
+                @let stem = format!("{folder}/{}", file_stem(name, member));
+                li {
+                    b { (name.0) }
+                    @if !log.servers.is_empty() { " (" (log.servers.join(", then ")) ")" }
+                    ": " a href=(address(&format!("{stem}.log"))) { "log" }
+                    @if run.evidence.directory.is_some() {
+                        ", " a href=(address(&format!("{stem}/"))) { "data directories" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The lines of a member that fit into `room` bytes, in the order of time.
+fn rows(member: usize, log: &MemberLog, names: &Names, focus: Time, mut room: usize) -> Vec<Row> {
+    let distance = |place: usize| log.lines[place].at.0.abs_diff(focus.0);
+    let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (place, line) in log.lines.iter().enumerate() {
+        let kind = line.message.replace(|it: char| it.is_ascii_digit(), "");
+        kinds.entry(kind).or_default().push(place);
+    }
+    let mut ranked = Vec::with_capacity(log.lines.len());
+    for mut places in kinds.into_values() {
+        places[1..].sort_by_key(|place| distance(*place));
+        ranked.extend(places.into_iter().enumerate());
+    }
+    ranked.sort_by_key(|(rank, place)| (*rank, distance(*place)));
+    let mut kept = BTreeMap::new();
+    for (_, place) in ranked {
+        let row = row(member, &log.lines[place], names);
+        let Some(left) = room.checked_sub(LINE_BYTES + row.3.len() + row.4.len()) else { break };
+        room = left;
+        kept.insert(place, row);
+    }
+    kept.into_values().collect()
+}
+
+fn row(member: usize, line: &LogEvent, names: &Names) -> Row {
+    // The error is what a reader looks for, and a narrow list shows only the first fields.
+    let (error, others): (Vec<_>, Vec<_>) = line.fields.iter().partition(|it| it.0 == "error");
+    let mut fields = String::new();
+    for (name, value) in error.into_iter().chain(others) {
+        let is_word = !value.is_empty() && !value.contains(' ');
+        let quote = if is_word { "" } else { "\"" };
+        let _ = write!(fields, " {name}={quote}{value}{quote}");
+    }
+    let shown = |text: &str| words::cut(&names.replace_ids(text), TEXT_CHARS_MAX);
+    Row(line.at.0, member, line.level, shown(&line.message), shown(&fields))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{ms, stale_read};
+
+    fn line(at: Time, message: &str) -> LogEvent {
+        let fields = vec![("from".into(), "there".to_owned())];
+        LogEvent { at, level: LogLevel::Warn, message: message.to_owned(), fields }
+    }
+
+    fn shown(lines: Vec<LogEvent>, dropped: u64) -> String {
+        let mut run = stale_read();
+        run.evidence.logs = vec![MemberLog { lines, dropped, servers: Vec::new() }];
+        section(&run, &Names::default(), Some("a b.members")).into_string()
+    }
+
+    #[test]
+    fn a_flood_is_thinned_around_the_finding_and_hides_no_rare_line() {
+        let mut lines: Vec<_> =
+            (0..20_000).map(|at| line(ms(at), &format!("flood {at}!"))).collect();
+        lines.push(line(ms(20_000), "rare"));
+        let text = shown(lines, 0);
+        assert!(text.len() < BYTES_MAX * 11 / 10, "{}", text.len());
+        for kept in ["flood 0!", "flood 6004!", "rare", &format!("of {} lines", grouped(20_001))] {
+            assert!(text.contains(kept), "{kept}");
+        }
+        assert!(!text.contains("flood 19000!"));
+    }
+
+    #[test]
+    fn only_a_log_that_was_cut_says_so() {
+        let lines = vec![line(ms(1), "</script><b>")];
+        let whole = shown(lines.clone(), 0);
+        assert!(!whole.contains("Cut") && !whole.contains("</script><b>"), "{whole}");
+        assert!(whole.contains("a%20b.members/n1.log\">log<"), "{whole}");
+        assert!(!whole.contains("data directories"));
+        assert!(shown(lines, 5).contains("The 5 oldest were not recorded"));
+    }
+}

@@ -1,0 +1,64 @@
+//! The lines that etcd's raft library logs when a member's role or leader changes. raft-rs has
+//! other words, so its own log is discarded and drivers derive these from `Note::Role`.
+
+use crate::id::MemberId;
+use crate::member::io::{Note, Role};
+use crate::report::{Level, LogLine};
+
+/// What a process has logged of its role so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RoleLog {
+    role: Option<(Role, u64)>,
+    leader: MemberId,
+}
+
+impl RoleLog {
+    /// The lines for a note of the member `id`; none if neither role, term nor leader changed.
+    pub fn lines(&mut self, id: MemberId, note: &Note) -> Vec<LogLine> {
+        let Note::Role { term, leader, role } = *note else { return Vec::new() };
+        let mut lines = Vec::new();
+        if self.role.replace((role, term)) != Some((role, term)) {
+            let role = match role {
+                Role::Follower => "follower",
+                Role::PreCandidate => "pre-candidate",
+                Role::Candidate => "candidate",
+                Role::Leader => "leader",
+            };
+            lines.push(format!("{id} became {role} at term {term}"));
+        }
+        let change = match (std::mem::replace(&mut self.leader, leader), leader) {
+            (old, new) if old == new => None,
+            (MemberId(0), new) => Some(format!("elected leader {new}")),
+            (old, MemberId(0)) => Some(format!("lost leader {old}")),
+            (old, new) => Some(format!("changed leader from {old} to {new}")),
+        };
+        lines.extend(change.map(|change| format!("raft.node: {id} {change} at term {term}")));
+        lines.into_iter().map(|text| LogLine::new(Level::Info, text)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_is_logged_once_in_etcds_words() {
+        let mut log = RoleLog::default();
+        let mut note = |role, term, leader| {
+            let note = Note::Role { term, leader: MemberId(leader), role };
+            let lines = log.lines(MemberId(0xa), &note).into_iter();
+            lines.map(|line| line.message).collect::<Vec<_>>().join("; ")
+        };
+        assert_eq!(note(Role::PreCandidate, 1, 0), "a became pre-candidate at term 1");
+        assert_eq!(
+            note(Role::Leader, 2, 0xa),
+            "a became leader at term 2; raft.node: a elected leader a at term 2"
+        );
+        assert_eq!(note(Role::Leader, 2, 0xa), "");
+        assert_eq!(
+            note(Role::Follower, 3, 0xb),
+            "a became follower at term 3; raft.node: a changed leader from a to b at term 3"
+        );
+        assert_eq!(note(Role::Follower, 3, 0), "raft.node: a lost leader b at term 3");
+    }
+}

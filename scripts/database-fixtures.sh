@@ -2,18 +2,18 @@
 # Regenerates tests/fixtures/database: snapshots of real single-member clusters, one per minor
 # version, with the hashes and status that etcd and its tools report for them.
 #
-#   scripts/database-fixtures.sh [MINOR... | guarded]
+#   scripts/database-fixtures.sh [MINOR... | guarded | foreign]
 #
 # Each member gets puts, a transaction, leases, deletes, compactions, an alarm and a learner: enough
 # for a raft snapshot and a database of several pages. The fixture is its database from
 # `etcdctl snapshot save`, its newest `.snap` file, and one line each from `endpoint hashkv`,
 # `Maintenance.Hash` and `etcdutl snapshot status`. `guarded` is a small 3.6 snapshot with
-# authentication enabled.
+# authentication enabled. `foreign` is a bbolt file without etcd's buckets.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
 minors=("$@")
-[ ${#minors[@]} -gt 0 ] || minors=(3.4 3.5 3.6 3.7 guarded)
+[ ${#minors[@]} -gt 0 ] || minors=(3.4 3.5 3.6 3.7 guarded foreign)
 # shellcheck source=scripts/fixture-member.sh
 source "$root/scripts/fixture-member.sh"
 
@@ -74,6 +74,14 @@ record_guarded() {
 for minor in "${minors[@]}"; do
     work=$(mktemp -d)
     into=$root/tests/fixtures/database/$minor
+    if [ "$minor" = foreign ]; then
+        # A database of another program, as bbolt writes it.
+        boltcheck=$("$root/scripts/boltcheck/build.sh")
+        echo '[{"bucket":"users","key":"61","value":"62"}]' | "$boltcheck" write "$work/db"
+        install -D -m 644 "$work/db" "$into/db"
+        rm -rf "$work"
+        continue
+    fi
     if [ "$minor" = guarded ]; then
         record_guarded "$work"
         mkdir -p "$into"

@@ -37,53 +37,57 @@ pub fn xml(runs: &[Outline]) -> String {
 
 /// The result of a `Case`.
 #[derive(Clone, Debug)]
-pub enum State<'a> {
+pub enum State {
     /// Passed.
     Passed,
     /// Skipped, with the reason.
     Skipped(String),
-    /// Failed, with the message.
-    Failed(&'a str),
+    /// Failed.
+    Failed {
+        /// One sentence.
+        message: String,
+        /// More lines.
+        details: String,
+    },
 }
 
 /// A test case that does not correspond to a single run.
 #[derive(Clone, Debug)]
 pub struct Case<'a> {
+    /// The group that CI servers list it in.
+    pub class: &'a str,
     /// The case's name.
     pub name: &'a str,
     /// Its result.
-    pub state: State<'a>,
-    /// Details shown if it failed.
-    pub text: &'a str,
+    pub state: State,
 }
 
-/// A suite of `cases`, preceded by a passing case named `passed`.
-pub fn suite(name: &str, passed: &str, cases: &[Case<'_>]) -> String {
-    let many = |is_it: fn(&State<'_>) -> bool| cases.iter().filter(|it| is_it(&it.state)).count();
-    let (class, passed) = (attribute(name), attribute(passed));
+/// A document with one suite of `cases`.
+pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
+    let many = |is_it: fn(&State) -> bool| cases.iter().filter(|it| is_it(&it.state)).count();
     let counts = format!(
-        "name=\"{class}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{}\"",
-        cases.len() + 1,
-        many(|state| matches!(state, State::Failed(_))),
+        "name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{}\"",
+        attribute(name),
+        cases.len(),
+        many(|state| matches!(state, State::Failed { .. })),
         many(|state| matches!(state, State::Skipped(_)))
     );
     let mut text = format!(
-        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite {counts}>\n    \
-         <testcase classname=\"{class}\" name=\"{passed}\"/>\n"
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite {counts}>\n"
     );
-    for Case { name, state, text: body } in cases {
-        let name = attribute(name);
+    for Case { class, name, state } in cases {
+        let (class, name) = (attribute(class), attribute(name));
         let _ = write!(text, "    <testcase classname=\"{class}\" name=\"{name}\"");
         let _ = match state {
             State::Passed => writeln!(text, "/>"),
             State::Skipped(why) => {
                 writeln!(text, "><skipped message=\"{}\"/></testcase>", attribute(why))
             }
-            State::Failed(what) => writeln!(
+            State::Failed { message, details } => writeln!(
                 text,
                 "><failure type=\"{name}\" message=\"{}\">{}</failure></testcase>",
-                attribute(what),
-                content(body)
+                attribute(message),
+                content(details)
             ),
         };
     }

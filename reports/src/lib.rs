@@ -7,6 +7,7 @@
 
 pub mod command;
 pub mod diagnosis;
+pub mod drill;
 mod html;
 pub mod junit;
 pub mod names;

@@ -272,7 +272,7 @@ impl From<u64> for Cell {
 }
 
 /// Text that stays in its cell and is not read as markup.
-fn markdown_text(text: &str) -> String {
+pub(crate) fn markdown_text(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for it in text.chars() {
         if "\\|<*_`[&~".contains(it) {

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AlarmEntry, Call, Event, KeyValue, MemberEntry, OpId, RaftFact, Time};
+use super::{AlarmEntry, Call, Event, KeyValue, MemberEntry, OpId, RaftFact, SharedVec, Time};
 
 /// What a committed entry does to the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub struct Imported {
     /// The revision up to which history is compacted, -1 if it never was.
     pub compact_revision: i64,
     /// The uncompacted history in revision order: puts with the resulting key-value, and deletions.
-    pub changes: Vec<Event>,
+    pub changes: SharedVec<Event>,
     /// Leases, with their granted TTL in seconds.
     pub leases: Vec<(i64, i64)>,
     /// Active alarms.
@@ -158,7 +158,7 @@ pub struct Sample {
     /// The store's compact revision, -1 before the first compaction.
     pub compact_revision: i64,
     /// Live keys in ascending order.
-    pub keys: Vec<KeyValue>,
+    pub keys: SharedVec<KeyValue>,
     /// Leases in ascending order: ID and granted TTL in seconds.
     pub leases: Vec<(i64, i64)>,
     /// Members in ascending order.

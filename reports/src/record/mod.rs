@@ -14,6 +14,7 @@ mod internal;
 mod maintenance;
 mod raft;
 mod run;
+mod shared;
 mod source;
 
 pub use auth::*;
@@ -29,4 +30,5 @@ pub use internal::*;
 pub use maintenance::*;
 pub use raft::*;
 pub use run::*;
+pub use shared::*;
 pub use source::{Clock, LongestOrder, Source};

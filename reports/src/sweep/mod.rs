@@ -18,7 +18,7 @@ use crate::record::Verdict;
 use crate::summary::{Group, clock, groups, verdicts};
 use crate::table::{Cell, Column, Table};
 
-const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sweep.css"));
+pub(crate) const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sweep.css"));
 const SCRIPT: &str = include_str!("sweep.js");
 
 /// A scenario with more runs than this gets a proportional bar instead of one cell per run.

@@ -184,7 +184,7 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let never = reached.iter().filter(|(_, many)| *many == 0).map(|(aim, _)| aim.name);
     let obligations = obligations(runs, coverage);
     let line = serde_json::json!({
-        "seeds": seeds(runs).count(),
+        "seeds": seeds(runs).map(|run| run.outline.seed).collect::<BTreeSet<_>>().len(),
         "branches": branches(runs),
         "seeds_per_core_hour": per_core_hour(runs),
         "learned_until_seed_number": last_new_coverage(runs),
@@ -200,13 +200,8 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     line.to_string()
 }
 
-/// The page of a sweep, with more sections at its end.
-pub fn page(
-    title: &str,
-    runs: &[SeedResult],
-    coverage: &CoverageGoals<'_>,
-    last: &Markup,
-) -> String {
+/// The page of a sweep.
+pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
     let mut more = Vec::new();
     if let many @ 1.. = branches(runs) {
@@ -219,14 +214,19 @@ pub fn page(
     more.push(("nothing new since seed no.", grouped(last_new_coverage(runs) as u64)));
     let own = html! {
         (correlation::section(runs))
-        div.pair { (goals(&reached(runs, &coverage.goals), seeds(runs).count())) (features(runs)) }
-        (asked(runs).section(&coverage.asked))
+        section { details {
+            summary { "Coverage: goals, features and requests" }
+            div.pair {
+                (goals(&reached(runs, &coverage.goals), seeds(runs).count())) (features(runs))
+            }
+            (asked(runs).section(&coverage.asked))
+        } }
         (obligations(runs, coverage).section())
     };
     document(
         title,
         super::STYLE,
-        &body(title, &outlines, &super::Catalog::default(), &more, (&own, last)),
+        &body(title, &outlines, &super::Catalog::default(), &more, (&own, &html! {})),
     )
 }
 
@@ -354,16 +354,16 @@ mod tests {
     #[test]
     fn the_page_counts_branches_apart_from_seeds() {
         let mut runs = runs();
-        assert!(!page("", &runs, &coverage(), &html! {}).contains("<dt>branches"));
+        assert!(!page("", &runs, &coverage()).contains("<dt>branches"));
         runs[0].outline.branch = 1;
-        let text = page("", &runs, &coverage(), &html! {});
+        let text = page("", &runs, &coverage());
         assert!(text.contains("<dt>seeds</dt><dd>2</dd></div><div><dt>branches</dt><dd>1<"));
         assert!(text.contains("<td>nemesis kill</td><td class=\"n\">2<"));
     }
 
     #[test]
     fn the_page_has_goals_features_and_failures() {
-        let text = page("detsim sweep", &runs(), &coverage(), &html! {}).replace("</td>", "");
+        let text = page("detsim sweep", &runs(), &coverage()).replace("</td>", "");
         assert!(text.contains(
             "<tr class=\"never\"><td class=\"name\">torn-tail<td>a tail was torn &lt;off&gt;"
         ));

@@ -247,6 +247,24 @@ fn numbered(place: &Path) -> io::Result<PathBuf> {
     }
 }
 
+/// Copies a folder's files and subfolders, except those at its top that are `left_out`.
+pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        if left_out.iter().any(|it| name == *it) {
+            continue;
+        }
+        if kind.is_dir() {
+            copy_tree(&entry.path(), &to.join(name), &[])?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to.join(name))?;
+        }
+    }
+    Ok(())
+}
+
 /// Writes all runs as JUnit XML.
 pub fn write_junit(path: &Path, runs: &[Outline]) -> io::Result<()> {
     write(path, junit::xml(runs))

@@ -83,7 +83,7 @@ impl Library {
     }
 
     /// The scenarios that were shipped with the binary.
-    fn embedded() -> Library {
+    pub fn embedded() -> Library {
         let embedded =
             EMBEDDED.iter().map(|(name, text)| ((*name).to_owned(), Text::Embedded(text)));
         Library::sorted(embedded.collect())
@@ -115,7 +115,8 @@ impl Library {
         files.collect()
     }
 
-    /// Loads scenarios by name, group (the part before the slash) or file; all if none is named.
+    /// Loads scenarios by name, group (the part before the slash), file or folder; all if none is
+    /// named.
     pub fn select(&self, wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
         if wanted.is_empty() {
             return self.entries.iter().map(|(name, text)| load(name, text)).collect();
@@ -136,6 +137,12 @@ impl Library {
     }
 
     fn matching(&self, wanted: &str) -> Result<Vec<Loaded>, Usage> {
+        // The user's folder may be named like a group.
+        let files = Library::in_folder(Path::new(wanted)).files();
+        if !files.is_empty() {
+            let load = |path: PathBuf| load(&path.display().to_string(), &Text::File(path));
+            return files.into_iter().map(load).collect();
+        }
         let group = format!("{}/", wanted.trim_end_matches('/'));
         let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
             let entries = library.entries.iter();
@@ -155,6 +162,9 @@ impl Library {
         if !shipped.is_empty() {
             return Ok(shipped);
         }
+        if path.is_dir() {
+            return Err(Usage(format!("the folder {wanted} has no file named *.scenario")));
+        }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
         let meant = detsim::language::nearest(wanted, names.chain(groups))
@@ -167,6 +177,10 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     // A folder that cannot be read holds no scenarios.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
+        // Reports have scenarios too: those of failed runs.
+        if path.ends_with("detsim-out") || path.join("sweep.jsonl").exists() {
+            continue;
+        }
         if path.is_dir() {
             collect(root, &path, entries);
         } else if path.extension().is_some_and(|extension| extension == "scenario") {

@@ -4,10 +4,9 @@
 //! measure CPU time, and run seeds in parallel. Each run stays on one thread.
 //!
 //! Exit codes: 0 all passed, 1 safety violation, 2 usage, 3 liveness, 4 crash, 5 harness error or
-//! nondeterminism, 6 undecided, 7 unmet expectation, 130 interrupted without findings. With many
-//! runs, the worst `Verdict` decides.
+//! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
+//! findings. With many runs, the worst `Verdict` decides.
 
-mod archive;
 mod bench;
 mod binary;
 mod campaign;
@@ -91,14 +90,14 @@ enum Command {
     /// Each seed generates a scenario (cluster size, flags, links, workloads and nemeses), which
     /// `--show` prints and `detsim replay swarm --seed N` reruns. The output folder gets one line
     /// per seed (`sweep.jsonl`), statistics (`sweep.json`), a page (`index.html`), and the details
-    /// of each failed run.
+    /// of each failed run. Given scenarios or a folder of them, it runs those with each seed.
     Sweep(sweep::Sweep),
-    /// Merge the sweeps of several machines into one report and one exit code.
+    /// Merge the shards of a sweep or a night into one report and one exit code.
     Merge(merge::Merge),
-    /// Sweep fresh seeds within a time budget, and report new failures.
+    /// Sweep fresh seeds within a time budget, and compare the failures with earlier nights.
     ///
-    /// An archive keeps the seeds and failures of every nightly run. Earlier failures are replayed
-    /// first. Only new failures affect the exit code.
+    /// An archive keeps the seeds and failures of every night, and earlier failures are replayed.
+    /// A failure makes every night red until the file of acknowledgements names it.
     Nightly(nightly::Nightly),
     /// Replay one run: a plan, or a scenario with its seed.
     Replay(Replay),
@@ -120,7 +119,8 @@ enum Command {
     /// Run a disaster recovery drill with your own snapshot.
     ///
     /// Simulated clusters are restored from it, destroyed and restored again, under load and
-    /// faults. All the usual checks apply.
+    /// faults. All the usual checks apply. The last lines say whether the backup is usable. Exit
+    /// code 8: it is truncated, compressed, foreign or damaged.
     Drill(drill::Drill),
     /// Generate the HTML page of one run, from its record or by replaying it.
     Explain(Explain),

@@ -15,6 +15,11 @@ pub fn deadline(budget: Option<Duration>) -> Option<Instant> {
     Instant::now().checked_add(budget?)
 }
 
+/// Whether a deadline has passed.
+pub fn is_past(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| Instant::now() >= deadline)
+}
+
 /// The thread count: as requested, or one per core; at least one.
 pub fn threads(asked: Option<usize>) -> usize {
     asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from)).max(1)
@@ -69,8 +74,7 @@ impl Pool<'_> {
     }
 
     fn next<I>(&self, all: &Mutex<impl Iterator<Item = I>>) -> Option<I> {
-        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        if is_late || self.stop.load(Ordering::Relaxed) {
+        if is_past(self.deadline) || self.stop.load(Ordering::Relaxed) {
             return None;
         }
         lock(all).next()

@@ -28,6 +28,11 @@ impl Shard {
         all.filter(|shard| !among.contains(shard)).collect()
     }
 
+    /// Whether this is the shard that does what only one of them should.
+    pub const fn is_first(self) -> bool {
+        self.index == 0
+    }
+
     /// Whether a seed belongs to this shard.
     pub const fn has(self, seed: u64) -> bool {
         seed % self.of == self.index

@@ -1,13 +1,18 @@
 //! End-to-end tests of the `detsim` command.
 
 #[cfg(test)]
+#[cfg(test)]
 mod browser;
 #[cfg(test)]
 mod demonstrations;
 #[cfg(test)]
+mod drills;
+#[cfg(test)]
 mod evidence;
 #[cfg(test)]
 mod histories;
+#[cfg(test)]
+mod nights;
 #[cfg(test)]
 mod wording;
 
@@ -175,53 +180,6 @@ fn a_shrunk_run_still_fails() {
     let refused = place.run(&["shrink", "sound", "--seed", "3"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(text(&refused.stderr).contains("has nothing to shrink"));
-}
-
-#[test]
-fn each_nightly_run_uses_fresh_seeds() {
-    let place = Place::new("nights");
-    for (number, out) in [(1, "one"), (2, "two")] {
-        let output = place.run(&["nightly", "--budget", "1s", "--jobs", "1", "--out", out]);
-        let stderr = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(0), "{stderr}");
-        let printed = std::fs::read_to_string(place.0.join(out).join("night.md")).unwrap();
-        assert!(printed.starts_with(&format!("# Night {number}: nothing new\n")), "{printed}");
-        let from = printed.split_once(" seeds from ").expect("it tells its seeds").1;
-        assert_eq!(from.starts_with("1 to "), number == 1, "{printed}");
-        assert!(text(&output.stdout).contains(&printed));
-    }
-    let page = std::fs::read_to_string(place.0.join("two/index.html")).unwrap();
-    assert!(page.contains("<h2>Nights</h2>"));
-}
-
-#[test]
-fn drill_accepts_a_real_etcd_snapshot_and_rejects_damaged_ones() {
-    let place = Place::new("drill");
-    let saved =
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/3.6/snapshot.db");
-    let output = place.run(&["drill", saved, "--seeds", "1..1", "--out", "drill"]);
-    let printed = text(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{printed}{}", text(&output.stderr));
-    for line in [
-        "restored as it was saved: 1 runs, passed\n",
-        "    restores/revision-decreased, ",
-        "restored with `--bump-revision 1000000000 --mark-compacted`: 1 runs, passed\n",
-    ] {
-        assert!(printed.contains(line), "{line} is not in {printed}");
-    }
-    let refused = |name: &str, content: &[u8], why: &str| {
-        std::fs::write(place.0.join(name), content).unwrap();
-        let output = place.run(&["drill", name]);
-        assert_eq!(output.status.code(), Some(2));
-        let printed = format!("{name}: {why}");
-        assert!(text(&output.stderr).starts_with(&printed), "{}", text(&output.stderr));
-    };
-    let mut damaged = std::fs::read(saved).unwrap();
-    refused("bare.db", &damaged[..damaged.len() - 32], "a copy of a database, not a snapshot");
-    let middle = damaged.len() / 2;
-    damaged[middle] ^= 1;
-    refused("damaged.db", &damaged, "damaged");
-    refused("no.db", b"no database", "");
 }
 
 #[test]

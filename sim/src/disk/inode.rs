@@ -7,6 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+
 use super::pages::{Pages, Taken};
 use super::power::Survival;
 use super::timing::Shift;
@@ -84,6 +86,16 @@ fn saved<'a>(undo: &'a mut Vec<u8>, at: &mut Option<usize>, len: usize) -> &'a m
 }
 
 impl Inode {
+    /// An empty file that shares the pages that it has in common with `base`.
+    pub(super) fn over(base: Bytes) -> Inode {
+        Inode { pages: Pages::over(base), ..Inode::default() }
+    }
+
+    /// What a process sees.
+    pub(super) fn pages(&self) -> &Pages {
+        &self.pages
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.pages.len()
     }

@@ -25,10 +25,12 @@ mod timing;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use detcd::driver::disk::Lane;
-use detcd::storage::disk::{Disk, File, Path};
+use detcd::storage::disk::{Disk, File, Mapped, Path};
 
 pub use harm::{Change, FileDamage};
+pub use rows::{MetaPages, meta_pages};
 pub use timing::{DiskTimes, Kind as OperationKind, OperationTime};
 
 use crate::seed::{Draw, Stream};
@@ -129,6 +131,12 @@ impl VirtualDisk {
     /// An empty disk.
     pub fn new(times: DiskTimes, rng: Stream) -> VirtualDisk {
         VirtualDisk { state: Arc::new(Mutex::new(State::new(times, rng))), epoch: 0 }
+    }
+
+    /// Files created from now on take no memory for the pages that they have in common with `base`,
+    /// at the same offsets, and can then be mapped.
+    pub fn share_pages_with(&self, base: Bytes) {
+        lock(&self.state).base = base;
     }
 
     /// A handle for a new process.
@@ -508,6 +516,21 @@ impl File for VirtualFile {
 
     fn try_lock(&mut self) -> io::Result<()> {
         self.run(|state| state.try_lock(self.node, self.handle))
+    }
+
+    /// Maps a file that shares pages with a snapshot, in the time that it takes to read it. Other
+    /// files are not mapped, so that their reads remain points at which faults strike.
+    fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
+        const READAHEAD_BYTES: usize = 128 << 10;
+        let pages = self.run(|state| {
+            let pages = state.file(self.node).pages();
+            Ok((pages.shares_base() && !state.faults.next_read).then(|| pages.clone()))
+        });
+        let (pages, mut buffer) = (pages.ok()??, vec![0; READAHEAD_BYTES]);
+        for offset in (0..len).step_by(READAHEAD_BYTES) {
+            self.read_at(offset, &mut buffer).ok()?;
+        }
+        Some(Box::new(pages))
     }
 }
 

@@ -1,15 +1,22 @@
 //! The bytes of one file, sparse: a page of one repeated byte costs nothing. Holes are such pages,
-//! and so is most of a large value, which workloads pad.
+//! and so is most of a large value, which workloads pad. Neither does a page that the file has in
+//! common with its base: the user's snapshot, which all members of a drill start from.
 //!
 //! Invariant: all bytes past the end of the file are zero.
 
+use std::ops::Range;
 use std::sync::Arc;
+
+use bytes::Bytes;
+use detcd::storage::disk::Mapped;
 
 const PAGE: usize = 4096;
 
 #[derive(Clone, Debug)]
 enum Page {
     Repeated(u8),
+    /// The same bytes as the base has at this offset.
+    Base,
     /// Copies of a disk share the bytes until one of them writes.
     Bytes(Arc<[u8; PAGE]>),
 }
@@ -17,14 +24,6 @@ enum Page {
 const HOLE: Page = Page::Repeated(0);
 
 impl Page {
-    fn bytes_mut(&mut self) -> &mut [u8; PAGE] {
-        if let Page::Repeated(byte) = *self {
-            *self = Page::Bytes(Arc::new([byte; PAGE]));
-        }
-        let Page::Bytes(bytes) = self else { unreachable!("just replaced") };
-        Arc::make_mut(bytes)
-    }
-
     fn is_hole(&self) -> bool {
         matches!(self, Page::Repeated(0))
     }
@@ -38,6 +37,7 @@ pub(super) const LENGTH_MAX: u64 = 1 << 36;
 pub(super) struct Pages {
     pages: Vec<Page>,
     len: u64,
+    base: Bytes,
 }
 
 /// The pages removed by a truncation.
@@ -61,6 +61,16 @@ fn parts(offset: u64, len: usize) -> impl Iterator<Item = (usize, usize, usize)>
 }
 
 impl Pages {
+    /// An empty file that stores only the pages in which it differs from `base`.
+    pub(super) fn over(base: Bytes) -> Pages {
+        Pages { base, ..Pages::default() }
+    }
+
+    /// Whether any page is shared with the base.
+    pub(super) fn shares_base(&self) -> bool {
+        self.pages.iter().any(|page| matches!(page, Page::Base))
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -72,6 +82,7 @@ impl Pages {
             let into = &mut buffer[done..done + size];
             match self.page(page) {
                 Page::Bytes(bytes) => into.copy_from_slice(&bytes[within..within + size]),
+                Page::Base => into.copy_from_slice(&self.base[page * PAGE + within..][..size]),
                 Page::Repeated(byte) => into.fill(*byte),
             }
             done += size;
@@ -88,6 +99,7 @@ impl Pages {
         for (page, within, size) in parts(offset, len) {
             match self.page(page) {
                 Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[within..within + size]),
+                Page::Base => buffer.extend_from_slice(&self.base[page * PAGE + within..][..size]),
                 Page::Repeated(byte) => buffer.resize(buffer.len() + size, *byte),
             }
         }
@@ -97,10 +109,13 @@ impl Pages {
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         let mut done = 0;
         for (page, within, size) in parts(offset, data.len()) {
-            let (page, part) = (self.page_mut(page), &data[done..done + size]);
-            match size == PAGE && part[1..] == part[..PAGE - 1] {
-                true => *page = Page::Repeated(part[0]),
-                false => page.bytes_mut()[within..within + size].copy_from_slice(part),
+            let part = &data[done..done + size];
+            if self.base_page(page).is_some_and(|base| base == part) {
+                *self.page_mut(page) = Page::Base;
+            } else if size == PAGE && part[1..] == part[..PAGE - 1] {
+                *self.page_mut(page) = Page::Repeated(part[0]);
+            } else {
+                self.bytes_mut(page)[within..within + size].copy_from_slice(part);
             }
             done += size;
         }
@@ -110,7 +125,7 @@ impl Pages {
     pub(super) fn swap(&mut self, offset: u64, data: &mut [u8]) {
         let mut done = 0;
         for (page, within, size) in parts(offset, data.len()) {
-            let bytes = &mut self.page_mut(page).bytes_mut()[within..within + size];
+            let bytes = &mut self.bytes_mut(page)[within..within + size];
             bytes.swap_with_slice(&mut data[done..done + size]);
             done += size;
         }
@@ -127,6 +142,21 @@ impl Pages {
         &mut self.pages[page]
     }
 
+    fn base_page(&self, page: usize) -> Option<&[u8; PAGE]> {
+        self.base.get(page * PAGE..)?.first_chunk()
+    }
+
+    /// A page's bytes, which nothing shares from now on.
+    fn bytes_mut(&mut self, page: usize) -> &mut [u8; PAGE] {
+        if !matches!(self.page(page), Page::Bytes(_)) {
+            let mut bytes = [0; PAGE];
+            self.read((page * PAGE) as u64, &mut bytes);
+            *self.page_mut(page) = Page::Bytes(Arc::new(bytes));
+        }
+        let Page::Bytes(bytes) = self.page_mut(page) else { unreachable!("just replaced") };
+        Arc::make_mut(bytes)
+    }
+
     /// Extends the file to `len` if it is shorter.
     pub(super) fn grow(&mut self, len: u64) {
         self.len = self.len.max(len);
@@ -138,10 +168,10 @@ impl Pages {
         let (first, within) = ((len / PAGE as u64) as usize, (len % PAGE as u64) as usize);
         let mut taken = Vec::new();
         if self.pages.len() > first {
-            let page = &mut self.pages[first];
+            let page = &self.pages[first];
             if within > 0 && !page.is_hole() {
                 taken.push((first, page.clone()));
-                page.bytes_mut()[within..].fill(0);
+                self.bytes_mut(first)[within..].fill(0);
             }
             let from = if within > 0 { first + 1 } else { first };
             let behind = (from..).zip(self.pages.drain(from..));
@@ -164,11 +194,24 @@ impl Pages {
         let mut ends = pages.filter_map(|(at, page)| {
             let last = match page {
                 Page::Bytes(bytes) => bytes.iter().rposition(|&byte| byte != 0)?,
+                Page::Base => self.base_page(at)?.iter().rposition(|&byte| byte != 0)?,
                 Page::Repeated(byte) => (*byte != 0).then_some(PAGE - 1)?,
             };
             Some((at * PAGE + last + 1) as u64)
         });
         ends.next().unwrap_or(0)
+    }
+}
+
+impl Mapped for Pages {
+    fn share(&self, range: Range<usize>) -> Bytes {
+        let (offset, len) = (range.start as u64, range.len());
+        if parts(offset, len).all(|(page, ..)| matches!(self.page(page), Page::Base)) {
+            return self.base.slice(range);
+        }
+        let mut bytes = Vec::with_capacity(len);
+        self.append_to(offset, len, &mut bytes);
+        bytes.into()
     }
 }
 
@@ -182,6 +225,23 @@ mod tests {
         pages.append_to(0, read.len(), &mut appended);
         assert_eq!(read, appended);
         read
+    }
+
+    #[test]
+    fn pages_that_equal_the_base_are_shared_until_they_change() {
+        let base: Bytes = (0..3 * PAGE + 32).map(|at| (at % 251) as u8).collect();
+        let mut pages = Pages::over(base.clone());
+        pages.write(0, &base);
+        pages.grow(base.len() as u64);
+        let mapped = pages.clone();
+        pages.write(PAGE as u64 + 7, b"x");
+        let mut changed = base.to_vec();
+        changed[PAGE + 7] = b'x';
+        assert_eq!((content(&pages), content(&mapped)), (changed.clone(), base.to_vec()));
+        assert_eq!(mapped.share(PAGE..3 * PAGE).as_ptr(), base[PAGE..].as_ptr());
+        assert_eq!(pages.share(PAGE..3 * PAGE), changed[PAGE..3 * PAGE]);
+        pages.set_len(2 * PAGE as u64 + 1);
+        assert_eq!(pages.used(), pages.len());
     }
 
     #[test]

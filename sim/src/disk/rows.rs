@@ -62,13 +62,33 @@ fn checksum(bytes: &[u8]) -> u64 {
     })
 }
 
+/// What the meta pages of a bbolt file say of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MetaPages {
+    /// How many of the two are valid.
+    pub valid: usize,
+    /// The size of the database in bytes, up to the newer one's high-water mark.
+    pub size_bytes: u64,
+}
+
+/// Reads the meta pages of a file that may be incomplete; `None` if neither is valid.
+pub fn meta_pages(bytes: &[u8]) -> Option<MetaPages> {
+    let newest = Database::find(bytes)?;
+    let size_bytes = newest.high_water.saturating_mul(newest.page_bytes);
+    Some(MetaPages { valid: Database::metas(bytes).count(), size_bytes })
+}
+
 impl<'a> Database<'a> {
     /// Finds the valid meta page with the higher transaction ID.
     pub fn find(bytes: &'a [u8]) -> Option<Database<'a>> {
-        let places = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
-        let metas = places.filter_map(|at| Database::at(bytes, at));
-        let found = metas.take(2).max_by_key(|(transaction, _)| *transaction);
+        let found = Database::metas(bytes).max_by_key(|(transaction, _)| *transaction);
         found.map(|(_, database)| database)
+    }
+
+    /// The states of the valid meta pages, with their transaction IDs.
+    fn metas(bytes: &'a [u8]) -> impl Iterator<Item = (u64, Database<'a>)> {
+        let places = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
+        places.filter_map(|at| Database::at(bytes, at)).take(2)
     }
 
     fn at(bytes: &'a [u8], at: usize) -> Option<(u64, Database<'a>)> {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
+use bytes::Bytes;
+
 use super::Lines;
 use super::inode::{Delivery, Inode, SECTOR};
 use super::names::{Names, Node, ROOT};
@@ -56,6 +58,8 @@ pub(super) struct State {
     pub(super) awaited: Option<(&'static [Kind], u32)>,
     pub(super) seen: Option<(u64, u64)>,
     pub(super) names: Names,
+    /// The content with which new files share their pages.
+    pub(super) base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
     files: BTreeMap<Node, Inode>,
     /// The newest file or directory. Numbers are never reused.
@@ -136,6 +140,7 @@ impl State {
             awaited: None,
             seen: None,
             names: Names::new(),
+            base: Bytes::new(),
             files: BTreeMap::new(),
             last_node: ROOT,
             fault_rng,
@@ -252,7 +257,7 @@ impl State {
         let end = self.name_operation(2, path);
         self.collect();
         let node = self.new_node();
-        self.files.insert(node, Inode::default());
+        self.files.insert(node, Inode::over(self.base.clone()));
         self.names.set(dir, name, Some(node), end);
         Ok((node, self.add_handle(node)))
     }

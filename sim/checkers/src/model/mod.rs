@@ -232,7 +232,7 @@ impl Model {
         for &(id, ttl_s) in &imported.leases {
             self.leases.grant(id, ttl_s);
         }
-        for change in &imported.changes {
+        for change in imported.changes.iter() {
             self.store.import(&change.kv, change.is_delete);
         }
         for kv in self.store.live().filter(|kv| kv.lease != 0) {

@@ -1,8 +1,10 @@
-//! `detsim sweep`: swarm testing. Each seed draws its own configuration, and its result is logged
-//! as it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep
-//! stops when its seeds or budget run out or it is interrupted, and can be resumed.
+//! `detsim sweep`: swarm testing, or the user's scenarios over many seeds. Each result is logged as
+//! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
+//! when its seeds or budget run out or it is interrupted, and can be resumed.
 
+mod recorder;
 mod state;
+mod suite;
 #[cfg(test)]
 mod tests;
 
@@ -12,36 +14,31 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_reports::Markup;
 use detsim_reports::obligations::Counts;
 use detsim_reports::outline::{Outline, json_line};
 use detsim_reports::record::{Finding, RunRecord, Severity, Verdict};
-use detsim_reports::summary;
-use detsim_reports::sweep::swarm::{
-    self as report, CoverageGoal, CoverageGoals, SeedResult, labels,
-};
+use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals, SeedResult, labels};
 
-use self::state::{Head, State};
-use super::campaign::simulate;
+pub use self::recorder::SweepRecorder;
+use self::state::Head;
+pub use self::suite::{LOOP, Suite, SuiteArgs};
+use super::campaign::{Job, Keep, run_one};
 use super::determinism::fresh;
-use super::folder::{self, Folder, write_junit};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, shown};
-use super::output::{ColourArgs, with_write_error};
+use super::output::{ColourArgs, replay_command};
 use super::progress::{self, Goal, rough_duration};
 use super::seeds::Seeds;
-use super::shard::Shard;
-use super::shrink::AutoShrinkArgs;
 use super::{Usage, pool, time};
 use detsim::check::Checker;
 use detsim::language::Script;
 use detsim::language::value::{Kind, Value, show_duration, show_percent};
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{self, FAULTS, goals, requests};
+use detsim::swarm::{self, goals, requests};
 
 /// The name of all generated scenarios; the seed identifies each.
-pub const NAME: &str = "swarm";
+pub const NAME: &str = detsim_reports::nights::GENERATED;
 /// The sweep's own files. All others in its folder belong to failed runs.
 pub const OWN_FILES: [&str; 3] = [state::NAME, "sweep.json", "index.html"];
 /// The default budget for an unbounded seed range.
@@ -53,19 +50,11 @@ pub struct Sweep {
     /// An inclusive or open range of seeds: `1..500`, `1000..`.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Run one shard of the seeds, for one of several machines: `3/8`. `auto` reads it from a Slurm
-    /// array, `auto/8` also from an indexed Kubernetes job. `detsim merge` joins the shards.
-    #[arg(long, value_name = "I/N", default_value_t = Shard::ALL, hide_default_value = true)]
-    shard: Shard,
     /// Time budget: `10m`, `90s`, `8h`. Default: one minute, unless the seed range has an end.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
-    /// Number of parallel runs. Default: all cores.
-    #[arg(long, short)]
-    jobs: Option<usize>,
-    /// Simulated time with faults in each run, unless the run's subject overrides it.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "60s")]
-    faults: Duration,
+    #[command(flatten)]
+    suite: SuiteArgs,
     /// Run this share of the seeds a second time in a fresh process, and compare the traces.
     #[arg(
         long,
@@ -77,21 +66,15 @@ pub struct Sweep {
         default_missing_value = "1%"
     )]
     check_determinism: u32,
-    /// Spend this share of the CPU time on branches: short reruns in which a member crashes during
-    /// a rare job of its disk.
-    #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
-    branches: u32,
     /// Resume the latest sweep, or the one in `--out`, skipping finished seeds.
     #[arg(long)]
     resume: bool,
     /// Print this seed's generated scenario without running it.
-    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "budget", "resume", "json"])]
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "budget", "resume", "json", "scenarios"])]
     show: Option<u64>,
     /// Print each seed's generated scenario when it finishes.
     #[arg(long, conflicts_with = "json")]
     print: bool,
-    #[command(flatten)]
-    afterwards: AutoShrinkArgs,
     #[command(flatten)]
     pub report: Report,
 }
@@ -101,7 +84,7 @@ pub struct Sweep {
 pub struct Report {
     /// Print JSON instead of the table: one object per run, then one for the sweep.
     #[arg(long)]
-    json: bool,
+    pub json: bool,
     #[command(flatten)]
     look: ColourArgs,
     /// The output folder, which must be empty. Default: a new one below `reports/out/sweep`
@@ -110,16 +93,15 @@ pub struct Report {
     pub out: Option<PathBuf>,
     /// Write the verdicts to this file as JUnit XML.
     #[arg(long, value_name = "FILE")]
-    junit: Option<PathBuf>,
+    pub junit: Option<PathBuf>,
 }
 
 impl Sweep {
-    /// A sweep of the seeds from `first` on, within a budget; 1% are checked for determinism.
-    pub fn from(
-        first: u64,
-        budget: Duration,
-        branches: u32,
-        jobs: Option<usize>,
+    /// The sweep of a night, in which 1% of the simulated runs are checked for determinism.
+    pub fn of_a_night(
+        suite: &SuiteArgs,
+        seeds: Seeds,
+        budget: Option<Duration>,
         out: Option<PathBuf>,
     ) -> Sweep {
         #[derive(clap::Parser)]
@@ -129,9 +111,8 @@ impl Sweep {
         }
         let defaults =
             <Defaults as clap::Parser>::parse_from(["sweep", "--check-determinism"]).sweep;
-        let seeds = Some(Seeds { first, last: None });
         let report = Report { out, ..defaults.report };
-        Sweep { seeds, budget: Some(budget), branches, jobs, report, ..defaults }
+        Sweep { seeds: Some(seeds), budget, suite: suite.clone(), report, ..defaults }
     }
 }
 
@@ -150,18 +131,18 @@ pub fn branch_share(text: &str) -> Result<u32, String> {
     }
 }
 
-/// The title of a sweep's page.
-pub const TITLE: &str = "detsim sweep";
-
 /// Runs a sweep and reports the results.
 pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
+    let suite = Suite::new(&command.suite)?;
     if let Some(seed) = command.show {
-        print!("{}", swarm::draw(seed, command.faults).script);
+        print!("{}", suite.fit(swarm::draw(seed, command.suite.faults).script));
         return Ok(0);
     }
-    let (recorder, interrupt) = execute(command)?;
-    let worst = report::worst(&recorder.runs);
-    let code = recorder.conclude(&command.report, (TITLE, &Markup::default()), worst.exit_code());
+    if command.check_determinism > 0 && !suite.is_simulated() {
+        return Err(Usage("--check-determinism: real processes are not deterministic".to_owned()));
+    }
+    let (recorder, interrupt) = execute(command, &suite)?;
+    let code = recorder.conclude(&command.report);
     if interrupt.is_requested() {
         eprintln!("interrupted: not all seeds were run; continue with `--resume`");
     }
@@ -169,67 +150,140 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
 }
 
 /// Runs the seeds and shrinks the failures.
-pub fn execute(command: &Sweep) -> Result<(SweepRecorder, Interrupt), Usage> {
-    if let Some(seeds) = command.seeds.filter(|seeds| command.shard.count(*seeds) == Some(0)) {
-        return Err(Usage(format!("shard {} of the seeds {seeds} is empty", command.shard)));
+pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interrupt), Usage> {
+    let options = &command.suite;
+    let shard = options.shard.unwrap_or_default();
+    if let Some(seeds) = command.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
+        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty")));
     }
-    let head = Head::new(
-        show_duration(command.faults),
-        show_percent(command.check_determinism),
-        command.shard,
-    );
-    let (folder, (state, runs)) = match command.resume {
-        true => {
-            let folder = Folder::resume(command.report.out.as_deref(), "sweep")?;
-            let (state, mut runs) = State::resume(folder.path(), &head)?;
-            runs.iter_mut().for_each(SeedResult::forget_details);
-            (folder, (state, runs))
-        }
-        false => {
-            let folder = Folder::open(command.report.out.as_deref(), "sweep")?;
-            let begun = State::begin(&folder, &head)?;
-            (folder, (begun, Vec::new()))
-        }
-    };
+    let (faults, repeated) =
+        (show_duration(options.faults), show_percent(command.check_determinism));
+    let (head, out) = (Head::new(faults, repeated, shard).of(suite), command.report.out.as_deref());
+    let open = if command.resume { SweepRecorder::resume } else { SweepRecorder::begin };
+    let mut recorder = open(head, out)?;
     let interrupt = Interrupt::catch()?;
-    let mut recorder = SweepRecorder { state, folder, runs, write_error: None, gaps: Vec::new() };
-    recorder.run(command, &interrupt);
+    run(command, suite, &mut recorder, &interrupt);
     let is_finished = !interrupt.is_requested();
     let runs = recorder.runs.iter_mut().map(|run| &mut run.outline).collect();
-    command.afterwards.shrink(runs, &recorder.folder, pool::threads(command.jobs), &interrupt);
-    // Log shrunk runs again, so that `detsim merge` sees their results.
-    let mut small = recorder.runs.iter().filter(|run| run.outline.small.is_some());
-    let kept = small.try_for_each(|run| recorder.state.add(run));
-    if let Err(error) =
-        kept.and_then(|()| if is_finished { recorder.state.finish() } else { Ok(()) })
-    {
-        recorder.write_error = Some(format!("{}: {error}", shown(recorder.state.path())));
+    options.afterwards.shrink(runs, &recorder.folder, pool::threads(options.jobs), &interrupt);
+    recorder.log_shrunk_runs();
+    if is_finished {
+        recorder.finish();
     }
     Ok((recorder, interrupt))
 }
 
-/// Runs one seed or branch, and tells the explorer. Of 10,000 seeds, `check_per_10k` run twice.
-fn sweep_one(
-    trial: Trial,
-    explorer: &Mutex<Explorer<impl Iterator<Item = u64>>>,
-    check_per_10k: u32,
-    program: &str,
-) -> (SeedResult, RunRecord) {
-    let Trial { seed, branch, .. } = trial;
-    let script = trial.drawn.script.to_string();
-    let scenario = loaded(trial.drawn.script.clone());
-    let mut record = simulate(&scenario, seed);
-    let repeated = Streams::new(seed).stream("check-determinism").chance_per_10k(check_per_10k);
+/// One run of a sweep.
+enum Task<'a> {
+    Generated(Trial),
+    Given(Job<'a>),
+}
+
+/// Does the runs that `recorder` does not have yet.
+fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: &Interrupt) {
+    let (options, seeds) =
+        (&command.suite, command.seeds.unwrap_or(Seeds { first: 1, last: None }));
+    let budget = command.budget.or(seeds.last.is_none().then_some(BUDGET));
+    let (shard, threads) = (options.shard.unwrap_or_default(), pool::threads(options.jobs));
+    let time = budget.map(|it| format!(" for {}", rough_duration(it))).unwrap_or_default();
+    let part = options.shard.map(|it| format!(", shard {it}")).unwrap_or_default();
+    let folder = shown(recorder.folder.path());
+    eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
+
+    let done = recorder.runs.iter().map(|run| (run.outline.scenario.clone(), run.outline.seed));
+    let done: BTreeSet<(String, u64)> = done.collect();
+    let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
+    let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
+    let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
+    let explorer = Mutex::new(Explorer::new(generated, options.faults, options.branches));
+    let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
+    let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
+    let all =
+        shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
+    // The number of branches is not known in advance.
+    let runs = all.filter(|_| options.branches == 0).map(|it| it.saturating_sub(done.len() as u64));
+    // Each scenario runs once, whatever the budget.
+    let goal = Goal { runs, time: budget, least: per_seed + fixed.len() as u64 };
+    let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
+    let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
+    let tasks =
+        in_turns(given.flatten().filter(left), std::iter::from_fn(|| pool::lock(&explorer).next()));
+    let deadline = pool::deadline(budget);
+    let tasks = (0..).zip(fixed.into_iter().filter(left).map(Task::Given).chain(tasks));
+    let tasks = tasks.take_while(|(count, _)| *count < goal.least || !pool::is_past(deadline));
+    let work = |(_, task)| {
+        let (swept, record) = sweep_one(&task, suite, command.check_determinism);
+        match &task {
+            Task::Generated(trial) => pool::lock(&explorer).observe(trial, &record),
+            Task::Given(job) if record.verdict == Verdict::Skipped => {
+                suite.skip(&job.scenario.name)
+            }
+            Task::Given(_) => {}
+        }
+        let wanted = swept.outline.has_failed() || command.report.json;
+        (swept, wanted.then(|| Box::new(record)))
+    };
+    progress::follow(
+        (threads, None),
+        goal,
+        interrupt,
+        tasks,
+        work,
+        &mut |(swept, record), progress| {
+            progress.done(swept.outline.has_failed());
+            let script = swept.script.clone();
+            let again = recorder.add(swept, record.as_deref(), &suite.choice);
+            match record {
+                Some(record) if command.report.json => {
+                    progress.suspend(|| println!("{}", json_line(&record, again)))
+                }
+                _ if command.print => progress.suspend(|| println!("{script}")),
+                _ => {}
+            }
+        },
+    );
+    recorder.runs.sort_by_key(state::key);
+}
+
+/// Both kinds of runs, in the order of their seeds.
+fn in_turns<'a>(
+    given: impl Iterator<Item = Job<'a>>,
+    mut generated: impl Iterator<Item = Trial>,
+) -> impl Iterator<Item = Task<'a>> {
+    let (mut given, mut reached) = (given.peekable(), 0);
+    std::iter::from_fn(move || {
+        if let Some(job) = given.next_if(|job| job.seed <= reached) {
+            return Some(Task::Given(job));
+        }
+        let Some(trial) = generated.next() else { return given.next().map(Task::Given) };
+        reached = reached.max(trial.seed);
+        Some(Task::Generated(trial))
+    })
+}
+
+/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
+fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
+    let generated;
+    let (job, branch, features, script) = match task {
+        Task::Given(job) => (*job, 0, Vec::new(), String::new()),
+        Task::Generated(Trial { seed, drawn, branch, .. }) => {
+            generated = loaded(suite.fit(drawn.script.clone()));
+            let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
+            (job, *branch, labels(&drawn.features), script.to_string())
+        }
+    };
+    let (mut record, _) = run_one(&job, &suite.choice, Keep::Nothing);
+    let repeated = suite.is_simulated()
+        && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
     if repeated {
-        compare(&mut record, &scenario);
+        compare(&mut record, job.scenario);
     }
     let mut outline = Outline { branch, ..Outline::of(&record) };
     outline.command = match branch {
-        0 => format!("{program} replay {NAME} --seed {seed}"),
+        0 => replay_command(job.scenario, &record, &suite.choice),
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };
-    pool::lock(explorer).observe(&trial, &record);
     let (mut goals, mut requests, mut obligations) = (Vec::new(), Vec::new(), Counts::default());
     // Branches are many, and only those that fail count in any statistic.
     if branch == 0 || outline.has_failed() {
@@ -237,9 +291,17 @@ fn sweep_one(
         requests = requests::reached(&record);
         obligations = Counts::of(&record);
     }
-    let (features, goals, requests) =
-        (labels(&trial.drawn.features), labels(&goals), labels(&requests));
+    let (goals, requests) = (labels(&goals), labels(&requests));
     (SeedResult { outline, features, goals, requests, obligations, repeated, script }, record)
+}
+
+/// All that runs could reach.
+pub fn coverage() -> CoverageGoals<'static> {
+    let goals = goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+    let rules = Checker::ALL
+        .iter()
+        .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
+    CoverageGoals { goals: goals.collect(), asked: requests::table(), rules: rules.collect() }
 }
 
 /// A drawn scenario.
@@ -250,7 +312,7 @@ pub fn loaded(script: Script) -> Loaded {
 /// Repeats a run in a fresh process. A different trace is a harness error.
 fn compare(record: &mut RunRecord, scenario: &Loaded) {
     let here = record.trace_hash.map(|hash| format!("{hash:016x}")).unwrap_or_default();
-    let explanation = match again(scenario, &here) {
+    let explanation = match again(scenario, record.seed, &here) {
         Ok(there) if there == here => return,
         Ok(there) => format!("the same run had trace {here} here and {there} in a fresh process"),
         Err(what) => format!("the run could not be repeated in a fresh process: {what}"),
@@ -274,13 +336,14 @@ fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
 }
 
 /// The trace hash of a run in a fresh process.
-fn again(scenario: &Loaded, trace: &str) -> Result<String, String> {
+fn again(scenario: &Loaded, seed: u64, trace: &str) -> Result<String, String> {
     // Branches of one seed may be repeated at the same time.
     let name = format!("detsim-{}-{trace}.scenario", std::process::id());
     let file = std::env::temp_dir().join(name);
     let run = || {
         std::fs::write(&file, scenario.script.to_string())?;
-        fresh(&std::env::current_exe()?).arg("replay").arg(&file).arg("--json").output()
+        let options = ["--json", "--seed", &seed.to_string()];
+        fresh(&std::env::current_exe()?).arg("replay").arg(&file).args(options).output()
     };
     let output = run();
     let _ = std::fs::remove_file(&file);
@@ -291,151 +354,4 @@ fn again(scenario: &Loaded, trace: &str) -> Result<String, String> {
     let hash = line.as_ref().and_then(|line| line.get("trace_hash")?.as_str());
     let stderr = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
     hash.map(str::to_owned).ok_or_else(stderr)
-}
-
-/// Records a sweep's results.
-pub struct SweepRecorder {
-    state: State,
-    /// The output folder.
-    pub folder: Folder,
-    /// The finished seeds.
-    pub runs: Vec<SeedResult>,
-    write_error: Option<String>,
-    /// Missing or unfinished shards of a merge.
-    gaps: Vec<String>,
-}
-
-impl SweepRecorder {
-    /// Merges compatible sweeps into `folder`, counting each seed once.
-    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
-        let (state, runs, gaps) = State::merge(folders, &folder)?;
-        Ok(SweepRecorder { state, folder, runs, write_error: None, gaps })
-    }
-
-    /// The gaps of a merge, as a run with a harness error.
-    fn gap(&self) -> Option<Outline> {
-        (!self.gaps.is_empty()).then(|| Outline {
-            verdict: Verdict::Harness,
-            explanation: format!("incomplete sweep: {}", self.gaps.join(", ")),
-            command: String::new(),
-            ..Outline::of(&RunRecord::of("merge", 0))
-        })
-    }
-
-    fn run(&mut self, command: &Sweep, interrupt: &Interrupt) {
-        let seeds = command.seeds.unwrap_or(Seeds { first: 1, last: None });
-        let budget = match (command.budget, seeds.last) {
-            (None, None) => Some(BUDGET),
-            (budget, _) => budget,
-        };
-        let done: BTreeSet<u64> = self.runs.iter().map(|run| run.outline.seed).collect();
-        let shard = command.shard;
-        let before = done.range(seeds.first..=seeds.last.unwrap_or(u64::MAX)).count() as u64;
-        let left = seeds.iter().filter(|seed| shard.has(*seed) && !done.contains(seed));
-        let runs = shard.count(seeds).map(|all| all.saturating_sub(before));
-        // The number of branches is not known in advance.
-        let goal = Goal { runs: runs.filter(|_| command.branches == 0), time: budget, least: 0 };
-        let threads = pool::threads(command.jobs);
-        let time =
-            budget.map_or_else(String::new, |budget| format!(" for {}", rough_duration(budget)));
-        let folder = shown(self.folder.path());
-        let part = if shard == Shard::ALL { String::new() } else { format!(", shard {shard}") };
-        eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
-        let program = super::output::program();
-        let explorer = Mutex::new(Explorer::new(left, command.faults, command.branches));
-        let left = std::iter::from_fn(|| pool::lock(&explorer).next());
-        let work = |trial| {
-            let (swept, record) = sweep_one(trial, &explorer, command.check_determinism, &program);
-            let wanted = swept.outline.has_failed() || command.report.json;
-            (swept, wanted.then(|| Box::new(record)))
-        };
-        let pool = (threads, pool::deadline(budget));
-        progress::follow(pool, goal, interrupt, left, work, &mut |(swept, record), progress| {
-            progress.done(swept.outline.has_failed());
-            progress.suspend(|| self.finished(swept, record.as_deref(), command));
-        });
-        self.runs.sort_by_key(SeedResult::key);
-    }
-
-    /// Records a finished seed.
-    fn finished(&mut self, mut swept: SeedResult, record: Option<&RunRecord>, command: &Sweep) {
-        if let (true, Some(record)) = (swept.outline.has_failed(), record)
-            && let Err(error) = self.keep(&mut swept, record, command.faults)
-        {
-            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-        }
-        if let Err(error) = self.state.add(&swept) {
-            self.write_error = Some(format!("{}: {error}", shown(self.state.path())));
-        }
-        if command.print {
-            println!("{}", swept.script);
-        }
-        if let (true, Some(record)) = (command.report.json, record) {
-            println!("{}", json_line(record, &swept.outline.command));
-        }
-        swept.forget_details();
-        self.runs.push(swept);
-    }
-
-    /// Saves a failed run and its generated scenario.
-    fn keep(
-        &mut self,
-        swept: &mut SeedResult,
-        record: &RunRecord,
-        faults: Duration,
-    ) -> std::io::Result<()> {
-        let name = self.folder.name(record);
-        let file = self.folder.put(&format!("{name}.scenario"), &swept.script)?;
-        if faults != FAULTS || swept.outline.branch > 0 {
-            // The seed alone reproduces only its own scenario, with the default `--faults`.
-            let (program, file) = (super::output::program(), shown(&file));
-            swept.outline.command = detsim_reports::command::line([&*program, "replay", &file]);
-        }
-        self.folder.keep(&name, record, &mut swept.outline)
-    }
-
-    /// Prints the summary and writes the page, with `title` and the extra sections `last`. Returns
-    /// `code`, or a harness error instead of success if reports or shards are missing.
-    pub fn conclude(mut self, command: &Report, (title, last): (&str, &Markup), code: u8) -> u8 {
-        let goals =
-            goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
-        let rules = Checker::ALL.iter().flat_map(|checker| {
-            checker.rules().map(move |rule| format!("{}/{rule}", checker.name()))
-        });
-        let (goals, rules) = (goals.collect(), rules.collect());
-        let coverage = CoverageGoals { goals, asked: requests::table(), rules };
-        let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
-        let page = self.folder.path().join("index.html");
-        let json = report::json(&self.runs, &coverage);
-        let (mut title, mut code, mut cases) = (title.to_owned(), code, outlines.clone());
-        if let Some(gap) = self.gap() {
-            eprintln!("{}", gap.explanation);
-            title = format!("{title}, {}", gap.explanation);
-            code = if code == 0 { gap.verdict.exit_code() } else { code };
-            cases.push(gap);
-        }
-        let written = folder::write(&page, report::page(&title, &self.runs, &coverage, last))
-            .and_then(|()| folder::write(&self.folder.path().join("sweep.json"), &json))
-            .and_then(|()| command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &cases)));
-        if let Err(error) = written {
-            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-        }
-        let code = with_write_error(code, self.write_error.as_deref());
-        if command.json {
-            println!("{json}");
-            return code;
-        }
-        print!("{}", summary::table(&outlines, command.look.colours()));
-        print!("{}", report::summary(&self.runs, &coverage));
-        let failures = summary::failures(&outlines, &shown(self.folder.path()));
-        match failures.is_empty() {
-            true => println!("\n{}", shown(&page)),
-            false => println!("\n{failures}\n{}", shown(&page)),
-        }
-        let groups = summary::groups(&outlines);
-        if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
-            println!("{}", first.command);
-        }
-        code
-    }
 }

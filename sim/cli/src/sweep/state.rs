@@ -2,7 +2,7 @@
 //! finished seed. It can be resumed, even after a crash in mid-line. If a seed has two lines, the
 //! later wins. A final line marks the sweep as complete.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -14,6 +14,9 @@ use super::super::folder::Folder;
 use super::super::library::shown;
 use super::super::shard::Shard;
 use super::super::{Usage, binary};
+use super::{LOOP, Suite};
+use detsim::disk::digest;
+use detsim::run::planned_seed;
 
 /// The file's name in the sweep's folder.
 pub const NAME: &str = "sweep.jsonl";
@@ -35,13 +38,40 @@ pub struct Head {
     /// The shard of the seeds.
     #[serde(default)]
     shard: Shard,
+    /// As `Suite::world`.
+    #[serde(default)]
+    pub world: String,
+    /// By name: a digest of the scenario's text, and the seed that it names.
+    #[serde(default)]
+    scenarios: BTreeMap<String, (u64, Option<u64>)>,
+}
+
+/// What identifies a run, and orders runs by seed.
+pub fn key(run: &SeedResult) -> ((u64, u64), String) {
+    (run.key(), run.outline.scenario.clone())
 }
 
 impl Head {
-    /// A header for this binary.
+    /// A header for this binary, and no scenario yet.
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         let binary = binary::digest().to_owned();
-        Head { format: FORMAT, binary, faults, check_determinism, shard }
+        let (world, scenarios) = (LOOP.to_owned(), BTreeMap::new());
+        Head { format: FORMAT, binary, faults, check_determinism, shard, world, scenarios }
+    }
+
+    /// Sets the scenarios and their world.
+    pub fn of(mut self, suite: &Suite) -> Head {
+        for scenario in &suite.scenarios {
+            let text = digest(scenario.script.to_string().as_bytes());
+            self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
+        }
+        self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
+        Head { world: suite.world(), ..self }
+    }
+
+    /// Whether a scenario names its seed, which is then not one of the sweep's.
+    pub fn has_own_seed(&self, scenario: &str) -> bool {
+        self.scenarios.get(scenario).is_some_and(|(_, seed)| seed.is_some())
     }
 
     /// Describes the first incompatibility, if any.
@@ -49,7 +79,12 @@ impl Head {
         if self.format != now.format || self.binary != now.binary {
             return Some("it was started by another build of this program".to_owned());
         }
+        let mut names = self.scenarios.keys().chain(now.scenarios.keys());
+        if let Some(name) = names.find(|it| self.scenarios.get(*it) != now.scenarios.get(*it)) {
+            return Some(format!("the scenario {name} was added, removed or changed"));
+        }
         let options = [
+            ("the world of", &self.world, &now.world),
             ("--faults", &self.faults, &now.faults),
             ("--check-determinism", &self.check_determinism, &now.check_determinism),
         ];
@@ -102,10 +137,10 @@ impl State {
     pub fn merge(
         folders: &[PathBuf],
         into: &Folder,
-    ) -> Result<(State, Vec<SeedResult>, Vec<String>), Usage> {
+    ) -> Result<(State, Head, Vec<SeedResult>, Vec<String>), Usage> {
         let (mut parts, mut gaps) = (Vec::new(), Vec::new());
         let mut head: Option<Head> = None;
-        let mut runs: BTreeMap<(u64, u64), SeedResult> = BTreeMap::new();
+        let (mut runs, mut branched) = (BTreeMap::new(), BTreeSet::new());
         for folder in folders {
             let path = folder.join(NAME);
             if !path.is_file() {
@@ -121,13 +156,13 @@ impl State {
                 return Err(Usage(format!("{path} is incompatible with the first: {difference}")));
             }
             // Each sweep numbers its branches and names their files by itself.
-            let mut branches = done.runs.iter().map(SeedResult::key).filter(|key| key.1 > 0);
-            let has_branches = |seed| runs.range((seed, 1)..=(seed, u64::MAX)).next().is_some();
-            if let Some((seed, _)) = branches.find(|(seed, _)| has_branches(*seed)) {
+            let branches = done.runs.iter().map(SeedResult::key).filter(|key| key.1 > 0);
+            let seeds: BTreeSet<u64> = branches.map(|(seed, _)| seed).collect();
+            if let Some(seed) = seeds.into_iter().find(|seed| !branched.insert(*seed)) {
                 let what = format!("an earlier sweep also has branches of seed {seed}");
                 return Err(Usage(format!("{} cannot be merged: {what}", shown(folder))));
             }
-            runs.extend(done.runs.into_iter().map(|run| (run.key(), run)));
+            runs.extend(done.runs.into_iter().map(|run| (key(&run), run)));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
@@ -140,7 +175,7 @@ impl State {
         if gaps.is_empty() {
             state.finish().map_err(|error| broken(&state.path, &error))?;
         }
-        Ok((state, runs, gaps))
+        Ok((state, head, runs, gaps))
     }
 
     /// Marks the sweep as complete: all seeds are done, or the budget is spent.
@@ -151,11 +186,6 @@ impl State {
     /// Appends a finished seed.
     pub fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
         self.file.write_all(line(swept)?.as_bytes())
-    }
-
-    /// The file's path.
-    pub fn path(&self) -> &Path {
-        &self.path
     }
 }
 
@@ -178,7 +208,7 @@ fn read(path: &Path) -> Result<Done, Usage> {
     for line in lines {
         // Nothing after a torn line can be trusted.
         let Ok(swept) = serde_json::from_str::<SeedResult>(line) else { break };
-        runs.insert(swept.key(), swept);
+        runs.insert(key(&swept), swept);
         end += line.len();
     }
     Ok(Done {
@@ -227,7 +257,7 @@ mod tests {
         for swept in &done {
             state.add(swept).unwrap();
         }
-        let path = state.path().to_owned();
+        let path = state.path.clone();
         let whole = std::fs::read(&path).unwrap();
         let mut torn = whole.clone();
         torn.extend_from_slice(b"{\"seed\":3,\"scen");
@@ -252,7 +282,7 @@ mod tests {
             state.finish().unwrap();
         }
         let into = Folder::open(Some(&all), "sweep").unwrap();
-        let (_, merged, missing) = State::merge(&[one.clone(), other.clone()], &into).unwrap();
+        let (_, _, merged, missing) = State::merge(&[one.clone(), other.clone()], &into).unwrap();
         assert_eq!((merged, missing), (done.to_vec(), Vec::new()));
         assert_eq!(read(&all.join(NAME)).unwrap().runs, done);
         let strange = folder("strange");
@@ -282,10 +312,10 @@ mod tests {
         let folder = folder("later");
         let (mut state, mut run) = (begin(&folder), swept(1));
         state.add(&run).and_then(|()| state.finish()).unwrap();
-        assert!(read(state.path()).unwrap().is_finished);
+        assert!(read(&state.path).unwrap().is_finished);
         run.outline.explanation = "later".to_owned();
         State::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
-        let done = read(state.path()).unwrap();
+        let done = read(&state.path).unwrap();
         assert_eq!((done.runs, done.is_finished), (vec![run], false));
         std::fs::remove_dir_all(&folder).unwrap();
     }

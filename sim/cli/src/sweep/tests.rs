@@ -1,11 +1,20 @@
 //! Tests of the sweep command, with runs of a few simulated seconds.
 
+use detsim_reports::summary;
+
 use super::*;
+use crate::campaign::simulate;
 
 /// The result of a seed with a short fault phase.
 pub fn swept(seed: u64) -> SeedResult {
-    let explorer = Mutex::new(Explorer::new(0..0, FAULTS, 0));
-    sweep_one(Trial::fresh(seed, Duration::from_secs(1)), &explorer, 0, "detsim").0
+    let task = Task::Generated(Trial::fresh(seed, Duration::from_secs(1)));
+    sweep_one(&task, &Suite::new(&command(&[]).suite).expect("it names nothing"), 0).0
+}
+
+fn runs_of(arguments: &[&str]) -> Vec<SeedResult> {
+    let command = command(arguments);
+    let suite = Suite::new(&command.suite).expect("it names nothing");
+    execute(&command, &suite).expect("its folder is new").0.runs
 }
 
 fn command(arguments: &[&str]) -> Sweep {
@@ -36,7 +45,7 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     assert!(branch_share("100%").is_err());
     let out = folder("branches").display().to_string();
     let words = ["--seeds", "55..63", "--faults", "3s", "--branches", "30%", "-j1", "--out", &out];
-    let runs = execute(&command(&words)).unwrap().0.runs;
+    let runs = runs_of(&words);
     // Only the first branch does not depend on CPU times.
     let branches = runs.iter().filter(|run| run.outline.branch > 0);
     let branch = branches.min_by_key(|run| run.outline.branch).expect("some disk changes its job");
@@ -48,7 +57,7 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     let script = super::super::library::read(NAME, &script).unwrap();
     let again = simulate(&loaded(script), branch.outline.seed);
     assert_eq!(again.trace_hash, branch.outline.trace_hash);
-    assert_eq!(execute(&command(&[&words[..], &["--resume"]].concat())).unwrap().0.runs, runs);
+    assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
     std::fs::remove_dir_all(out).unwrap();
 }
 
@@ -108,7 +117,7 @@ fn runs_are_grouped_by_signature_with_the_shortest_first() {
         .map(|group| (group.name, group.runs.iter().map(|run| run.seed).collect()))
         .collect();
     assert_eq!(found, [("watch/lost", vec![2, 1]), ("raft/two", vec![3])]);
-    assert_eq!(groups[0].runs[0].command, "detsim replay swarm --seed 2");
+    assert!(groups[0].runs[0].command.ends_with(" replay swarm --seed 2"));
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //! and on the hosts' disks.
 //!
 //! A snapshot arrives over its client's link, and is kept only if it is complete.
-use std::sync::Arc;
 
+use bytes::Bytes;
 use detcd::auth::ROOT;
 use detcd::backup::{self, BackupError, HashCheck, NamedPath, RestoreSettings};
 use detcd::config::{CompatVersion, Config};
@@ -12,7 +12,6 @@ use detcd::planted::Planted;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
-use detcd::storage::disk::Disk;
 use detsim_reports::record::{Body, Header, Imported, OpId, Outcome, Reply};
 
 use super::device;
@@ -20,7 +19,7 @@ use super::exchange::FRAME_BYTES;
 use super::packet::{Event, Packet};
 use super::{DatabaseKind, LoopWorld};
 use crate::fault::BackupDamage;
-use crate::world::backup::{Content, content, corrupt_backup, import};
+use crate::world::backup::{Content, content, corrupt_backup, disk_with, import};
 use crate::world::{BackupStatus, Exit, Restore, WorldError, WorldEvent};
 
 fn place(name: &str) -> NamedPath {
@@ -76,6 +75,9 @@ impl LoopWorld {
         let Some(snapshot) = pending.snapshot.take() else { return };
         let (file, pieces) = (place(&snapshot.into), snapshot.pieces.into_iter().map(Ok));
         let kept = backup::save(&self.backups, &file, pieces);
+        if kept.is_ok() {
+            self.imports.remove(&file.path);
+        }
         let file = self.backups.read(&file.path).unwrap_or_default();
         let read = kept.and_then(|saved| Ok((saved, content(file)?)));
         self.complete(
@@ -112,11 +114,11 @@ impl LoopWorld {
             return Err(lacking);
         }
         let fail = |what: &dyn std::fmt::Display| WorldError::Harness(format!("{file}: {what}"));
-        let bytes = std::fs::read(file).map_err(|error| fail(&error))?;
+        let bytes = Bytes::from(std::fs::read(file).map_err(|error| fail(&error))?);
         let size = bytes.len() as u64;
-        let imported = import(bytes.clone()).map_err(|what| fail(&what))?;
+        let imported = import(&bytes).map_err(|what| fail(&what))?;
         self.trace.fact(self.now, ("import", name, size, imported.revision));
-        self.backups.put(name, bytes);
+        self.imports.insert(name.to_owned(), bytes);
         if imported.is_guarded {
             // The snapshot has only password hashes, so clients cannot log in by password.
             self.credentials = Credentials::Certificate(ROOT.to_owned());
@@ -130,8 +132,7 @@ impl LoopWorld {
         &self,
         name: &str,
     ) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        self.saved(name)?;
-        let disk: Arc<dyn Disk> = Arc::new(self.backups.clone());
+        let disk = disk_with(name, &self.saved(name)?);
         let status = backup::status(&disk, &place(name), CompatVersion::default());
         Ok(status.map_err(exit).map(|status| BackupStatus {
             hash: status.hash,
@@ -148,15 +149,22 @@ impl LoopWorld {
         damage: BackupDamage,
     ) -> Result<(), WorldError> {
         self.trace.fact(self.now, ("corrupt_backup", name, format!("{damage:?}")));
-        let mut bytes = self.saved(name)?;
+        let mut bytes = self.saved(name)?.to_vec();
         corrupt_backup(&mut bytes, damage);
+        self.imports.remove(name);
         self.backups.put(name, bytes);
         Ok(())
     }
 
-    fn saved(&self, name: &str) -> Result<Vec<u8>, WorldError> {
+    fn saved(&self, name: &str) -> Result<Bytes, WorldError> {
         let none = || WorldError::Harness(format!("no snapshot {name} was saved"));
-        self.backups.read(name).filter(|bytes| !bytes.is_empty()).ok_or_else(none)
+        let saved = || self.backups.read(name).map(Bytes::from);
+        self.imports
+            .get(name)
+            .cloned()
+            .or_else(saved)
+            .filter(|bytes| !bytes.is_empty())
+            .ok_or_else(none)
     }
 
     /// Restores a data directory from a snapshot.
@@ -174,6 +182,9 @@ impl LoopWorld {
         let host = &mut self.hosts[member];
         if restore.wipe {
             host.device.wipe();
+        }
+        if let Some(imported) = self.imports.get(&restore.from) {
+            host.device.share_pages_with(imported.clone());
         }
         // The flags that the tool shares with the server have the same meaning.
         let known = restore.flags.iter().filter(|(name, _)| {

@@ -9,6 +9,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use detcd::backup::{self, BackupError, NamedPath, RestoreSettings};
 use detcd::config::Config;
 use detcd::driver::disk::{DatabaseDone, DiskEvent, DiskQueue, Lane, LogDone};
@@ -27,6 +28,7 @@ use super::transitions::Transitions;
 use crate::disk::{DiskTimes, Fault, Lines, OperationKind, VirtualDisk};
 use crate::fault::{CrashTrigger, DiskFault, Side, Trap};
 use crate::seed::{Stream, Streams};
+use crate::world::backup::put_file;
 use crate::world::effect_counts::{EffectCounts, FaultEffect};
 
 /// A data directory that was read.
@@ -307,6 +309,11 @@ impl Device {
         Ok(StartedJob { what, lines, transition: named.map(|name| (name, changes)) })
     }
 
+    /// Lets files created from now on share their pages with an imported snapshot.
+    pub fn share_pages_with(&self, snapshot: Bytes) {
+        self.disk.share_pages_with(snapshot);
+    }
+
     /// Copies a snapshot file to the disk and restores a data directory from it. Completes at
     /// `tool_ends`.
     pub fn restore(
@@ -516,23 +523,6 @@ impl Device {
         self.queue = DiskQueue::default();
         self.workers = Default::default();
     }
-}
-
-/// Creates or replaces a file. Syncs its content, but not its directory.
-fn put_file(
-    disk: &dyn detcd::storage::disk::Disk,
-    at: &str,
-    content: &[u8],
-) -> std::io::Result<()> {
-    if let Some((above, _)) = at.rsplit_once('/') {
-        disk.create_dir_all(above)?;
-    }
-    if disk.exists(at)? {
-        disk.remove(at)?;
-    }
-    let mut file = disk.create(at)?;
-    file.write_at(0, content)?;
-    file.sync_data()
 }
 
 /// Converts a configured path to one relative to the disk's root.

@@ -45,7 +45,7 @@ mod writing;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -199,6 +199,8 @@ pub struct LoopWorld {
     credentials: Credentials,
     /// Snapshots that clients saved, by name.
     backups: MemoryDisk,
+    /// External snapshots, by name. Disks and members share their bytes.
+    imports: BTreeMap<String, bytes::Bytes>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
     /// The payloads of log entries that starting members have read.
@@ -290,6 +292,7 @@ impl LoopWorld {
             sockets,
             credentials: Credentials::None,
             backups: MemoryDisk::new(),
+            imports: BTreeMap::new(),
             happened: VecDeque::new(),
             payloads: Interner::default(),
             observer: Observer::default(),

@@ -373,7 +373,10 @@ impl Observer {
     /// Records a member's state in full. Returns its number of keys.
     pub fn sample(&mut self, seen: Seen, machine: &dyn Machine) -> u64 {
         let Some((contents, raft)) = machine.contents().zip(machine.raft()) else { return 0 };
-        let keys = contents.keys.len() as u64;
+        let count = contents.keys.len() as u64;
+        // Members that agree are sampled in a row.
+        let same = self.internals.samples.last().filter(|last| *last.keys == contents.keys);
+        let keys = same.map_or_else(|| contents.keys.into(), |last| last.keys.clone());
         self.internals.samples.push(Sample {
             at: Time(seen.at),
             cluster: seen.identity.1.0,
@@ -382,12 +385,12 @@ impl Observer {
             index: raft.applied,
             revision: contents.revision,
             compact_revision: contents.compact_revision,
-            keys: contents.keys,
+            keys,
             leases: contents.leases,
             members: contents.members,
             alarms: contents.alarms,
         });
-        keys
+        count
     }
 }
 

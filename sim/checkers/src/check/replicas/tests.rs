@@ -115,7 +115,7 @@ fn replayed() -> Script {
         index: 2,
         revision: 3,
         compact_revision: -1,
-        keys: vec![kv("a", "2", 2, 3, 2)],
+        keys: vec![kv("a", "2", 2, 3, 2)].into(),
         ..Sample::default()
     }];
     script
@@ -202,7 +202,7 @@ fn an_unacknowledged_entry_that_members_refuse_alike_has_no_effect() {
     let found = broken(|run| {
         run.applied[1].revision = 2;
         run.samples[0].revision = 2;
-        run.samples[0].keys = vec![kv("a", "1", 2, 2, 1)];
+        run.samples[0].keys = vec![kv("a", "1", 2, 2, 1)].into();
     });
     assert_eq!(found, []);
 }

@@ -71,7 +71,7 @@ fn a_lost_key_is_found_even_if_the_script_never_reads_it() {
 #[test]
 fn a_key_with_another_value_or_that_nobody_wrote_is_found() {
     let findings = found(|killed, _| {
-        for kv in killed.internals.samples.iter_mut().flat_map(|sample| &mut sample.keys) {
+        for kv in killed.internals.samples.iter_mut().flat_map(|sample| sample.keys.iter_mut()) {
             if kv.key == Blob::text("kept") {
                 kv.value = Blob::text("z");
             }

@@ -1,0 +1,67 @@
+//! What the last night changed: failures, acknowledgements, tests, coverage and the build.
+
+use super::{FailureHistory, Night, State, failure_histories};
+
+/// How many names a sentence lists.
+const NAMED_MAX: usize = 5;
+
+/// Sentences, the most important first. There is at least one.
+pub(super) fn changes(nights: &[Night]) -> Vec<String> {
+    let Some((tonight, earlier)) = nights.split_last() else { return Vec::new() };
+    let before = failure_histories(earlier);
+    let mut changes = Vec::new();
+    for now in failure_histories(nights) {
+        let then = before.iter().find(|it| it.name == now.name);
+        changes.extend(of_failure(&now, then).map(|change| format!("{change}: {}", now.name)));
+    }
+    let Some(last) = earlier.last() else {
+        changes.push("This is the first night of the archive".to_owned());
+        return changes;
+    };
+    let mut list = |what: &str, names: Vec<&str>| {
+        let more = names.len().checked_sub(NAMED_MAX + 1).map(|it| format!("{} more", it + 1));
+        let shown: Vec<&str> = names.into_iter().take(NAMED_MAX).chain(more.as_deref()).collect();
+        changes.extend((!shown.is_empty()).then(|| format!("{what}: {}", shown.join(", "))));
+    };
+    if !last.tests.is_empty() {
+        list("Newly run", only_tests(tonight, last));
+        list("No longer run", only_tests(last, tonight));
+    }
+    list("Goals newly reached", only_goals(tonight, last));
+    list("Goals no longer reached", only_goals(last, tonight));
+    for (what, then, now) in
+        [("Commit", &last.commit, &tonight.commit), ("Binary", &last.binary, &tonight.binary)]
+    {
+        if then != now && !then.is_empty() && !now.is_empty() {
+            changes.push(format!("{what}: {then} before, {now} now"));
+        }
+    }
+    if changes.is_empty() {
+        changes.push(format!("Nothing since night {}", last.number));
+    }
+    changes
+}
+
+fn of_failure(now: &FailureHistory<'_>, then: Option<&FailureHistory<'_>>) -> Option<&'static str> {
+    let Some(then) = then else { return Some("New") };
+    Some(match now.state {
+        State::Back => "Back after it was resolved",
+        State::Resolved if then.state != State::Resolved => "Resolved",
+        _ if then.is_red && !now.is_red => "Acknowledged",
+        _ if !then.is_red && now.is_red => "No longer acknowledged",
+        State::Silent(_) if then.state.is_seen() => "Not seen tonight",
+        state if state.is_seen() && !then.state.is_seen() => "Seen again",
+        _ => return None,
+    })
+}
+
+fn only_tests<'a>(night: &'a Night, other: &Night) -> Vec<&'a str> {
+    let tests = night.tests.keys().map(String::as_str);
+    tests.filter(|test| night.runs_of(test) > 0 && other.runs_of(test) == 0).collect()
+}
+
+fn only_goals<'a>(night: &'a Night, other: &Night) -> Vec<&'a str> {
+    let reached = night.coverage.goals.iter().filter(|(_, runs)| **runs > 0);
+    let goals = reached.map(|(goal, _)| goal.as_str());
+    goals.filter(|goal| other.coverage.goals.get(*goal) == Some(&0)).collect()
+}

@@ -1,0 +1,336 @@
+//! The last night for a terminal, a CI job's summary, and programs. What people read begins with
+//! the verdict, the trend and what changed.
+
+use std::fmt::Write;
+
+use super::changes::changes;
+use super::{FailureHistory, GENERATED, Night, State, failure_histories, verdict};
+use crate::cells;
+use crate::html::seconds;
+use crate::junit::{self, Case};
+use crate::record::Verdict;
+use crate::sweep::swarm::CoverageGoal;
+use crate::table::{Cell, Column, Table, markdown_text};
+use crate::words::counted;
+
+/// How many nights a trend shows.
+const TREND_MAX: usize = 30;
+/// Mermaid's settings: a flat chart with red bars.
+const CHART: &str = concat!(
+    r#"{"xyChart": {"width": 900, "height": 220}, "#,
+    r##""themeVariables": {"xyChart": {"plotColorPalette": "#cf222e"}}}"##
+);
+
+/// The last of some nights.
+#[derive(Clone, Debug)]
+pub struct Report<'a> {
+    /// All nights, oldest first; at least one.
+    pub nights: &'a [Night],
+    /// The shard, `3/8`, if the last night has only its runs so far.
+    pub shard: Option<String>,
+    /// The path of the file of acknowledgements.
+    pub file: &'a str,
+    /// What is wrong with that file: its typos and stale lines.
+    pub warnings: Vec<String>,
+    /// What the goals mean.
+    pub goals: &'a [CoverageGoal<'a>],
+}
+
+/// Who reads a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// A terminal.
+    Plain,
+    /// GitHub Flavored Markdown, with a Mermaid chart and folded tables.
+    Markdown,
+}
+
+impl Format {
+    fn text(self, text: &str) -> String {
+        if self == Format::Markdown { markdown_text(text) } else { text.to_owned() }
+    }
+
+    fn heading(self, level: usize, text: &str) -> String {
+        match self {
+            Format::Plain => format!("\n{text}\n"),
+            Format::Markdown => format!("\n{} {}\n\n", "#".repeat(level), self.text(text)),
+        }
+    }
+
+    fn list(self, heading: &str, items: &[String]) -> String {
+        let bullet = if self == Format::Markdown { "* " } else { "  " };
+        let items: String = items.iter().map(|it| format!("{bullet}{}\n", self.text(it))).collect();
+        if items.is_empty() { items } else { self.heading(2, heading) + &items }
+    }
+
+    fn code(self, lines: &[String]) -> String {
+        let (gap, indent) = if self == Format::Markdown { ("\n", "    ") } else { ("", "  ") };
+        gap.to_owned() + &lines.iter().map(|line| format!("{indent}{line}\n")).collect::<String>()
+    }
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn tonight(&self) -> &'a Night {
+        self.nights.last().expect("a report has a night")
+    }
+
+    /// The nights of the trend, each with its verdict at the time.
+    pub(super) fn recent(&self) -> Vec<(&'a Night, Verdict)> {
+        let places = self.nights.len().saturating_sub(TREND_MAX)..self.nights.len();
+        places.map(|at| (&self.nights[at], verdict(&self.nights[..=at]))).collect()
+    }
+
+    /// The failures that are red, or not yet resolved.
+    pub(super) fn open(&self) -> Vec<FailureHistory<'a>> {
+        let mut all = failure_histories(self.nights);
+        all.retain(|it| it.is_red || it.state < State::Untested);
+        all
+    }
+
+    /// The verdict in one line: `Night 3: red, 1 failure is not acknowledged`.
+    pub fn heading(&self) -> String {
+        let (tonight, open) = (self.tonight(), self.open());
+        let mut reasons: Vec<String> = match open.iter().filter(|it| it.is_red).count() {
+            0 => Vec::new(),
+            1 => vec!["1 failure is not acknowledged".to_owned()],
+            many => vec![format!("{many} failures are not acknowledged")],
+        };
+        reasons.extend(tonight.harness_faults().map(str::to_owned));
+        let colour = match tonight.failures.len() {
+            _ if !reasons.is_empty() => format!("red, {}", reasons.join(", ")),
+            0 => "green".to_owned(),
+            many => format!("green, with {}", counted(many, "acknowledged failures")),
+        };
+        let shard = self.shard.as_ref().map(|it| format!(", shard {it}")).unwrap_or_default();
+        format!("Night {}{shard}: {colour}", tonight.number)
+    }
+
+    /// How much was run, and by which build.
+    pub(super) fn extent(&self) -> String {
+        let night = self.tonight();
+        let seeds = match night.seeds {
+            0 => String::new(),
+            _ => format!(" with seeds {}..{}", night.first_seed, night.next_seed.max(1) - 1),
+        };
+        let (runs, cpu) = (counted(night.runs(), "runs"), seconds(night.cpu_ns, 0));
+        format!("{runs}{seeds}, {cpu} s of CPU time, {}", night.build())
+    }
+
+    /// `ongoing since night 2, in 3 of 40 runs; acknowledged: see our ticket`.
+    pub(super) fn status(&self, it: &FailureHistory<'_>) -> String {
+        let (tonight, state) = (self.tonight(), it.state.describe());
+        let when = match it.state {
+            State::New | State::Back => state,
+            State::Ongoing | State::Rare => format!("{state} since night {}", it.first),
+            _ => format!("last seen in night {}, {state}", it.last),
+        };
+        let runs = counted(tonight.runs_of(&it.failure.test), "runs");
+        let often = match it.failure.runs {
+            _ if !it.state.is_seen() => String::new(),
+            0 => ", in the replay of an earlier run".to_owned(),
+            failed if failed > tonight.runs_of(&it.failure.test) => format!(", in {failed} runs"),
+            failed => format!(", in {failed} of {runs}"),
+        };
+        let acknowledged = match tonight.reason(it.name) {
+            _ if it.is_red => "not acknowledged".to_owned(),
+            None | Some("") => "acknowledged".to_owned(),
+            Some(reason) => format!("acknowledged: {reason}"),
+        };
+        format!("{when}{often}; {acknowledged}")
+    }
+
+    /// How to acknowledge the red failures, and the lines to paste; `None` if there are none.
+    pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
+        let red = self.open().into_iter().filter(|it| it.is_red);
+        let line = |it: FailureHistory<'_>| format!("{}  # since night {}", it.name, it.first);
+        let lines: Vec<String> = red.map(line).collect();
+        let these = if lines.len() == 1 { "this line" } else { "these lines" };
+        let how = format!("Nights stay red until you add {these} to {} and commit it:", self.file);
+        (!lines.is_empty()).then_some((how, lines))
+    }
+
+    pub(super) fn coverage(&self) -> String {
+        let night = self.tonight();
+        let (goals, (occurred, outcomes)) = (night.coverage.goals.len(), night.coverage.outcomes);
+        let reached = night.goals_reached();
+        let found = match night.found_defect.as_str() {
+            "" => String::new(),
+            defect => format!("; the harness found its planted defect, {defect}"),
+        };
+        format!(
+            "{reached} of {goals} goals reached, {occurred} of {outcomes} request outcomes{found}"
+        )
+    }
+
+    /// The tables to fold, with their titles.
+    pub(super) fn details(&self) -> [(&'static str, Table); 2] {
+        let (night, text, number) = (self.tonight(), Column::text, Column::number);
+        let mut tests = Table::new([text("scenario"), number("runs"), number("failed")]);
+        for (test, runs) in &night.tests {
+            let failures = night.failures.values().filter(|it| it.test == *test);
+            tests.row(cells![test, *runs, failures.map(|it| it.runs).sum::<u64>()]);
+        }
+        let mut goals = Table::new([text("goal"), text("meaning"), number("runs")]);
+        for goal in self.goals {
+            let runs = night.coverage.goals.get(goal.name).copied().unwrap_or(0);
+            let name = Cell::from(goal.name).class("name");
+            goals.row_with_class((runs == 0).then_some("never"), cells![name, goal.meaning, runs]);
+        }
+        [("Scenarios", tests), ("Goals: conditions that long runs should sometimes reach", goals)]
+    }
+
+    /// The night as a text.
+    pub fn text(&self, format: Format) -> String {
+        let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
+        let _ = writeln!(text, "{}", self.extent());
+        text.push_str(&self.trend(format));
+        text.push_str(&format.list("What changed", &changes(self.nights)));
+        for it in self.open() {
+            text.push_str(&format.heading(2, it.name));
+            let mut lines = vec![it.failure.explanation.clone(), self.status(&it)];
+            lines.extend(
+                (!it.failure.needs.is_empty()).then(|| format!("needs {}", it.failure.needs)),
+            );
+            let bullet = if format == Format::Markdown { "" } else { "  " };
+            let gap = if format == Format::Markdown { "\n\n" } else { "\n" };
+            let lines: Vec<_> =
+                lines.iter().map(|it| format!("{bullet}{}", format.text(it))).collect();
+            let _ = writeln!(text, "{}", lines.join(gap));
+            text.push_str(&format.code(std::slice::from_ref(&it.failure.command)));
+        }
+        text.push_str(&format.list("Warnings", &self.warnings));
+        text.push_str(&format.list("Remarks", &self.tonight().remarks));
+        if let Some((how, lines)) = self.remedy() {
+            let _ = write!(text, "\n{}\n{}", format.text(&how), format.code(&lines));
+        }
+        if format == Format::Markdown {
+            let _ = writeln!(text, "{}{}", format.heading(2, "Coverage"), self.coverage());
+            for (title, table) in self.details() {
+                let table = table.markdown();
+                let _ =
+                    writeln!(text, "\n<details><summary>{title}</summary>\n\n{table}\n</details>");
+            }
+        }
+        text
+    }
+
+    /// Sparklines, which any viewer shows, and in Markdown a chart before them.
+    fn trend(&self, format: Format) -> String {
+        let recent = self.recent();
+        let mut table = Table::new([
+            Column::text("trend"),
+            Column::text(format!("nights {}..{}", recent[0].0.number, self.tonight().number)),
+            Column::number("tonight"),
+        ]);
+        let [green, red] = if format == Format::Markdown { ['🟩', '🟥'] } else { ['.', 'X'] };
+        let is_green = |verdict: &Verdict| *verdict == Verdict::Passed;
+        let marks: String =
+            recent.iter().map(|(_, it)| if is_green(it) { green } else { red }).collect();
+        let colour = if marks.ends_with(green) { "green" } else { "red" };
+        table.row(cells!["verdict", marks, colour]);
+        let series =
+            |of: fn(&Night) -> u64| recent.iter().map(|(it, _)| of(it)).collect::<Vec<_>>();
+        for (name, values) in [
+            ("failed runs", series(Night::failed_runs)),
+            ("runs", series(Night::runs)),
+            ("goals reached", series(Night::goals_reached)),
+        ] {
+            table.row(cells![name, sparkline(&values), values[values.len() - 1]]);
+        }
+        if format == Format::Plain {
+            return format!("\n{}", table.text());
+        }
+        let (numbers, failed) = (series(|night| night.number), series(Night::failed_runs));
+        let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
+        format!(
+            "\n```mermaid\n%%{{init: {CHART}}}%%\n\
+             xychart-beta\n    x-axis \"night\" {numbers:?}\n    y-axis \"failed runs\" 0 --> {}\n    \
+             bar {failed:?}\n```\n\n{}",
+            failed.iter().fold(1, |most, it| most.max(*it)),
+            table.markdown()
+        )
+    }
+
+    /// JSON: the night's record, which can replace a damaged one in the archive, its verdict, and
+    /// each failure's status.
+    pub fn json(&self) -> String {
+        let failures = failure_histories(self.nights).into_iter().map(|it| {
+            serde_json::json!({
+                "signature": it.name,
+                "state": it.state.describe(),
+                "fails_the_night": it.is_red,
+                "first_night": it.first,
+                "last_night": it.last,
+                "seeds": it.runs,
+                "failure": it.failure,
+            })
+        });
+        let text = serde_json::json!({
+            "night": self.tonight(),
+            "verdict": verdict(self.nights),
+            "failures": failures.collect::<Vec<_>>(),
+            "changes": changes(self.nights),
+            "warnings": self.warnings,
+        });
+        format!("{text:#}\n")
+    }
+
+    /// JUnit XML, with a failed case exactly if the night is red. There is a case for each failure,
+    /// each test without one, the harness, the acknowledgements, and each goal of generated runs.
+    pub fn junit(&self) -> String {
+        use junit::State::{Failed, Passed, Skipped};
+        let (night, open) = (self.tonight(), self.open());
+        let case = |class, name, state| Case { class, name, state };
+        let mut cases = Vec::new();
+        for it in &open {
+            let details = format!("{}\n{}", self.status(it), it.failure.command);
+            let failed = Failed { message: it.failure.explanation.clone(), details };
+            let state = if it.is_red { failed } else { Skipped(self.status(it)) };
+            cases.push(case("failures", it.name, state));
+        }
+        for (test, runs) in &night.tests {
+            if !night.failures.values().any(|it| it.test == *test) {
+                let state = if *runs > 0 { Passed } else { Skipped("no run was done".to_owned()) };
+                cases.push(case("scenarios", test.as_str(), state));
+            }
+        }
+        let message = night.harness_faults().collect::<Vec<_>>().join(", ");
+        let state =
+            if message.is_empty() { Passed } else { Failed { message, details: String::new() } };
+        cases.push(case("night", "all shards ran and the harness works", state));
+        let state =
+            if self.warnings.is_empty() { Passed } else { Skipped(self.warnings.join("\n")) };
+        cases.push(case("night", "acknowledgements are up to date", state));
+        for (goal, runs) in night.coverage.goals.iter().filter(|_| night.runs_of(GENERATED) > 0) {
+            let state = if *runs > 0 { Passed } else { Skipped("no run reached it".to_owned()) };
+            cases.push(case("goals", goal.as_str(), state));
+        }
+        junit::suite("detsim nightly", &cases)
+    }
+
+    /// GitHub Actions annotations, one per line.
+    pub fn annotations(&self) -> String {
+        let escaped =
+            |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
+        let mut text = String::new();
+        for it in self.open().iter().filter(|it| it.is_red || it.state.is_seen()) {
+            let kind = if it.is_red { "error" } else { "warning" };
+            let title = escaped(&format!("{} ({})", it.name, it.state.describe()));
+            let title = title.replace(':', "%3A").replace(',', "%2C");
+            let message = escaped(&format!("{}\n{}", it.failure.explanation, it.failure.command));
+            let _ = writeln!(text, "::{kind} title={title}::{message}");
+        }
+        text.extend(
+            self.tonight().harness_faults().map(|it| format!("::error::{}\n", escaped(it))),
+        );
+        text.extend(self.warnings.iter().map(|it| format!("::warning::{}\n", escaped(it))));
+        text
+    }
+}
+
+/// A bar for each value. Only zero gets the lowest.
+fn sparkline(values: &[u64]) -> String {
+    const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+    let most = values.iter().fold(1, |most, it| most.max(*it));
+    values.iter().map(|value| BARS[(value * 7).div_ceil(most) as usize]).collect()
+}

@@ -1,0 +1,50 @@
+//! Lists as large as a database. Checkers copy a run's internals for each of its clusters, and with
+//! a user's snapshot those copies would be most of a run's memory.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// A `Vec` whose clones share their items until one of them is changed. Serialised as a `Vec`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SharedVec<T>(Arc<Vec<T>>);
+
+impl<T> Default for SharedVec<T> {
+    fn default() -> SharedVec<T> {
+        SharedVec(Arc::default())
+    }
+}
+
+impl<T> From<Vec<T>> for SharedVec<T> {
+    fn from(mut items: Vec<T>) -> SharedVec<T> {
+        items.shrink_to_fit();
+        SharedVec(Arc::new(items))
+    }
+}
+
+impl<T> Deref for SharedVec<T> {
+    type Target = Vec<T>;
+
+    fn deref(&self) -> &Vec<T> {
+        &self.0
+    }
+}
+
+impl<T: Clone> DerefMut for SharedVec<T> {
+    fn deref_mut(&mut self) -> &mut Vec<T> {
+        Arc::make_mut(&mut self.0)
+    }
+}
+
+impl<T: Serialize> Serialize for SharedVec<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0[..].serialize(serializer)
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for SharedVec<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SharedVec<T>, D::Error> {
+        Vec::deserialize(deserializer).map(SharedVec::from)
+    }
+}

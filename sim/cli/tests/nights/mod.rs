@@ -77,7 +77,7 @@ fn shards_are_merged_into_one_night() {
     place.write("detsim-acknowledged.txt", FAILURE);
     place.check("merge one", 5, &["Night 1: red, shard 2/2 is missing"]);
     place.check("merge one two --out all", 0, &["Night 1: green", "9 runs with seeds 1..4"]);
-    assert!(place.0.join("all/ci/bad-1.html").is_file());
+    assert!(place.0.join("all/bad-1.html").is_file());
     place.night(0, &["Night 2: green", "seeds 5..8"]);
     place.check("merge one two", 2, &["shards of night 1, but the archive"]);
 }

@@ -10,8 +10,19 @@ const LINES_MAX: usize = 1500;
 const EMPTY_NAMES: [&str; 8] =
     ["util", "utils", "common", "helper", "helpers", "manager", "managers", "misc"];
 
-const FOLDERS: [&str; 9] =
-    ["server", "sim", "scenarios", "reports", "scripts", "tests", "findings", ".cargo", ".ci"];
+const FOLDERS: &[&str] = &[
+    "server",
+    "sim",
+    "scenarios",
+    "reports",
+    "scripts",
+    "tests",
+    "docs",
+    "findings",
+    ".cargo",
+    ".ci",
+    ".github",
+];
 
 /// The only files at the root besides dotfiles.
 const ROOT_FILES: [&str; 5] =

@@ -6,6 +6,7 @@
 
 mod code;
 mod dependencies;
+mod documents;
 mod layers;
 mod layout;
 mod length;
@@ -48,6 +49,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     for rule in [
         code::check,
         dependencies::check,
+        documents::check,
         layers::check,
         layout::check,
         length::check,

@@ -10,6 +10,8 @@ mod drills;
 #[cfg(test)]
 mod evidence;
 #[cfg(test)]
+mod guides;
+#[cfg(test)]
 mod histories;
 #[cfg(test)]
 mod nights;

@@ -50,6 +50,7 @@ mod uninterrupted;
 mod unrecorded;
 mod watch;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use detsim_reports::record::{CheckReport, History, Internals};
@@ -72,10 +73,6 @@ pub fn all(
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
-    // Every run has its exits checked, and one that asks for no more pays for no linearization.
-    if Checker::ALL.iter().all(|it| selection.holds(*it) == (*it == Checker::Process)) {
-        return vec![exits::check(history, selection.withheld())];
-    }
     let exemption = Exemption::ForcedNewCluster;
     if internals.is_some_and(|it| it.discarded.is_some())
         && !selection.withheld().contains(&exemption)
@@ -125,7 +122,7 @@ fn of_each_cluster(
             _ => eras::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
         if checker == Checker::Informers && !eras.is_empty() {
-            let timelines: Vec<_> = clusters.iter().map(|it| it.linear.timeline.as_ref()).collect();
+            let timelines: Vec<_> = clusters.iter().map(Cluster::timeline).collect();
             let owners = eras::Owners::of(history, internals);
             report.append(informers::carried(history, &owners, &timelines));
         }
@@ -139,7 +136,8 @@ type Seen<'a> = (&'a History, Option<&'a Internals>);
 
 /// The results for one of a run's clusters.
 struct Cluster {
-    linear: linearizability::Outcome,
+    /// Computed when a checker first needs it: it costs more than all the others.
+    linear: OnceCell<linearizability::Outcome>,
     reports: BTreeMap<Checker, CheckReport>,
 }
 
@@ -152,12 +150,11 @@ impl Cluster {
         selection: &Selection,
         unknown: Option<&str>,
     ) -> Cluster {
-        let linear = linearizability::check(whole.0, whole.1, selection.steps());
         let health = Health::of(own.0, own.1, selection.withheld());
-        let mut cluster = Cluster { linear, reports: BTreeMap::new() };
+        let mut cluster = Cluster { linear: OnceCell::new(), reports: BTreeMap::new() };
         for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
             let report = match unknown.filter(|_| checker.needs_initial_state()) {
-                None => cluster.judge(checker, (own, whole), &health),
+                None => cluster.judge(checker, (own, whole), selection, &health),
                 Some(why) => {
                     let mut report = Report::new(checker);
                     report.not_checked(format!("its initial state: {why}"));
@@ -167,6 +164,11 @@ impl Cluster {
             cluster.reports.extend(report.map(|report| (checker, report)));
         }
         cluster
+    }
+
+    /// The order of effects, if a checker has needed it and there is one.
+    fn timeline(&self) -> Option<&linearizability::Timeline> {
+        self.linear.get()?.timeline.as_ref()
     }
 
     /// Takes a selected checker's report.
@@ -179,14 +181,17 @@ impl Cluster {
         &self,
         checker: Checker,
         ((own, own_internals), (history, internals)): (Seen<'_>, Seen<'_>),
+        selection: &Selection,
         health: &Health<'_>,
     ) -> Option<CheckReport> {
-        let timeline = self.linear.timeline.as_ref();
+        let linearize = || linearizability::check(history, internals, selection.steps());
+        let linear = || self.linear.get_or_init(linearize);
+        let timeline = || linear().timeline.as_ref();
         Some(match checker {
-            Checker::Linearizability => self.linear.linearizability.clone(),
-            Checker::Log => self.linear.log.clone(),
-            Checker::Watch => watch::check(history, internals, timeline, health),
-            Checker::Reads => reads::check(history, timeline),
+            Checker::Linearizability => linear().linearizability.clone(),
+            Checker::Log => linear().log.clone(),
+            Checker::Watch => watch::check(history, internals, timeline(), health),
+            Checker::Reads => reads::check(history, timeline()),
             Checker::Leases => leases::check(history, health),
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
@@ -194,7 +199,7 @@ impl Cluster {
             Checker::Rights => rights::check(history, health),
             Checker::Locks => contests::check(history, contests::Kind::Lock),
             Checker::Elections => contests::check(history, contests::Kind::Election),
-            Checker::Informers => informers::check(history, timeline, health),
+            Checker::Informers => informers::check(history, timeline(), health),
             Checker::Replicas => replicas::check(history, internals, health),
             Checker::Recovery => recovery::check(own, own_internals, health),
             Checker::Answers => answers::check(own, own_internals, health),

@@ -1,0 +1,81 @@
+//! Rules about documents: the README stays short, every guide is in the index, and every link leads
+//! somewhere.
+
+use super::{Finding, Tree};
+
+const README: &str = "README.md";
+const README_LINES_MAX: usize = 150;
+const GUIDES: &str = "docs/";
+const INDEX: &str = "docs/README.md";
+
+/// Checks every Markdown file.
+pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+    let mut push = |path: &str, line, rule, message| {
+        findings.push(Finding { path: path.to_owned(), line, rule, message });
+    };
+    let index = tree.texts.get(INDEX).map_or("", |source| &source.text);
+    for (path, source) in tree.ending(".md") {
+        let lines = source.text.lines().count();
+        if path == README && lines > README_LINES_MAX {
+            let message =
+                format!("{lines} lines, {README_LINES_MAX} are allowed: move detail into a guide");
+            push(path, 0, "readme", message);
+        }
+        let guide = path.strip_prefix(GUIDES).filter(|_| path != INDEX);
+        if guide.is_some_and(|name| !index.contains(&format!("]({name}"))) {
+            push(path, 0, "guide", format!("list it in {INDEX}"));
+        }
+        for (line, text) in prose(&source.text) {
+            for target in links(text).filter(|target| !exists(tree, path, target)) {
+                push(path, line, "link", format!("`{target}` is not there: correct the link"));
+            }
+        }
+    }
+}
+
+/// The lines outside code fences, numbered from 1.
+fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut is_fenced = false;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        is_fenced ^= line.starts_with("```");
+        !is_fenced
+    })
+}
+
+/// The targets of a line's links and images within the repository.
+fn links(line: &str) -> impl Iterator<Item = &str> {
+    let targets = line.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+    targets.filter(|target| !target.contains("://"))
+}
+
+/// Whether a link in the document `from` names a file, a folder or a heading.
+fn exists(tree: &Tree, from: &str, target: &str) -> bool {
+    let (file, heading) = target.split_once('#').unwrap_or((target, ""));
+    let path = if file.is_empty() { from.to_owned() } else { resolve(from, file) };
+    if heading.is_empty() {
+        let folder = format!("{path}/");
+        return tree.sizes.keys().any(|it| *it == path || it.starts_with(&folder));
+    }
+    let text = tree.texts.get(&path).map_or("", |source| &source.text);
+    prose(text).any(|(_, line)| line.starts_with('#') && anchor(line) == heading)
+}
+
+/// The path from the repository's root of a link that is relative to the document `from`.
+fn resolve(from: &str, relative: &str) -> String {
+    let mut parts: Vec<&str> = from.split('/').collect();
+    parts.pop();
+    for part in relative.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            _ => parts.push(part),
+        }
+    }
+    parts.join("/")
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
+}

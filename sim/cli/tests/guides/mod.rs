@@ -1,0 +1,160 @@
+//! Runs the README and the guides, each from top to bottom in an empty folder, and compares what
+//! their commands print. A code fence says by its first line what it is:
+//!
+//! * `text file=NAME` is written to that file.
+//! * In `console`, each line after `$ ` is run by bash, and the lines below it are its output.
+//!   There, `...` stands for any text, and on a line of its own for any lines.
+//! * `console etcd` is the same with a real etcd in `$ETCD`, and is skipped without one.
+//! * `sh` takes too long to run. Only the command lines of its `detsim` calls are parsed.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use super::{Place, text};
+
+const ANY: &str = "...";
+
+/// Only parses: clap reports a wrong argument before it reaches `--help`.
+const PARSE_ONLY: &str = r#"detsim() { command detsim "$@" --help >/dev/null; }"#;
+
+/// A fenced block of a document.
+struct Fence<'a> {
+    /// The number of its opening line, from 1.
+    line: usize,
+    /// The words after the backticks.
+    info: &'a str,
+    body: Vec<&'a str>,
+}
+
+fn fences(document: &str) -> Vec<Fence<'_>> {
+    let mut lines = (1..).zip(document.lines());
+    let mut fences = Vec::new();
+    while let Some((line, text)) = lines.next() {
+        let Some(info) = text.strip_prefix("```") else { continue };
+        let body = lines.by_ref().map(|(_, text)| text).take_while(|text| *text != "```");
+        fences.push(Fence { line, info, body: body.collect() });
+    }
+    fences
+}
+
+/// Whether a line is as the pattern says.
+fn line_matches(pattern: &str, line: &str) -> bool {
+    let Some((before, after)) = pattern.split_once(ANY) else { return pattern == line };
+    let Some(rest) = line.strip_prefix(before) else { return false };
+    (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|tail| line_matches(after, tail))
+}
+
+/// Whether lines are as the patterns say.
+fn lines_match(patterns: &[&str], lines: &[&str]) -> bool {
+    match (patterns, lines) {
+        ([ANY, after @ ..], _) => (0..=lines.len()).any(|at| lines_match(after, &lines[at..])),
+        ([pattern, patterns @ ..], [line, lines @ ..]) => {
+            line_matches(pattern, line) && lines_match(patterns, lines)
+        }
+        _ => patterns.is_empty() && lines.is_empty(),
+    }
+}
+
+/// A reader's shell, in a folder of their own.
+struct Shell {
+    place: Place,
+    etcd: Option<PathBuf>,
+}
+
+impl Shell {
+    /// Runs a command, and returns both of its outputs as a terminal would interleave them.
+    fn run(&self, command: &str) -> String {
+        let programs = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("");
+        let inherited = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::iter::once(programs).chain(std::env::split_paths(&inherited));
+        let mut bash = Command::new("bash");
+        bash.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(&self.place.0);
+        bash.env("PATH", std::env::join_paths(path).unwrap()).env_remove("GITHUB_ACTIONS");
+        bash.envs(self.etcd.iter().map(|etcd| ("ETCD", etcd))).stdin(Stdio::null());
+        text(&bash.output().unwrap().stdout)
+    }
+
+    /// Runs the commands of a transcript, and describes those that print something else.
+    fn transcript(&self, body: &[&str]) -> Vec<String> {
+        let mut wrong = Vec::new();
+        for exchange in body.chunk_by(|_, next| !next.starts_with("$ ")) {
+            let command = exchange[0].strip_prefix("$ ").expect("a transcript begins with `$ `");
+            let printed = self.run(command);
+            if !lines_match(&exchange[1..], &printed.lines().map(str::trim_end).collect::<Vec<_>>())
+            {
+                wrong.push(format!("prints something else:\n$ {command}\n{printed}"));
+            }
+        }
+        wrong
+    }
+
+    /// Describes the `detsim` calls of a script that would be refused.
+    fn parse(&self, body: &[&str]) -> Vec<String> {
+        let script = body.join("\n").replace("\\\n", " ");
+        let calls = script.lines().filter(|line| line.starts_with("detsim "));
+        let refusals = calls.map(|call| (call, self.run(&format!("{PARSE_ONLY}\n{call}"))));
+        let refusals = refusals.filter(|(_, error)| !error.is_empty());
+        refusals.map(|(call, error)| format!("is refused:\n$ {call}\n{error}")).collect()
+    }
+}
+
+/// Follows a document, and describes where it does not hold.
+fn follow(name: &str, document: &str) -> Vec<String> {
+    let fences = fences(document);
+    let needs_etcd = fences.iter().any(|fence| fence.info == "console etcd");
+    let etcd = needs_etcd.then(|| scripts::peers::etcd(name)).flatten();
+    let shell = Shell { place: Place::new(&name.replace('/', "-")), etcd };
+    let mut wrong = Vec::new();
+    for Fence { line, info, body } in fences {
+        let found = match info.split(' ').collect::<Vec<_>>()[..] {
+            ["console", "etcd"] if shell.etcd.is_none() => continue,
+            ["console"] | ["console", "etcd"] => shell.transcript(&body),
+            ["sh"] => shell.parse(&body),
+            [_] => continue,
+            [_, file] if file.starts_with("file=") => {
+                let file = shell.place.0.join(&file["file=".len()..]);
+                std::fs::create_dir_all(file.with_file_name("")).unwrap();
+                std::fs::write(file, body.join("\n") + "\n").unwrap();
+                continue;
+            }
+            _ => vec![format!("is of an unknown kind: {info}")],
+        };
+        wrong.extend(found.iter().map(|what| format!("{name}:{line}: {what}")));
+    }
+    wrong
+}
+
+#[test]
+fn the_readme_and_the_guides_print_what_they_say() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let guides = std::fs::read_dir(root.join("docs")).unwrap();
+    let guides = guides.map(|entry| format!("docs/{}", entry.unwrap().file_name().display()));
+    let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
+    names.push("README.md".to_owned());
+    names.sort();
+    // For whoever edits one of them.
+    let only = std::env::var("DETSIM_GUIDE").unwrap_or_default();
+    names.retain(|name| name.contains(&only));
+    assert!(!names.is_empty(), "no document has `{only}` in its name");
+    let follow = |name: &String| follow(name, &std::fs::read_to_string(root.join(name)).unwrap());
+    let wrong: Vec<String> = names.iter().flat_map(follow).collect();
+    assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_guide_that_is_out_of_date_is_noticed() {
+    let document = "```text file=a/b\none\ntwo\nthree\n```\n\
+                    ```console\n$ cat a/b\no...e\n...\n$ cat a/b\n...\ntwo\n$ cat a/b\n...\nfour\n...\n```\n\
+                    ```sh\ndetsim sweep \\\n  --seeds 1..9 # fine\ndetsim sweep --sedes 1..9\n\
+                    detsim sweep --budget soon\n```\n```consoel etcd\n```\n";
+    let wrong = follow("stale", document);
+    let firsts: Vec<String> = wrong.iter().map(|it| it.lines().take(2).collect()).collect();
+    let expected = [
+        "stale:6: prints something else:$ cat a/b",
+        "stale:6: prints something else:$ cat a/b",
+        "stale:18: is refused:$ detsim sweep --sedes 1..9",
+        "stale:18: is refused:$ detsim sweep --budget soon",
+        "stale:24: is of an unknown kind: consoel etcd",
+    ];
+    assert_eq!(firsts, expected);
+}

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Regenerates docs/pictures: screenshots of the pages of the scenarios and histories that the README
+# and the guides show. A picture NAME.png comes from the fence `text file=NAME.scenario`, with seed
+# 1, or from `text file=NAME.edn`.
+#
+#   scripts/pictures.sh [DETSIM]      default: target/debug/detsim; needs chromium, or $CHROMIUM
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+detsim=$(realpath "${1:-$root/target/debug/detsim}")
+documents=("$root/README.md" "$root"/docs/*.md)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+# fence FILE DOCUMENT: prints the document's fence that is to be saved as this file.
+fence() { awk -v first="\`\`\`text file=$1" '/^```/ { inside = $0 == first; next } inside' "$2"; }
+
+# page NAME DOCUMENT: writes NAME.html. A failure is what most pictures are to show.
+page() {
+    fence "$1.scenario" "$2" >"$1.scenario"
+    fence "$1.edn" "$2" >"$1.edn"
+    if [ -s "$1.scenario" ]; then
+        "$detsim" explain "$1.scenario" --seed 1 --out "$1.html" >/dev/null || true
+    elif [ -s "$1.edn" ]; then
+        "$detsim" check "$1.edn" --out "$1" >/dev/null || true
+        cp "$1"/*.html "$1.html"
+    fi
+    [ -s "$1.html" ] || { echo "$2: no scenario or history gives the picture $1" >&2 && exit 1; }
+}
+
+mkdir -p "$root/docs/pictures"
+for document in "${documents[@]}"; do
+    for name in $(sed -n 's|^!\[.*pictures/\(.*\)\.png)$|\1|p' "$document"); do
+        page "$name" "$document"
+        "${CHROMIUM:-chromium}" --headless --no-sandbox --disable-gpu --hide-scrollbars \
+            --disable-background-networking --disable-component-update --no-first-run \
+            --user-data-dir="$work/profile" --window-size=1280,900 \
+            --screenshot="$root/docs/pictures/$name.png" "file://$work/$name.html" 2>/dev/null
+        echo "docs/pictures/$name.png"
+    done
+done

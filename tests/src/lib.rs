@@ -8,9 +8,6 @@ mod backend;
 mod bolt;
 
 #[cfg(test)]
-mod builds;
-
-#[cfg(test)]
 mod damage;
 
 #[cfg(test)]

@@ -84,6 +84,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     let mut compile = cargo(root);
     compile.args(["build", "--workspace", "--bins", "--tests", "--examples"]);
     stages.command("build", &mut compile);
+    stages.function("one build", || one_build(root));
     match scope {
         Scope::Change => {
             with_processes(root, scope, peers, &mut stages);
@@ -205,15 +206,34 @@ fn lint(root: &Path) -> Command {
     lint
 }
 
+/// The README's two commands share their build: after that for the tests, nothing is left to do for
+/// `detsim`. A feature that only a dev-dependency asks for is enough to break that.
+fn one_build(root: &Path) -> Ending {
+    let built = artifacts(cargo(root).args(["build", "--bin", "detsim"]));
+    let again = built.iter().filter(|it| it["fresh"] != true);
+    let again: Vec<&str> = again.filter_map(|it| it["target"]["name"].as_str()).collect();
+    if built.is_empty() {
+        Ending::Failed("cargo has built nothing".to_owned())
+    } else if again.is_empty() {
+        Ending::Passed
+    } else {
+        Ending::Failed(format!("built again for `cargo run`: {}", again.join(", ")))
+    }
+}
+
+/// What a cargo command has built or found fresh, as cargo describes it in JSON.
+fn artifacts(cargo: &mut Command) -> Vec<Value> {
+    let told = cargo.arg("--message-format=json").stderr(Stdio::null()).output();
+    let told = String::from_utf8(told.map(|it| it.stdout).unwrap_or_default()).unwrap_or_default();
+    let messages = told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    messages.filter(|it| it["reason"] == "compiler-artifact").collect()
+}
+
 /// A binary of integration tests from the workspace build. `cargo test --package` would recompile
 /// dependencies, because features resolve differently for a single package.
 fn test_binary(root: &Path, name: &str) -> Command {
-    let mut compile = cargo(root);
-    compile.args(["test", "--workspace", "--no-run", "--message-format=json"]);
-    let told = compile.stderr(Stdio::null()).output().map(|output| output.stdout);
-    let told = String::from_utf8(told.unwrap_or_default()).unwrap_or_default();
-    let artifacts = told.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let program = artifacts
+    let program = artifacts(cargo(root).args(["test", "--workspace", "--no-run"]))
+        .into_iter()
         .filter(|it| it["target"]["name"] == name && it["profile"]["test"] == true)
         .find_map(|it| it["executable"].as_str().map(str::to_owned));
     Command::new(program.unwrap_or_else(|| format!("tests/{name}")))

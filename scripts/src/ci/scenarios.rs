@@ -117,8 +117,7 @@ fn detcd() -> String {
     format!("detcd={}", built("detcd").display())
 }
 
-/// The path of a binary built alongside this one. `cargo run` would recompile the server, because
-/// its dependencies have fewer features without the benchmarks.
+/// The path of a binary built alongside this one.
 pub fn built(name: &str) -> PathBuf {
     std::env::current_exe().expect("a process may know its own file").with_file_name(name)
 }

@@ -10,6 +10,7 @@ use super::swarm::SeedResult;
 use crate::cells;
 use crate::html::grouped;
 use crate::table::{Cell, Column, Table};
+use crate::words::counted;
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
@@ -108,8 +109,11 @@ pub fn summary(runs: &[SeedResult]) -> String {
         let Some(first) = common.first() else { continue };
         let _ = writeln!(
             text,
-            "{signature}: {} of {failed} runs have `{}`, and {} of {passed} that passed",
-            first.failed, first.name, first.passed
+            "{signature}: `{}` is in {} of {}, and in {} of {passed} that passed",
+            first.name,
+            first.failed,
+            counted(failed, "runs"),
+            first.passed
         );
     }
     text
@@ -182,7 +186,7 @@ mod tests {
         assert_eq!(names, ["nemesis pause", "pre-vote false"]);
         assert_eq!(
             summary(&runs),
-            "linearizability/stale-read: 10 of 10 runs have `nemesis pause`, and 0 of 90 that \
+            "linearizability/stale-read: `nemesis pause` is in 10 of 10 runs, and in 0 of 90 that \
              passed\n"
         );
         assert!(section(&runs).0.contains("<td>pre-vote false</td><td class=\"n\">10 of 10"));

@@ -16,6 +16,7 @@ use crate::obligations::{Counts, Totals};
 use crate::outline::Outline;
 use crate::record::Verdict;
 use crate::table::{Cell, Column, Table};
+use crate::words::counted;
 
 /// A name that many runs share. A night keeps some eighty for each of its seeds.
 pub type Label = Intern<String>;
@@ -148,11 +149,12 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
     if let many @ 1.. = branches(runs) {
-        let _ = writeln!(text, "{many} of {} runs were branches", runs.len());
+        let _ = writeln!(text, "branches: {many} of {}", counted(runs.len(), "runs"));
     }
     let repeated = runs.iter().filter(|run| run.repeated).count();
     if repeated > 0 {
-        let _ = writeln!(text, "{repeated} of {} runs repeated and compared", runs.len());
+        let _ =
+            writeln!(text, "{repeated} of {} repeated and compared", counted(runs.len(), "runs"));
     }
     let reached = reached(runs, &coverage.goals);
     let met = reached.iter().filter(|(_, many)| *many > 0).count();

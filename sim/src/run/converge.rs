@@ -169,7 +169,7 @@ impl Runner<'_> {
             return Ok(talking);
         }
         Err(format!(
-            "of {} voters, {} run with intact disks, and {} of them can talk",
+            "voters: {}; running with intact disks: {}; of these, connected: {}",
             voters.len(),
             fine.len(),
             talking.len()

@@ -14,6 +14,9 @@ use super::{Place, text};
 
 const ANY: &str = "...";
 
+/// Marks the lines that a command prints every few seconds, so more of them on a slow machine.
+const PROGRESS: &str = " runs/s";
+
 /// Only parses: clap reports a wrong argument before it reaches `--help`.
 const PARSE_ONLY: &str = r#"detsim() { command detsim "$@" --help >/dev/null; }"#;
 
@@ -80,8 +83,8 @@ impl Shell {
         for exchange in body.chunk_by(|_, next| !next.starts_with("$ ")) {
             let command = exchange[0].strip_prefix("$ ").expect("a transcript begins with `$ `");
             let printed = self.run(command);
-            if !lines_match(&exchange[1..], &printed.lines().map(str::trim_end).collect::<Vec<_>>())
-            {
+            let lines = printed.lines().filter(|line| !line.contains(PROGRESS)).map(str::trim_end);
+            if !lines_match(&exchange[1..], &lines.collect::<Vec<_>>()) {
                 wrong.push(format!("prints something else:\n$ {command}\n{printed}"));
             }
         }

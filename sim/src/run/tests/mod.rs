@@ -246,7 +246,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
     assert_eq!(record.checks.len(), 2, "what was seen is judged all the same");
     assert!(
         record.reason.ends_with(
-            "it need not recover: of 3 voters, 2 run with intact disks, and 1 of them can talk"
+            "it need not recover: voters: 3; running with intact disks: 2; of these, connected: 1"
         ),
         "{}",
         record.reason

@@ -61,6 +61,9 @@ pub enum BackupError {
         .0.len(), listed(.0)
     )]
     Damaged(Vec<Finding>),
+    /// The database lacks this bucket, so it is not etcd's.
+    #[error("failed to find a bucket: the database has no bucket {0:?}")]
+    NoBucket(&'static str),
     /// A database row cannot be decoded.
     #[error("proto: {0}")]
     Row(String),

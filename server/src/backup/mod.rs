@@ -42,6 +42,13 @@ fn has_hash(file_bytes: u64) -> bool {
     file_bytes % 512 == HASH_BYTES
 }
 
+/// The buckets of every etcd database that this one lacks.
+pub fn missing_buckets(tx: &ReadTx) -> Result<Vec<&'static str>, BoltError> {
+    let present = tx.buckets()?;
+    let is_missing = |name: &&str| present.iter().all(|it| it != name.as_bytes());
+    Ok(bucket::CREATED.into_iter().filter(is_missing).collect())
+}
+
 /// A database's storage version; empty if it is missing or cannot be parsed.
 fn stored_version(tx: &ReadTx) -> Result<String, BoltError> {
     let meta = DatabaseImage::read_buckets(tx, &[bucket::META])?;

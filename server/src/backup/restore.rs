@@ -12,7 +12,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::copy::copy;
-use super::{BackupError, NamedPath};
+use super::{BackupError, NamedPath, missing_buckets};
 use crate::config::CompatVersion;
 use crate::id::MemberId;
 use crate::member::bootstrap::{
@@ -157,12 +157,15 @@ fn change_database(
 ) -> Result<(), BackupError> {
     let options = BoltOptions { map_bytes: settings.map_bytes, ..BoltOptions::ETCD };
     let mut database = Bolt::open(Arc::clone(disk), &file.path, options)?;
+    // The one bucket that etcdutl writes to without creating it.
+    if missing_buckets(&database.read())?.contains(&bucket::META) {
+        return Err(BackupError::NoBucket(bucket::META));
+    }
     database.create_buckets(&[
         bucket::CLUSTER,
         bucket::KEY,
         bucket::MEMBERS,
         bucket::MEMBERS_REMOVED,
-        bucket::META,
     ])?;
     let tx = database.read();
     let mut changes = Vec::new();

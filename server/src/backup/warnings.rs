@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::status::require_content;
-use super::{BackupError, HashCheck, RestoreSettings};
+use super::{BackupError, HashCheck, RestoreSettings, missing_buckets};
 use crate::config::Config;
 use crate::id::MemberId;
 use crate::member::bootstrap::listed_members;
@@ -17,9 +17,18 @@ use crate::storage::schema::{DatabaseImage, bucket};
 
 /// The warnings for a planned restore. There are none if the snapshot cannot be read.
 pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine> {
-    let Ok(image) = cluster_rows(disk, settings) else { return Vec::new() };
+    let Ok((image, missing)) = cluster_rows(disk, settings) else { return Vec::new() };
     let warn = |text: &str| LogLine::new(Level::Warn, text);
     let mut lines = Vec::new();
+    if !missing.is_empty() {
+        lines.push(
+            warn(
+                "the file lacks buckets of an etcd database: the server would refuse it, or start \
+                 without their data",
+            )
+            .with("buckets", missing.join(" ")),
+        );
+    }
     if let Ok(Some(version)) = image.cluster_version()
         && let Err(stop) = check_downgrade(settings.compat, &version)
     {
@@ -73,18 +82,17 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
     lines
 }
 
-/// Reads the snapshot's cluster metadata, without the client data.
+/// Reads the snapshot's cluster metadata, without the client data, and names the buckets that it
+/// lacks.
 fn cluster_rows(
     disk: &Arc<dyn Disk>,
     settings: &RestoreSettings,
-) -> Result<DatabaseImage, BackupError> {
+) -> Result<(DatabaseImage, Vec<&'static str>), BackupError> {
     let file = &settings.snapshot;
     require_content(&**disk, file)?;
     let database = Bolt::open(Arc::clone(disk), &file.path, BoltOptions::ETCD)?;
-    Ok(DatabaseImage::read_buckets(
-        &database.read(),
-        &[bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS],
-    )?)
+    let (tx, names) = (database.read(), [bucket::ALARM, bucket::CLUSTER, bucket::MEMBERS]);
+    Ok((DatabaseImage::read_buckets(&tx, &names)?, missing_buckets(&tx)?))
 }
 
 /// Why another cluster may have the new one's token.

@@ -57,6 +57,21 @@ fn outcome(tool: &Path, scratch: &Scratch, line: &str) -> (Option<i32>, String) 
 }
 
 #[test]
+fn a_bbolt_file_of_another_program_is_not_restored() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/database/foreign/db");
+    let scratch = Scratch::new("foreign");
+    std::fs::copy(file, scratch.path("db")).unwrap();
+    let restore = |tool: &Path, into: &str| {
+        outcome(tool, &scratch, &format!("snapshot restore db --skip-hash-check --data-dir {into}"))
+    };
+    let (code, said) = restore(&detcdutl(), "ours");
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("lacks buckets") && said.contains("failed to find a bucket"), "{said}");
+    let Some(theirs) = peers::tool("foreign", "etcdutl", &peers::minor()) else { return };
+    assert_eq!(restore(&theirs, "theirs").0, code);
+}
+
+#[test]
 fn usage_errors_have_the_texts_and_exit_codes_of_etcdutl() {
     let minor = peers::minor();
     let Some(theirs) = peers::tool("usage", "etcdutl", &minor) else { return };

@@ -16,7 +16,7 @@ use detsim_reports::drill::{Conclusion, Content, Failure, Flaw, Report, Restores
 use detsim_reports::outline::Outline;
 use detsim_reports::record::{Finding, Imported, RunRecord, Time, Verdict};
 use detsim_reports::words::counted;
-use detsim_reports::{command, diagnosis, page};
+use detsim_reports::{command, diagnosis};
 
 use self::file::Integrity;
 use super::campaign::simulate;
@@ -330,7 +330,7 @@ impl Run {
         if let Some(file) = &page {
             let program = output::program();
             let replay = [&*program, "replay", &record.scenario, "--seed", &seed];
-            folder.put(file, page::page_with(&record, &command::line(replay)))?;
+            folder.put_run(file, &record, &command::line(replay))?;
         }
         Ok(Run {
             mode,

@@ -3,10 +3,13 @@
 # and the guides show. A picture NAME.png comes from the fence `text file=NAME.scenario`, with seed
 # 1, or from `text file=NAME.edn`.
 #
-#   scripts/pictures.sh [DETSIM]      default: target/debug/detsim; needs chromium, or $CHROMIUM
+#   scripts/pictures.sh [FOLDER-WITH-DETSIM]      default: target/debug
+#
+# Needs chromium, or $CHROMIUM.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
-detsim=$(realpath "${1:-$root/target/debug/detsim}")
+# Pages show the command as it was called.
+PATH=$(realpath "${1:-$root/target/debug}"):$PATH
 documents=("$root/README.md" "$root"/docs/*.md)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -20,9 +23,9 @@ page() {
     fence "$1.scenario" "$2" >"$1.scenario"
     fence "$1.edn" "$2" >"$1.edn"
     if [ -s "$1.scenario" ]; then
-        "$detsim" explain "$1.scenario" --seed 1 --out "$1.html" >/dev/null || true
+        detsim explain "$1.scenario" --seed 1 --out "$1.html" >/dev/null || true
     elif [ -s "$1.edn" ]; then
-        "$detsim" check "$1.edn" --out "$1" >/dev/null || true
+        detsim check "$1.edn" --out "$1" >/dev/null || true
         cp "$1"/*.html "$1.html"
     fi
     [ -s "$1.html" ] || { echo "$2: no scenario or history gives the picture $1" >&2 && exit 1; }
@@ -34,7 +37,7 @@ for document in "${documents[@]}"; do
         page "$name" "$document"
         "${CHROMIUM:-chromium}" --headless --no-sandbox --disable-gpu --hide-scrollbars \
             --disable-background-networking --disable-component-update --no-first-run \
-            --user-data-dir="$work/profile" --window-size=1280,900 \
+            --user-data-dir="$work/profile" --window-size=1280,1000 \
             --screenshot="$root/docs/pictures/$name.png" "file://$work/$name.html" 2>/dev/null
         echo "docs/pictures/$name.png"
     done

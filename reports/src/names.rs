@@ -54,6 +54,8 @@ impl Names {
             if (DIGITS_MIN..=DIGITS_MAX).contains(&length)
                 && let Ok(identity) = u64::from_str_radix(&text[at..at + length], 16)
                 && let Some((_, name)) = self.0.get(&identity)
+                // The ID is part of a name already: `n1 (8211f1d0f64f3269)`.
+                && !text.get(..=at + length).is_some_and(|before| before.ends_with(name))
             {
                 replaced.push_str(&text[done..at]);
                 replaced.push_str(name);
@@ -130,5 +132,6 @@ mod tests {
         history.run.internals.identities = vec![0x91bc_3c39_8fb3_c146];
         let names = Names::of(&history.run);
         assert_eq!(names.replace_ids("8211f1d0f64f3269 is gone"), "n1 (8211f1d0f64f3269) is gone");
+        assert_eq!(names.replace_ids("n1 (8211f1d0f64f3269)"), "n1 (8211f1d0f64f3269)");
     }
 }

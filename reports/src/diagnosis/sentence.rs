@@ -73,7 +73,7 @@ fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         "revisions" => match [first, last].map(|it| loss::revision(history, it?, finding.at)) {
             [Some(from), Some(to)] if to < from => format!("the revision fell from {from} to {to}"),
             [Some(from), Some(to)] if to == from => {
-                format!("revision {to} was given out again, to {}", call(last))
+                format!("{} was given revision {to} again", call(last))
             }
             _ => format!("{} does not reflect {}", call(last), call(first)),
         },

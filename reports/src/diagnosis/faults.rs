@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::record::{
-    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, RunRecord, Severity, Time,
+    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, Outcome, RunRecord, Severity, Time,
 };
 use crate::words;
 
@@ -39,7 +39,14 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     let is_own = |it: &Incident| {
         own.as_ref().is_some_and(|(at, mark)| it.at == *at && it.marks.contains(mark))
     };
-    let earlier = || history.incidents.iter().filter(|it| it.at <= finding.at && !is_own(it));
+    // A script goes on at the instant of the answer that it has waited for.
+    let [_, last] = super::loss::ends(history, finding);
+    let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
+    let is_later = |it: &Incident| {
+        it.at > finding.at
+            || it.at == finding.at && answered.is_some_and(|op| op.completed == it.at)
+    };
+    let earlier = || history.incidents.iter().filter(|it| !is_later(it) && !is_own(it));
     let faults: Vec<Struck<'_>> =
         earlier().filter_map(|it| struck(history, it, finding.at)).collect();
     let Some(latest) = faults.last() else {

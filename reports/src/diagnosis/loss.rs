@@ -19,8 +19,16 @@ pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i6
     watched.or(reply(operation).map(|it| it.header.revision)).filter(|it| *it != UNRECORDED)
 }
 
-/// How many acknowledged writes a finding proves to be lost with disks; `None` if none.
-pub fn lost_writes(history: &History, finding: &Finding) -> Option<u64> {
+/// Acknowledged writes that are gone.
+pub struct Lost {
+    /// How many.
+    pub count: u64,
+    /// The revision of the newest.
+    pub revision: i64,
+}
+
+/// The acknowledged writes that a finding proves to be lost with disks; `None` if none.
+pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
     let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
     let (span, kept) = match (finding.checker.as_str(), finding.rule.as_str()) {
@@ -51,7 +59,9 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<u64> {
             && is_change(it)
             && reply(it).is_some_and(|reply| reply.header.revision > kept)
     };
-    Some(history.operations.iter().filter(is_lost).count() as u64).filter(|count| *count > 0)
+    let lost = history.operations.iter().filter(is_lost).filter_map(reply);
+    let revisions: Vec<i64> = lost.map(|reply| reply.header.revision).collect();
+    Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
 }
 
 fn reply(operation: &Operation) -> Option<&Reply> {

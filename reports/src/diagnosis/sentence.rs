@@ -47,7 +47,7 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
 /// A finding's template, in the singular or with its count.
 fn template(run: &RunRecord, finding: &Finding) -> String {
     let (template, count) = match loss::lost_writes(&run.history, finding) {
-        Some(count) => (LOST, count),
+        Some(lost) => (LOST, lost.count),
         None => (catalog::template(&finding.checker, &finding.rule), run.count(finding)),
     };
     let forms = template.strip_prefix('[').and_then(|it| it.split_once(']'));
@@ -56,6 +56,14 @@ fn template(run: &RunRecord, finding: &Finding) -> String {
         Some(((_, many), rest)) => format!("{}{rest}", many.replace('#', &count.to_string())),
         None => template.to_owned(),
     }
+}
+
+/// The highest revision before a finding, and the one that its last operation saw. The first
+/// operation is only one client's view: lost writes of others may have gone further.
+fn revisions(run: &RunRecord, finding: &Finding) -> [Option<i64>; 2] {
+    let seen = |it: Option<&Operation>| loss::revision(&run.history, it?, finding.at);
+    let [from, to] = loss::ends(&run.history, finding).map(seen);
+    [from.max(loss::lost_writes(&run.history, finding).map(|lost| lost.revision)), to]
 }
 
 fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
@@ -70,7 +78,7 @@ fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         "who" => faults::members(history, finding.members.iter().copied()),
         "first" => call(first),
         "last" => call(last),
-        "revisions" => match [first, last].map(|it| loss::revision(history, it?, finding.at)) {
+        "revisions" => match revisions(run, finding) {
             [Some(from), Some(to)] if to < from => format!("the revision fell from {from} to {to}"),
             [Some(from), Some(to)] if to == from => {
                 format!("{} was given revision {to} again", call(last))

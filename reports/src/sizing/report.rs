@@ -152,7 +152,7 @@ impl Setting {
 
 /// What the cells of a table may say besides a figure.
 const LEGEND: [&str; 2] = [
-    "none: the remaining members stalled and failed no request. never: service did not resume.",
+    "none: no request to the other members stalled or failed. never: service did not resume.",
     "A p95 needs 20 samples; more seeds give more.",
 ];
 

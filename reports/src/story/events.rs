@@ -88,12 +88,17 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
     };
     let shown = bands.iter().filter(|band| band.kind != "moment" && !ends(band));
     let text = |band: &Band| {
-        let mut gone = band.members.clone();
-        gone.retain(|place| lives.up_after(*place, band.from).is_none());
-        match band.kind == "down" && (1..band.members.len()).contains(&gone.len()) {
-            true => format!("{}; {} down", band.what, names(run, &gone)),
-            false => band.what.clone(),
+        // The duration is that of the members that are down longest.
+        let mut last = band.members.clone();
+        last.retain(|place| match (lives.up_after(*place, band.from), band.to) {
+            (Some(up), Some(to)) => to < up + TOGETHER_NS,
+            (up, _) => up.is_none(),
+        });
+        if band.kind != "down" || !(1..band.members.len()).contains(&last.len()) {
+            return band.what.clone();
         }
+        let fate = if band.to.is_some() { "back last" } else { "down" };
+        format!("{}; {} {fate}", band.what, names(run, &last))
     };
     let event = |band: &Band| Event {
         from: band.from,

@@ -75,7 +75,9 @@ impl Catalog {
                 section {
                     h2 { "Accidents that scenarios stage on purpose" }
                     @for it in &self.found {
-                        p.explanation { a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence) }
+                        p.explanation {
+                            a href=(address(&it.page)) { (it.scenario) } ": " (it.sentence)
+                        }
                     }
                 }
             }

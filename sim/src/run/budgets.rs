@@ -103,20 +103,23 @@ impl Requests {
     }
 }
 
-/// The longest outage in a period, which ends with the history; `None` if no request needed a
+/// The longest outage that reaches into a period, which ends with the history. It counts from its
+/// true beginning, or a short period could never show a long outage. `None` if no request needed a
 /// quorum. Writes are also judged alone, because a cluster may serve reads and refuse writes.
-pub fn longest_outage(history: &History, period: &Range<Time>) -> Option<Outage> {
+pub fn longest_outage(history: &History, measured: &Range<Time>) -> Option<Outage> {
     use RequestClass::{Get, Txn, Write};
+    let period = &(period(history, measured.end).start.min(measured.start)..measured.end);
     let of = |classes: &[RequestClass]| {
         let is_asked = |it: &&Operation| classes.iter().any(|class| is_of(*class, &it.call));
         let within = history.operations.iter().filter(|it| period.start < it.completed);
-        longest_wait(&within.filter(is_asked).collect::<Vec<&Operation>>(), period)
+        longest_wait(&within.filter(is_asked).collect::<Vec<&Operation>>(), period, measured.start)
     };
     of(&[Write]).max(of(&[Write, Get, Txn]))
 }
 
-/// The longest time from a request, or from a success while it waited, to the next success.
-fn longest_wait(asked: &[&Operation], period: &Range<Time>) -> Option<Outage> {
+/// The longest time from a request, or from a success while it waited, to the next success, among
+/// those that end after `after`.
+fn longest_wait(asked: &[&Operation], period: &Range<Time>, after: Time) -> Option<Outage> {
     let mut ends: Vec<Time> =
         asked.iter().filter(|it| has_succeeded(it)).map(|it| it.completed).collect();
     ends.push(asked.iter().map(|it| it.completed.min(period.end)).max()?);
@@ -128,7 +131,8 @@ fn longest_wait(asked: &[&Operation], period: &Range<Time>) -> Option<Outage> {
         while waiting.next_if(|it| it.completed <= since).is_some() {}
         let Some(first) = waiting.peek() else { break };
         let from = first.invoked.max(since);
-        longest = longest.max(Some(Outage { lasts: end.since(from), from, first: first.id }));
+        let outage = Outage { lasts: end.since(from), from, first: first.id };
+        longest = longest.max((after < end).then_some(outage));
         since = end;
     }
     longest
@@ -224,7 +228,8 @@ impl Runner<'_> {
         let mut period = period(&self.history, now);
         period.start = budget.last.map_or(period.start, |last| now.before(last).max(period.start));
         let Some(measured) = measure(budget.limit, &self.history, &period) else {
-            let what = "no such request was answered: put a `workload` and a `run` above it";
+            let what = "no such request was answered in the measured time: that needs a `workload`, \
+                        a `run`, and a cluster that serves";
             return Err(self.unmet("unmeasured", format!("`expect {budget}`: {what}")));
         };
         let Measured { is_within, mut text, evidence } = measured;

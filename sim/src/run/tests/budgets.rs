@@ -18,6 +18,7 @@ fn every_budget_can_hold_and_can_fail() {
         ("p10 write < 20ms last=1s", slow, "expect/latency"),
         ("max all < 1s", "pause follower", "expect/latency"),
         ("outage < 500ms", "kill leader", "expect/outage"),
+        ("outage < 1s last=1s", "kill all", "expect/outage"),
         ("errors all < 1%", "kill follower", "expect/errors"),
         ("throughput all > 35/s last=1s", "kill majority", "expect/throughput"),
     ] {

@@ -15,9 +15,11 @@ const WIPED: Phrase = ["the disk of # was wiped", "the disks of # were wiped"];
 const RESTORED: Phrase = ["# was restored from a snapshot", "# were restored from a snapshot"];
 const COPIED: Phrase = ["# got a copy of another's disk", "# got copies of others' disks"];
 const MOVED: Phrase = ["# changed its data directory", "# changed their data directories"];
+const FORCED: Phrase = ["# was forced to be a new cluster", "# were forced to be new clusters"];
 const DAMAGED: Phrase = ["the disk of # was damaged", "the disks of # were damaged"];
+const FORGOT: Phrase = ["# lost synced data in a power loss"; 2];
 /// Faults that healing does not undo, so that they matter however long ago they were.
-const PERMANENT: [Phrase; 5] = [WIPED, RESTORED, COPIED, MOVED, DAMAGED];
+const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED, FORGOT];
 
 /// A fault of one kind, on all the members that one incident concerns.
 struct Struck<'a> {
@@ -88,12 +90,18 @@ fn struck<'a>(history: &History, incident: &'a Incident, now: Time) -> Option<St
     let has_exited = |member: &usize| {
         history.exits.iter().any(|it| (it.at, it.member) == (incident.at, *member))
     };
+    let is_damaged = |member: &usize| {
+        incident.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
+    };
     let graded = incident.marks.iter().filter_map(|mark| {
         Some(match mark {
             Mark::Restored(member) => (0, one(RESTORED, member)),
+            Mark::Forced(member) => (1, one(FORCED, member)),
             Mark::Copied { to, .. } => (1, one(COPIED, to)),
             Mark::Wiped(member) => (2, one(WIPED, member)),
             Mark::Elsewhere(member) => (3, one(MOVED, member)),
+            // Its damage is what the power loss discarded of synced data.
+            Mark::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
             Mark::PowerLost(member) => (4, one(["# lost power"; 2], member)),
             Mark::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
             Mark::Begins(fault) | Mark::Happens { fault, .. } => (6, of_fault(fault)?),

@@ -1,6 +1,6 @@
 //! Counts the acknowledged writes that were lost with disks. A falling revision alone does not
 //! prove a loss, since a member may be stale or number its revisions wrongly. It does once the data
-//! of a majority has been replaced.
+//! of a majority is gone.
 
 use crate::record::{
     Body, Finding, History, Operation, Outcome, Reply, Time, TxnOpReply, TxnReply, UNRECORDED,
@@ -33,7 +33,7 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
     let (span, kept) = match (finding.checker.as_str(), finding.rule.as_str()) {
         ("linearizability", "lost-write")
-            if history.is_majority_replaced(earlier.invoked, later.completed) =>
+            if history.has_lost_quorum_data(earlier.invoked, later.completed) =>
         {
             (Time::ZERO..=later.invoked, seen()?)
         }

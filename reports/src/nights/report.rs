@@ -142,7 +142,8 @@ impl<'a> Report<'a> {
     /// How to acknowledge the red failures, and the lines to paste; `None` if there are none.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.open().into_iter().filter(|it| it.is_red);
-        let line = |it: FailureHistory<'_>| format!("{}  # since night {}", it.name, it.first);
+        let line =
+            |it: FailureHistory<'_>| format!("{}  # first seen in night {}", it.name, it.first);
         let lines: Vec<String> = red.map(line).collect();
         let these = if lines.len() == 1 { "this line" } else { "these lines" };
         let how = format!("Nights stay red until you add {these} to {} and commit it:", self.file);

@@ -138,7 +138,8 @@ fn markdown_and_page_begin_with_verdict_trend_and_changes() {
         assert!(places[0].is_some() && places.is_sorted(), "{places:?} in {text}");
     };
     let verdict = "Night 2: red, 1 failure is not acknowledged";
-    let rest = ["What changed", "New: new", "new  # since night 2", "<details><summary>Goals"];
+    let rest =
+        ["What changed", "New: new", "new  # first seen in night 2", "<details><summary>Goals"];
     let markdown = report(&nights).text(Format::Markdown);
     assert_order(markdown, &[&[verdict, "bar [0, 4]", "🟩🟥"], &rest[..]].concat());
     let page = report(&nights).page("runs.html");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Effect, Incident, Mark, Outcome, WatchMessage};
+use super::{Call, Effect, FaultKind, Incident, Mark, Outcome, WatchMessage};
 
 /// Nanoseconds since the run began.
 #[derive(
@@ -232,27 +232,29 @@ pub struct History {
 }
 
 impl History {
-    /// Whether, between two times, most of the members that had run got another data directory:
-    /// wiped, restored, copied or moved. Raft keeps acknowledged writes only as long as not.
-    pub fn is_majority_replaced(&self, from: Time, to: Time) -> bool {
-        let (mut started, mut replaced) = (BTreeSet::new(), BTreeSet::new());
+    /// Whether, between two times, the cluster lost what raft needs to keep acknowledged writes:
+    /// one member was forced to be a new cluster, or most of those that had run lost synced data or
+    /// got another data directory (wiped, restored, copied or moved).
+    pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
+        let (mut started, mut lost) = (BTreeSet::<usize>::new(), BTreeSet::<usize>::new());
         for incident in self.incidents.iter().take_while(|it| it.at <= to) {
             for mark in &incident.marks {
                 match mark {
-                    Mark::Started(member) if incident.at <= from => started.insert(member),
+                    Mark::Started(member) if incident.at <= from => started.extend([member]),
+                    _ if incident.at < from => {}
+                    Mark::Forced(_) => return true,
                     Mark::Wiped(member)
                     | Mark::Restored(member)
                     | Mark::Elsewhere(member)
-                    | Mark::Copied { to: member, .. }
-                        if incident.at >= from =>
-                    {
-                        replaced.insert(member)
+                    | Mark::Copied { to: member, .. } => lost.extend([member]),
+                    Mark::Begins(fault) if fault.kind == FaultKind::Damage => {
+                        lost.extend(&fault.members);
                     }
-                    _ => continue,
-                };
+                    _ => {}
+                }
             }
         }
-        2 * replaced.intersection(&started).count() > started.len()
+        2 * lost.intersection(&started).count() > started.len()
     }
 
     /// Reads a history as it stands in a record. The error names line and column.

@@ -54,6 +54,8 @@ pub enum Mark {
     Restored(usize),
     /// The member's process uses a different data directory than before.
     Elsewhere(usize),
+    /// The member started with `--force-new-cluster`: its log is all that the cluster has.
+    Forced(usize),
     /// The member's host lost power; the remote ends of its connections are not notified.
     PowerLost(usize),
     /// One member's disk was copied to another, which takes over its identity.
@@ -103,6 +105,7 @@ impl Mark {
             | Mark::ToolKilled(_)
             | Mark::Restored(_)
             | Mark::Elsewhere(_)
+            | Mark::Forced(_)
             | Mark::PowerLost(_)
             | Mark::Copied { .. }
             | Mark::Begins(_) => None,

@@ -89,7 +89,9 @@ fn down(position: usize, incident: &Incident, lives: &MemberTimelines) -> Option
     let from = incident.at.0;
     let ups: Option<Vec<u64>> = members.iter().map(|place| lives.up_after(*place, from)).collect();
     let to = ups.and_then(|ups| ups.into_iter().max());
-    if members.is_empty() {
+    // A restart that takes no time shows nothing, unless the host lost power in it.
+    let has_lost_power = incident.marks.iter().any(|it| matches!(it, Mark::PowerLost(_)));
+    if members.is_empty() || to == Some(from) && !has_lost_power {
         return None;
     }
     let ended_by = if to.is_some() { "started again".to_owned() } else { String::new() };

@@ -410,6 +410,7 @@ impl Runner<'_> {
         let sleep = launch.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
         settings.compaction_sleep_ms = settings.compaction_sleep_ms.max(sleep.as_millis() as u64);
         if launch.flag("force-new-cluster") == Some("true") {
+            self.active_faults.forced(place);
             let era = self.members[place].era;
             for (other, member) in self.members.iter_mut().enumerate() {
                 if other != place && member.era == era && member.is_in_configuration() {

@@ -334,6 +334,11 @@ impl ActiveFaults {
         self.marks.push(Mark::Elsewhere(place));
     }
 
+    /// Records that a process started with `--force-new-cluster`.
+    pub fn forced(&mut self, place: usize) {
+        self.marks.push(Mark::Forced(place));
+    }
+
     /// Records that a host lost power.
     pub fn lost_power(&mut self, place: usize) {
         self.marks.push(Mark::PowerLost(place));

@@ -18,6 +18,9 @@ pub enum Loss {
     Nothing,
     /// Every quorum still has a copy.
     Minority,
+    /// One member was forced to be a new cluster with the data that it had. What became of the
+    /// others' disks does not matter.
+    Forced,
     /// A quorum has none, and later accepts a member that has one: two histories meet.
     Rejoined,
     /// A quorum has none; a member that has one runs apart from it.
@@ -33,6 +36,15 @@ impl Loss {
     pub fn of(record: &RunRecord, plan: &Script) -> Loss {
         let losses = losses(record, plan);
         let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
+        let earlier = record.history.incidents.iter().filter(|it| it.at <= failed);
+        let forced = earlier.flat_map(|it| &it.marks).find_map(|mark| match mark {
+            Mark::Forced(member) => Some(*member),
+            _ => None,
+        });
+        if let Some(forced) = forced {
+            let is_intact = losses.iter().all(|(at, member)| *member != forced || *at > failed);
+            return if is_intact { Loss::Forced } else { Loss::Everything };
+        }
         let times = losses.iter().map(|(at, _)| *at).filter(|at| *at <= failed);
         times.map(|at| Loss::at(at, &losses, record, plan)).max().unwrap_or(Loss::Nothing)
     }

@@ -29,7 +29,7 @@ pub fn needs(record: &RunRecord) -> String {
             kinds.push((kind, 0, BTreeSet::new()));
             kinds.len() - 1
         });
-        kinds[at].1 += 1;
+        kinds[at].1 += targets.len().max(1) as u64;
         kinds[at].2.extend(targets.iter().map(Target::to_string));
     }
     let faults = kinds.into_iter().map(|(kind, many, members)| {

@@ -49,7 +49,7 @@ fn a_failure_stays_red_until_the_printed_line_is_pasted() {
     let place = team("nights");
     place.night(7, &["Night 1: red", "8 runs with seeds 1..4", &format!("New: {FAILURE}")]);
     let printed = place.night(7, &["Night 2: red", "seeds 5..8", "Nothing since night 1"]);
-    let line = printed.lines().find(|line| line.contains("# since night 1")).unwrap();
+    let line = printed.lines().find(|line| line.contains("# first seen in night 1")).unwrap();
 
     place.write("detsim-acknowledged.txt", &line.replace("answer", "anwser"));
     place.night(7, &["detsim-acknowledged.txt:1: ", &format!("did you mean `{FAILURE}`?")]);

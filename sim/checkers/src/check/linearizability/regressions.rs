@@ -29,7 +29,7 @@ pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
         {
             // A read is merely stale as long as the cluster still has what it missed.
             let is_lost = is_write(&later.call)
-                || history.is_majority_replaced(earlier.invoked, later.completed);
+                || history.has_lost_quorum_data(earlier.invoked, later.completed);
             found.push(Violation {
                 rule: if is_lost { "lost-write" } else { "stale-read" },
                 evidence: Evidence::of(&[earlier, later]),

@@ -142,6 +142,6 @@ fn needs_names_every_fault() {
     assert_eq!(
         needs(&record),
         "3 members, 1 partition, 1 disk `sync-latency` fault (n2), 1 clock `jump` fault (n1), \
-         2 kills (n1 n2 n3), 1 disk wipe (n1), 1 `initial-cluster-token` override (n1), 1 operation"
+         3 kills (n1 n2 n3), 1 disk wipe (n1), 1 `initial-cluster-token` override (n1), 1 operation"
     );
 }

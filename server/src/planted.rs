@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 macro_rules! defects {
     ($($(#[$doc:meta])* $defect:ident $name:literal;)*) => {
-        /// A planted defect. `Bnn` is its entry in the bug catalogue, if it has one.
+        /// A planted defect. `Bnn` is its entry in historical-bugs.md, if it has one.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Defect { $($(#[$doc])* $defect,)* }
 
@@ -16,7 +16,7 @@ macro_rules! defects {
             /// All defects.
             pub const ALL: &'static [Defect] = &[$(Defect::$defect,)*];
 
-            /// The switch's name in the catalogue.
+            /// The switch's name.
             pub const fn name(self) -> &'static str {
                 match self { $(Defect::$defect => $name,)* }
             }

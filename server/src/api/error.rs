@@ -1,6 +1,6 @@
 //! etcd's errors. The exact text is the contract, since clients match on it. Source:
 //! contract-api.md, section 7. Where etcd's error mapping leaks a different code onto the wire than
-//! the table lists, the table's code is used (section 13).
+//! the table lists, the table's code is used (contract-api.md, section 13).
 
 use std::fmt;
 
@@ -37,7 +37,7 @@ macro_rules! errors {
         pub enum ApiError { $($name,)* }
 
         impl ApiError {
-            /// All errors, in the order of the contract's table.
+            /// All errors.
             pub const ALL: &'static [ApiError] = &[$(ApiError::$name,)*];
 
             /// The text that clients match on.

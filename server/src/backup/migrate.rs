@@ -1,5 +1,5 @@
 //! Offline migration of a data directory's storage version: `etcdutl migrate` (contract-cluster.md,
-//! section 6.8; contract-api.md, section 11.4).
+//! section 6.8; contract-api.md, section 11).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

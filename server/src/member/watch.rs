@@ -7,7 +7,7 @@
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
-//! only after all events up to it. Sources: contract-api.md, section 3; catalogue.md, D2.
+//! only after all events up to it. Sources: contract-api.md, section 3.
 //!
 //! Not here: authorization, which the member decides (see `refuse` and `cancel_refused`), and
 //! whether a stream needs a leader.

@@ -26,7 +26,7 @@ use detsim::shrink::Shrunk;
 /// The minimum number of seeds that must pass with the trigger off.
 const QUIET_SEEDS: u64 = 5;
 
-/// How a defect relates to the catalogued bug. Bugs that are impossible here have no scenario.
+/// How a defect relates to the historical bug. Bugs that are impossible here have no scenario.
 const MARKS: [&str; 2] = ["same", "analogue"];
 
 /// The claims in a header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and `Within: 20

@@ -1,5 +1,5 @@
 //! The `etcdutl` commands, for snapshot files and the data directories of stopped members. Sources:
-//! contract-api.md, section 11.4; contract-cluster.md, section 7.
+//! contract-api.md, section 11; contract-cluster.md, section 7.
 
 mod usage;
 

@@ -1,5 +1,5 @@
 //! gRPC on the client port: decodes received bytes into member inputs and encodes member outputs.
-//! Sources: contract-api.md, sections 1, 7 and 9; clients.md.
+//! Sources: contract-api.md, sections 1, 7 and 9.
 
 mod broadcast;
 mod call;
@@ -140,7 +140,7 @@ pub struct GrpcConnection {
 impl GrpcConnection {
     /// Creates a connection. `number` must be unique within the process.
     pub fn new(number: u32, settings: GrpcSettings, caller: Credentials) -> GrpcConnection {
-        // Headers may carry long tokens (clients.md).
+        // Headers may carry long tokens (contract-api.md, section 9.4).
         let limits = Limits { streams: settings.streams, header_bytes: 16 << 20 };
         GrpcConnection {
             number,

@@ -34,12 +34,17 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 }
 
 /// The lines outside code fences, numbered from 1.
-fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut is_fenced = false;
     (1..).zip(text.lines()).filter(move |(_, line)| {
         is_fenced ^= line.starts_with("```");
         !is_fenced
     })
+}
+
+/// The lines that are headings.
+pub fn headings(text: &str) -> impl Iterator<Item = &str> {
+    prose(text).map(|(_, line)| line).filter(|line| line.starts_with('#'))
 }
 
 /// The targets of a line's links and images within the repository.
@@ -57,7 +62,7 @@ fn exists(tree: &Tree, from: &str, target: &str) -> bool {
         return tree.sizes.keys().any(|it| *it == path || it.starts_with(&folder));
     }
     let text = tree.texts.get(&path).map_or("", |source| &source.text);
-    prose(text).any(|(_, line)| line.starts_with('#') && anchor(line) == heading)
+    headings(text).any(|line| anchor(line) == heading)
 }
 
 /// The path from the repository's root of a link that is relative to the document `from`.
@@ -75,7 +80,7 @@ fn resolve(from: &str, relative: &str) -> String {
 }
 
 /// The anchor that GitHub gives a heading.
-fn anchor(heading: &str) -> String {
+pub fn anchor(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
     words.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
 }

@@ -4,6 +4,7 @@
 //! string literals. Every finding says what to do instead. Each rule has a violation in
 //! `fixture.txt`, with its findings in `expected.txt`.
 
+mod citations;
 mod code;
 mod dependencies;
 mod documents;
@@ -11,6 +12,7 @@ mod layers;
 mod layout;
 mod length;
 mod mask;
+mod paths;
 mod surprises;
 mod text;
 mod tree;
@@ -47,12 +49,14 @@ impl fmt::Display for Finding {
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     for rule in [
+        citations::check,
         code::check,
         dependencies::check,
         documents::check,
         layers::check,
         layout::check,
         length::check,
+        paths::check,
         surprises::check,
         text::check,
         variants::check,

@@ -8,7 +8,7 @@ const WIDTH: usize = 100;
 const HEADER_MAX: usize = 15;
 
 /// The rules' own directory, whose fixture contains deliberate violations.
-const SELF: &str = "scripts/src/tidy/";
+pub const SELF: &str = "scripts/src/tidy/";
 
 /// Prefixes of machine-specific paths.
 const MACHINE_PATHS: [&str; 4] = ["/home/", "/root/", "/work/", "/Users/"];

@@ -1,0 +1,99 @@
+//! Rules about citations: every document, section and bug number that a text file names exists.
+//!
+//! A document is cited by its file name. `#anchor` may follow, or a comma and the numbers of
+//! sections, which may go on in the next line of a comment.
+
+use super::documents::{anchor, headings};
+use super::text::SELF;
+use super::{Finding, Tree};
+
+/// The list of bugs, which has a row for each number.
+const BUGS: &str = "docs/historical-bugs.md";
+
+/// Documents that our programs write.
+const GENERATED: [&str; 1] = ["night.md"];
+
+const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
+
+/// Checks every text file.
+pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+    let bugs = tree.texts.get(BUGS).map_or("", |source| &source.text);
+    for (path, source) in tree.texts.iter().filter(|(path, _)| !path.starts_with(SELF)) {
+        let (lines, words): (Vec<usize>, Vec<&str>) = words(&source.text).unzip();
+        for (at, word) in words.iter().enumerate() {
+            let mut push = |message| {
+                let (path, line) = (path.clone(), lines[at]);
+                findings.push(Finding { path, line, rule: "citation", message });
+            };
+            if let Some(bug) = bug(word).filter(|bug| !bugs.contains(&format!("| {bug} |"))) {
+                push(format!("`{bug}` is not in {BUGS}: add its name and source"));
+            }
+            // Links have a rule of their own.
+            let is_link = word.contains("://") || path.ends_with(".md") && word.contains("](");
+            if let Some((name, heading)) = document(word).filter(|_| !is_link) {
+                missing(tree, name, heading, &words[at + 1..]).into_iter().for_each(push);
+            }
+        }
+    }
+}
+
+/// The words of a text with their line numbers, without the marks that begin comments.
+fn words(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(text.lines());
+    let words = lines.flat_map(|(at, line)| line.split_whitespace().map(move |word| (at, word)));
+    words.filter(|(_, word)| !COMMENT_MARKS.contains(word))
+}
+
+/// The bug number that a word is, such as `B01`.
+fn bug(word: &str) -> Option<&str> {
+    let word = word.trim_matches(|c: char| c.is_ascii_punctuation());
+    let digits = word.strip_prefix('B')?;
+    ((2..=3).contains(&digits.len()) && digits.bytes().all(|c| c.is_ascii_digit())).then_some(word)
+}
+
+/// The file name of the document that a word names, and the anchor after it, if any.
+fn document(word: &str) -> Option<(&str, Option<&str>)> {
+    let ends_name = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
+    let (before, after) = word.split_once(".md")?;
+    let stem = before.rsplit(ends_name).next().filter(|stem| !stem.is_empty())?;
+    let name = &word[before.len() - stem.len()..word.len() - after.len()];
+    let heading = after.strip_prefix('#').and_then(|rest| rest.split(ends_name).next());
+    (after.chars().next().is_none_or(ends_name) && !GENERATED.contains(&name))
+        .then_some((name, heading))
+}
+
+/// Describes what the repository lacks of a citation. `next` are the words after the name.
+fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec<String> {
+    let named = tree.ending(name).filter(|(path, _)| path.rsplit('/').next() == Some(name));
+    let texts: Vec<&str> = named.map(|(_, source)| source.text.as_str()).collect();
+    if texts.is_empty() {
+        return vec![format!("`{name}` is not in the repository: add it, or cite a public source")];
+    }
+    let headings = || texts.iter().flat_map(|text| headings(text));
+    let has_section = |number: &str| {
+        headings()
+            .filter_map(|it| it.split(' ').nth(1))
+            .any(|it| it.trim_end_matches('.') == number)
+    };
+    let sections = sections(next).into_iter().filter(|number| !has_section(number));
+    let heading = heading.filter(|heading| !headings().any(|it| anchor(it) == *heading));
+    let lacking = sections.chain(heading);
+    lacking.map(|it| format!("`{name}` has no section `{it}`: correct the citation")).collect()
+}
+
+/// The numbers in words such as `sections 1, 2.4 to 2.6 and 7).`
+fn sections<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    let ["section" | "sections", rest @ ..] = words else { return Vec::new() };
+    let mut numbers = Vec::new();
+    for word in rest.iter().filter(|word| !["and", "to"].contains(word)) {
+        if !word.starts_with(|c: char| c.is_ascii_digit()) {
+            break;
+        }
+        let number = word.trim_end_matches(|c: char| c.is_ascii_punctuation());
+        numbers.push(number);
+        if word[number.len()..].contains(['.', ')', ':']) {
+            break;
+        }
+    }
+    numbers
+}

@@ -1,0 +1,86 @@
+//! Paths between backticks, in documents and comments, lead to a file or folder.
+//!
+//! A path may leave out its first folders, and `.rs` or `.scenario`. Keys and the names of rules
+//! have slashes too, so a word counts as a path only if it ends like a source file, or begins with
+//! the name of one of our folders. With a hyphen, as in rules, that must be a folder at the root.
+
+use std::collections::BTreeSet;
+
+use super::documents::prose;
+use super::text::SELF;
+use super::tree::Source;
+use super::{Finding, Tree};
+
+/// The folder whose texts are about other software.
+const FINDINGS: &str = "findings/";
+
+/// What looks like a path of ours and is none, with all below it.
+const FOREIGN: &[&str] = &[
+    // What our programs write.
+    "reports/out",
+    "member/snap",
+    "member/wal",
+    // Names of random streams.
+    "disk/n1",
+    "workload/0",
+    // An example of a user's file.
+    "ci/upgrade.scenario",
+    // Packages in Go.
+    "net/url",
+    "tests/robustness",
+];
+
+/// Checks every document and comment.
+pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
+    let known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
+    let folders: BTreeSet<&str> =
+        tree.sizes.keys().flat_map(|path| path.rsplit('/').skip(1)).collect();
+    let roots: BTreeSet<&str> =
+        tree.sizes.keys().filter_map(|path| Some(path.split_once('/')?.0)).collect();
+    let is_path = |word: &str| {
+        let firsts = if word.contains('-') { &roots } else { &folders };
+        let is_source = [".rs", ".sh"].iter().any(|end| word.ends_with(end) && word != *end);
+        is_source || word.split_once('/').is_some_and(|(first, _)| firsts.contains(first))
+    };
+    let is_foreign =
+        |word: &str| FOREIGN.iter().any(|it| format!("{word}/").starts_with(&format!("{it}/")));
+    for (path, source) in &tree.texts {
+        if path.starts_with(SELF) || path.starts_with(FINDINGS) {
+            continue;
+        }
+        for (line, text) in commentary(path, source) {
+            for word in quoted(text).filter(|word| is_path(word) && !is_foreign(word)) {
+                if !known.contains(word) {
+                    let message = format!("`{word}` is not there: correct the path");
+                    findings.push(Finding { path: path.clone(), line, rule: "path", message });
+                }
+            }
+        }
+    }
+}
+
+/// Every way to name a file or one of its folders.
+fn names(path: &str) -> impl Iterator<Item = &str> {
+    let folders = path.match_indices('/').map(|(at, _)| &path[..at]);
+    let stems = [".rs", ".scenario"].into_iter().filter_map(|end| path.strip_suffix(end));
+    folders
+        .chain(stems)
+        .chain([path])
+        .flat_map(|whole| whole.match_indices('/').map(|(at, _)| &whole[at + 1..]).chain([whole]))
+}
+
+/// The prose of a document, or the lines of another file that are comments, numbered from 1.
+fn commentary<'a>(path: &str, source: &'a Source) -> Vec<(usize, &'a str)> {
+    if path.ends_with(".md") {
+        return prose(&source.text).collect();
+    }
+    let is_comment = |line: &str| ["//", "# "].iter().any(|it| line.trim_start().starts_with(it));
+    (1..).zip(source.text.lines()).filter(|(_, line)| is_comment(line)).collect()
+}
+
+/// The first word between each pair of backticks, unless it has a wildcard or the like.
+fn quoted(line: &str) -> impl Iterator<Item = &str> {
+    let words = line.split('`').skip(1).step_by(2).filter_map(|span| span.split(' ').next());
+    let words = words.map(|word| word.trim_start_matches("../").trim_end_matches('/'));
+    words.filter(|word| word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)))
+}

@@ -2,7 +2,6 @@
 //! with real logs on in-memory disks and instant message delivery. There is no network, clock or
 //! checker, so this is a lower bound for every simulated figure.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +9,11 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 
 use detcd::api::Request;
 use detcd::config::Config;
-use detcd::driver::disk::{DiskEvent, DiskQueue};
+use detcd::driver::disk::DiskEvent;
+use detcd::driver::node::{Context, Node, NodeAction, Transport};
 use detcd::driver::open::{OpenSettings, Opened, open};
 use detcd::id::{MemberId, RequestId};
-use detcd::member::Member;
-use detcd::member::io::{CallOptions, Input, Output, Outputs, PeerCallError, PeerChange};
+use detcd::member::io::{CallOptions, Input, Output, PeerCallError, PeerChange};
 use detcd::proto::etcdserverpb as pb;
 use detcd::storage::backend::LogStore;
 use detcd::storage::disk::Disk;
@@ -23,13 +22,46 @@ use detcd::storage::wal::WalSettings;
 use detcd::time::{Monotonic, Now, Wall};
 
 struct Cluster {
-    members: Vec<Member>,
-    logs: Vec<(DiskQueue, LogStore)>,
-    inputs: VecDeque<(usize, Input)>,
-    out: Outputs,
+    nodes: Vec<(Node, LogStore)>,
+    network: Network,
     now: u64,
     next_request: u64,
+}
+
+/// The transport of all nodes.
+#[derive(Default)]
+struct Network {
+    /// Messages in flight, with their receivers.
+    sent: Vec<(MemberId, Input)>,
     replies: usize,
+}
+
+impl Transport for Network {
+    fn send(&mut self, output: Output, node: &mut Context<'_>) {
+        match output {
+            Output::Reply { result, .. } => {
+                (*result).expect("the write is taken");
+                self.replies += 1;
+            }
+            Output::Send { to, message } => {
+                let from = node.member.id().expect("it runs");
+                self.sent.push((to, Input::Raft { from, message }));
+            }
+            Output::Peers(PeerChange::Add { id, .. }) => {
+                node.queues.inputs.push(Input::PeerActive(id))
+            }
+            // Without the peers' versions, the cluster version stays at the minimum.
+            Output::PeerCall { id, .. } => {
+                let result = Box::new(Err(PeerCallError::Unreachable("no network".to_owned())));
+                node.queues.inputs.push(Input::PeerCallDone { id, result });
+            }
+            _ => {}
+        }
+    }
+
+    fn on_disk_event(&mut self, event: DiskEvent, _: &mut Context<'_>) {
+        panic!("there is no database: {event:?}");
+    }
 }
 
 impl Cluster {
@@ -37,15 +69,8 @@ impl Cluster {
         let url = |place: usize| format!("http://10.0.0.{}:2380", place + 1);
         let listed: Vec<String> =
             (0..size).map(|place| format!("n{}={}", place + 1, url(place))).collect();
-        let mut cluster = Cluster {
-            members: Vec::new(),
-            logs: Vec::new(),
-            inputs: VecDeque::new(),
-            out: Outputs::new(),
-            now: 0,
-            next_request: 1,
-            replies: 0,
-        };
+        let mut cluster =
+            Cluster { nodes: Vec::new(), network: Network::default(), now: 0, next_request: 1 };
         for place in 0..size {
             let config = Config {
                 name: format!("n{}", place + 1),
@@ -59,11 +84,9 @@ impl Cluster {
             let settings = OpenSettings { engine: None, wal, locate: str::to_owned };
             let Opened { image, log, .. } =
                 open(&disk, &config, &settings, &mut Vec::new()).expect("an empty disk");
-            cluster.logs.push((DiskQueue::default(), log));
-            let seed = [place as u8 + 1; 32];
-            let member = Member::start(config, seed, image, cluster.time(), &mut cluster.out);
-            cluster.members.push(member);
-            cluster.take(place);
+            let mut node = Node::new(config);
+            node.opened(Ok(image), [place as u8 + 1; 32], cluster.time());
+            cluster.nodes.push((node, log));
         }
         cluster.settle();
         for _ in 0..60 {
@@ -82,9 +105,6 @@ impl Cluster {
     /// Advances time by 100 ms.
     fn tick(&mut self) {
         self.now += Duration::from_millis(100).as_nanos() as u64;
-        for place in 0..self.members.len() {
-            self.inputs.push_back((place, Input::Deadline));
-        }
         self.settle();
     }
 
@@ -96,67 +116,28 @@ impl Cluster {
         });
         let id = RequestId(self.next_request);
         self.next_request += 1;
-        self.inputs.push_back((
-            place,
-            Input::Request { id, request: Box::new(request), options: CallOptions::default() },
-        ));
+        let (request, options) = (Box::new(request), CallOptions::default());
+        self.nodes[place].0.submit(Input::Request { id, request, options });
         self.settle();
     }
 
+    /// Steps the nodes until none has anything to do now.
     fn settle(&mut self) {
-        while let Some((place, input)) = self.inputs.pop_front() {
-            let now = self.time();
-            self.members[place].step(now, input, &mut self.out);
-            self.take(place);
-        }
-    }
-
-    fn place_of(&self, id: MemberId) -> Option<usize> {
-        self.members.iter().position(|member| member.id() == Some(id))
-    }
-
-    fn take(&mut self, place: usize) {
-        let outputs: Vec<Output> = self.out.drain().collect();
-        for output in outputs {
-            match output {
-                Output::Reply { result, .. } => {
-                    (*result).expect("the write is taken");
-                    self.replies += 1;
+        let now = self.time();
+        let is_due = |node: &Node| node.has_work(0) || node.next_deadline_ns() <= self.now;
+        while let Some((node, log)) = self.nodes.iter_mut().find(|(node, _)| is_due(node)) {
+            node.step(now, &mut self.network);
+            for action in std::mem::take(&mut node.queues.actions) {
+                if let NodeAction::Log(job) = action {
+                    node.log_done(log.perform(job));
                 }
-                Output::Send { to, message } => {
-                    let from = self.members[place].id().expect("running");
-                    if let Some(target) = self.place_of(to) {
-                        self.inputs.push_back((target, Input::Raft { from, message }));
-                    }
-                }
-                Output::Log(staged) => self.logs[place].0.log(staged),
-                Output::Peers(PeerChange::Add { id, .. }) => {
-                    self.inputs.push_back((place, Input::PeerActive(id)));
-                }
-                // Without the peers' versions, the cluster version stays at the minimum.
-                Output::PeerCall { id, .. } => {
-                    let result = Err(PeerCallError::Unreachable("no network".to_owned()));
-                    self.inputs
-                        .push_back((place, Input::PeerCallDone { id, result: Box::new(result) }));
-                }
-                _ => {}
             }
-        }
-        self.write_log(place);
-    }
-
-    /// Runs a member's queued log jobs.
-    fn write_log(&mut self, place: usize) {
-        let (queue, log) = &mut self.logs[place];
-        let mut events = Vec::new();
-        while let Some(job) = queue.next_log() {
-            queue.log_done(log.perform(job).expect("memory takes it"), &mut events);
-        }
-        for event in events {
-            let DiskEvent::Deliver(input) = event else {
-                panic!("there is no database: {event:?}")
-            };
-            self.inputs.push_back((place, input));
+            for (to, input) in self.network.sent.drain(..) {
+                let is_receiver = |node: &Node| node.member().and_then(|it| it.id()) == Some(to);
+                if let Some((node, _)) = self.nodes.iter_mut().find(|(node, _)| is_receiver(node)) {
+                    node.submit(input);
+                }
+            }
         }
     }
 }
@@ -170,9 +151,9 @@ fn writes(criterion: &mut Criterion) {
         group.bench_function(format!("put over {keys} keys"), |bencher| {
             bencher.iter(|| {
                 key = (key + 7919) % keys;
-                let before = cluster.replies;
+                let before = cluster.network.replies;
                 cluster.put(0, key);
-                assert!(cluster.replies > before, "the put is answered");
+                assert!(cluster.network.replies > before, "the put is answered");
             });
         });
     }

@@ -3,6 +3,11 @@
 
 use std::time::Duration;
 
+pub use detsim_kernel::Side;
+pub use detsim_kernel::clock::ClockFault;
+pub use detsim_kernel::effects::{EffectCounts, FaultEffect};
+pub use detsim_kernel::net::LinkQuality;
+
 use crate::disk::{FileDamage, Missing, OperationTime};
 
 /// An endpoint of a link.
@@ -12,6 +17,15 @@ pub enum End {
     Member(usize),
     /// All clients.
     Clients,
+}
+
+/// A member or a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// The member with this index.
+    Member(usize),
+    /// A link from one end to another.
+    Link(End, End),
 }
 
 /// Which raft or client messages a link fault touches.
@@ -24,23 +38,6 @@ pub enum MessageClass {
     Votes,
     ReadIndex,
     Snapshots,
-}
-
-/// The quality of one directed link. Rates are per 10,000.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LinkQuality {
-    /// Uniform latency bounds.
-    pub latency: (Duration, Duration),
-    /// Chance that a message is delayed by a retransmission timeout instead of lost.
-    pub loss_per_10k: u32,
-    /// Chance of a second delivery; allows reordering. A harsher mode than TCP.
-    pub duplicate_per_10k: u32,
-    /// Chance that a message is overtaken. A harsher mode than TCP.
-    pub reorder_per_10k: u32,
-    /// Chance that a message's latency doubles, applied repeatedly up to one second: a heavy tail.
-    pub tail_per_10k: u32,
-    /// Bytes per second; 0 for no limit.
-    pub bandwidth: u64,
 }
 
 /// A change of the network.
@@ -155,30 +152,6 @@ impl DiskFault {
     }
 }
 
-/// A change of one member's clocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockFault {
-    /// The wall clock jumps.
-    JumpWall {
-        /// Milliseconds; negative for a jump back.
-        by_ms: i64,
-    },
-    /// Both clocks run this much faster, in parts per million.
-    Drift {
-        /// Negative: slower.
-        ppm: i32,
-    },
-    /// The wall clock alone runs this much faster.
-    DriftWall {
-        /// Negative: slower.
-        ppm: i32,
-    },
-    /// Both clocks stand still.
-    Freeze,
-    /// The wall clock stands still.
-    FreezeWall,
-}
-
 /// An event at which a process can be killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashTrigger {
@@ -192,15 +165,6 @@ pub enum CrashTrigger {
     Disk,
     /// A raft message of this class is sent.
     Send(MessageClass),
-}
-
-/// When the kill happens relative to its trigger. Only disk operations support `Within`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub enum Side {
-    Before,
-    Within,
-    After,
 }
 
 /// A pending kill, triggered by an event in the process.

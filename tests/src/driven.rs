@@ -1,18 +1,17 @@
-//! A minimal driver for one member: writes are durable immediately, and time jumps to the next
+//! A minimal host for one node: writes are durable immediately, and time jumps to the next
 //! deadline when the member is idle. There are no peers, and the test is the only client.
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use detcd::api::{Request, Response};
 use detcd::config::{CompatVersion, Config};
-use detcd::driver::disk::{DiskEvent, DiskQueue};
+use detcd::driver::disk::{DiskEvent, LogDone};
+use detcd::driver::node::{Context, Node, NodeAction, Transport};
 use detcd::driver::open::{self, OpenError, OpenSettings};
 use detcd::driver::workers::DatabaseWorker;
 use detcd::id::RequestId;
-use detcd::member::Member;
-use detcd::member::io::{CallOptions, Input, Output, Outputs};
+use detcd::member::io::{CallOptions, Input, Output};
 use detcd::report::LogLine;
 use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
@@ -32,19 +31,33 @@ pub(crate) enum Refusal {
     Stalls,
 }
 
-/// A member with its disk: every write is durable at once.
+/// A node with its disk: every write is durable at once.
 pub(crate) struct Driven {
-    queue: DiskQueue,
-    log: LogStore,
+    node: Node,
+    client: Client,
+    log: Option<LogStore>,
     database: DatabaseWorker,
-    member: Member,
     now: u64,
-    inputs: VecDeque<Input>,
-    reply: Option<Response>,
     last_line: String,
-    stopped: bool,
     /// Indexes of the snapshots that it saved.
     pub(crate) saved: Vec<u64>,
+}
+
+/// The node's transport, which keeps the last reply.
+struct Client(Option<Response>);
+
+impl Transport for Client {
+    fn send(&mut self, output: Output, _: &mut Context<'_>) {
+        match output {
+            Output::Reply { result, .. } => self.0 = (*result).ok(),
+            Output::Peers(_) => {}
+            other => panic!("a member alone does not ask for {other:?}"),
+        }
+    }
+
+    fn on_disk_event(&mut self, event: DiskEvent, _: &mut Context<'_>) {
+        panic!("it has no peers: {event:?}");
+    }
 }
 
 fn format_line(line: &LogLine) -> String {
@@ -71,86 +84,58 @@ impl Driven {
             Err(OpenError::Failed(failure)) => return Err(refusal(failure)),
             Err(OpenError::Refused(stop)) => return Err(Refusal::Exits(stop.reason)),
         };
-        let (mut outputs, now) = (Outputs::new(), 0);
-        let member = Member::start(config, [7; 32], opened.image, at(now), &mut outputs);
+        let mut node = Node::new(config);
+        node.opened(Ok(opened.image), [7; 32], at(0));
         let mut driven = Driven {
-            queue: DiskQueue::default(),
-            log: opened.log,
+            node,
+            client: Client(None),
+            log: Some(opened.log),
             database: opened.database.expect("it was opened with an engine"),
-            member,
-            now,
-            inputs: VecDeque::new(),
-            reply: None,
+            now: 0,
             last_line: String::new(),
-            stopped: false,
             saved: Vec::new(),
         };
-        driven.take(&mut outputs)?;
-        driven.settle(|driven| driven.member.is_ready())?;
+        driven.settle(|driven| driven.node.is_serving())?;
         Ok(driven)
     }
 
-    /// Handles the member's outputs.
-    fn take(&mut self, outputs: &mut Outputs) -> Result<(), Refusal> {
-        for output in outputs.drain() {
-            match output {
-                Output::Log(staged) => self.queue.log(staged),
-                Output::Database(write) => self.queue.write(write),
-                Output::Snapshot(task) => self.queue.snapshot(task),
-                Output::Work(work) => self.inputs.push_back(Input::WorkDone(Box::new(work.run()))),
-                Output::Reply { result, .. } => self.reply = (*result).ok(),
-                Output::LogLine(line) => self.last_line = format_line(&line),
-                Output::Stop(stop) => {
-                    self.last_line += &format!(" {}", stop.reason);
-                    self.stopped = true;
+    fn perform(&mut self, action: NodeAction) -> Result<(), Failure> {
+        match action {
+            NodeAction::Log(job) => {
+                let done = self.log.as_mut().expect("it is open").perform(job)?;
+                if let LogDone::Saved(mark) = &done {
+                    self.saved.push(mark.index);
                 }
-                Output::Peers(_) | Output::Note(_) | Output::Ready => {}
-                other => panic!("a member alone does not ask for {other:?}"),
+                self.node.log_done(Ok(done));
             }
-        }
-        self.work()
-    }
-
-    /// Runs all queued log and database jobs.
-    fn work(&mut self) -> Result<(), Refusal> {
-        let mut events = Vec::new();
-        loop {
-            if let Some(job) = self.queue.next_log() {
-                self.queue.log_done(self.log.perform(job).map_err(refusal)?, &mut events);
-            } else if let Some(job) = self.queue.next_database() {
-                let done = self.database.perform(job).map_err(refusal)?;
-                self.queue.database_done(done, &mut events);
-            } else {
-                break;
+            NodeAction::Database(job) => self.node.database_done(Ok(self.database.perform(job)?)),
+            NodeAction::CloseLog => {
+                self.node.log_closed(self.log.take().expect("it is open").close().map(drop));
             }
-        }
-        for event in events {
-            let DiskEvent::Deliver(input) = event else { panic!("it has no peers: {event:?}") };
-            if let Input::SnapshotDone(mark) = &input {
-                self.saved.push(mark.index);
-            }
-            self.inputs.push_back(input);
+            NodeAction::Work(work) => self.node.submit(Input::WorkDone(Box::new(work.run()))),
+            NodeAction::LogLine(line) => self.last_line = format_line(&line),
+            NodeAction::Ready => {}
+            other => panic!("a member alone does not ask for {other:?}"),
         }
         Ok(())
     }
 
-    /// Steps the member until the condition holds. Fails if the member stops first.
-    fn settle(&mut self, is_so: impl Fn(&Driven) -> bool) -> Result<(), Refusal> {
-        let mut outputs = Outputs::new();
+    /// Steps the node until the condition holds. Fails if it exits first.
+    fn settle(&mut self, holds: impl Fn(&Driven) -> bool) -> Result<(), Refusal> {
         for _ in 0..STEPS_MAX {
-            if self.stopped {
-                return Err(Refusal::Exits(self.last_line.clone()));
+            self.node.step(at(self.now), &mut self.client);
+            for action in std::mem::take(&mut self.node.queues.actions) {
+                self.perform(action).map_err(refusal)?;
             }
-            if self.inputs.is_empty() && is_so(self) {
-                return Ok(());
+            if let Some(stop) = self.node.exit() {
+                return Err(Refusal::Exits(format!("{} {}", self.last_line, stop.reason)));
             }
-            let input = self.inputs.pop_front().unwrap_or_else(|| {
-                let due = self.member.next_deadline().expect("it runs").as_nanos();
-                self.now = self.now.max(due);
-                Input::Deadline
-            });
-            self.member.step(at(self.now), input, &mut outputs);
-            self.take(&mut outputs)?;
+            if !self.node.has_work(0) {
+                if holds(self) {
+                    return Ok(());
+                }
+                self.now = self.now.max(self.node.next_deadline_ns());
+            }
         }
         Err(Refusal::Stalls)
     }
@@ -164,18 +149,17 @@ impl Driven {
     pub(crate) fn ask(&mut self, request: Request) -> Result<Response, Refusal> {
         let (id, options) = (RequestId(self.now), CallOptions::default());
         let request = Box::new(request);
-        self.reply = None;
-        self.inputs.push_back(Input::Request { id, request, options });
-        self.settle(|driven| driven.reply.is_some())?;
-        Ok(self.reply.take().expect("it was waited for"))
+        self.node.submit(Input::Request { id, request, options });
+        self.settle(|driven| driven.client.0.is_some())?;
+        Ok(self.client.0.take().expect("it was waited for"))
     }
 
     /// Shuts the member down gracefully, flushing all its writes.
     pub(crate) fn stop(mut self) {
         self.rest();
-        self.queue.begin_shutdown();
-        self.work().unwrap();
-        self.log.close().unwrap();
+        self.node.shut_down(at(self.now), &mut self.client);
+        self.settle(|_| false).expect_err("it never settles");
+        assert_eq!(self.node.exit().map(|stop| stop.exit_code), Some(0), "{}", self.last_line);
     }
 }
 

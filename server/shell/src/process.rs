@@ -9,6 +9,7 @@ use detcd::config::Config;
 use detcd::config::url::strip_scheme;
 use detcd::driver::open::OpenError;
 use detcd::member::DiskImage;
+use detcd::member::io::Input;
 use detcd::report::{Level, LogLine};
 use detcd_wire::client::PortRole;
 use detcd_wire::node::{Node, NodeAction, Port};
@@ -125,7 +126,7 @@ impl Process {
                 // Before the member is ready, a signal terminates the process at once.
                 return self.exit(128 + signal as u8);
             }
-            if let Some(code) = self.node.exit_code() {
+            if let Some(code) = self.node.core.exit().map(|stop| stop.exit_code) {
                 return self.exit(code);
             }
         }
@@ -333,22 +334,22 @@ impl Process {
         let now = self.clock.now();
         let mut write = |lines: Vec<LogLine>| lines.iter().for_each(|line| self.log.write(line));
         match message {
-            Message::Founders(founders) => self.node.discovered(founders),
+            Message::Founders(founders) => self.node.core.discovered(founders),
             Message::Opened(opened, lines) => {
                 write(lines);
                 self.opened(*opened);
             }
             Message::Log(done, lines, took) => {
                 write(lines);
-                self.node.log_done(done, took, now);
+                self.node.log_done(done, took);
             }
             Message::Database(done, lines, took) => {
                 write(lines);
-                self.node.database_done(done, took, now);
+                self.node.database_done(done, took);
             }
-            Message::Closed(closed) => self.node.log_closed(closed),
+            Message::Closed(closed) => self.node.core.log_closed(closed),
             Message::LogLine(line) => self.log.write(&line),
-            Message::Work(done) => self.node.work_done(done),
+            Message::Work(done) => self.node.core.submit(Input::WorkDone(Box::new(done))),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
             Message::Resolved(name, found) => {
                 for call in self.resolver.take_waiting(&name) {
@@ -357,7 +358,9 @@ impl Process {
                     self.call(&call, address.and_then(|address| self.dial(address)));
                 }
             }
-            Message::Address(resolution) => self.node.resolved(resolution),
+            Message::Address(resolution) => {
+                self.node.core.submit(Input::Resolved(Box::new(resolution)))
+            }
             Message::LookedUp(connection, found) => {
                 self.sockets.looked_up(&mut self.node, connection, found, now);
             }

@@ -3,6 +3,7 @@
 //! nothing reads a clock.
 
 pub mod disk;
+pub mod node;
 pub mod open;
 pub mod peers;
 pub mod roles;

@@ -190,10 +190,11 @@ impl<C: Copy + PartialEq> Peers<C> {
         self.peers.iter().filter_map(|peer| Some((peer.id, &**peer.url()?)))
     }
 
-    /// The streams that a peer reads.
-    pub fn writers(&self, id: MemberId) -> impl Iterator<Item = C> {
-        let peer = self.peers.iter().find(|peer| peer.id == id);
-        peer.map(|peer| peer.writers).unwrap_or_default().into_iter().flatten()
+    /// The stream that carries messages of this kind to a peer, if there is one.
+    pub fn stream_for(&self, to: MemberId, kind: MessageType) -> Option<C> {
+        let writers = self.peers.iter().find(|peer| peer.id == to)?.writers;
+        let append = writers[Stream::Append as usize].filter(|_| kind == MessageType::MsgApp);
+        append.or(writers[Stream::Message as usize]).filter(|_| kind != MessageType::MsgSnap)
     }
 
     /// Whether an attempt is still pending.
@@ -347,13 +348,10 @@ impl<C: Copy + PartialEq> Peers<C> {
 
     /// Sends a message on a stream, or else posts it as soon as a slot is free.
     pub fn send(&mut self, to: MemberId, message: RaftMessage, out: &mut Vec<PeerAction<C>>) {
-        let kind = message.kind();
+        let stream = self.stream_for(to, message.kind());
         let Some(peer) = self.peer(to) else { return };
-        let append = peer.writers[Stream::Append as usize].filter(|_| kind == MessageType::MsgApp);
-        match append.or(peer.writers[Stream::Message as usize]) {
-            Some(stream) if kind != MessageType::MsgSnap => {
-                out.push(PeerAction::Write { to, stream, message });
-            }
+        match stream {
+            Some(stream) => out.push(PeerAction::Write { to, stream, message }),
             _ if peer.posting < POSTS_MAX => self.post(to, message, out),
             _ if peer.pipeline.len() < PIPELINE_MAX => peer.pipeline.push_back(message),
             _ => self.lost(to, true, out),

@@ -532,7 +532,7 @@ pub enum Output {
     Stop(Stop),
     /// For white-box checkers.
     Note(Note),
-    /// The same events on several streams; only in `Outputs::with_broadcasts`.
+    /// The same events on several streams.
     Broadcast(Box<Broadcast>),
 }
 
@@ -556,12 +556,27 @@ pub struct Recipient {
     pub bytes: u64,
 }
 
+impl Broadcast {
+    /// An `Output::StreamItem` for each recipient, for a transport that encodes nothing.
+    pub fn into_items(self) -> impl Iterator<Item = Output> {
+        let responses = repeat_n(self.response, self.recipients.len());
+        self.recipients.into_iter().zip(responses).map(|(to, response)| to.item(response))
+    }
+}
+
+impl Recipient {
+    fn item(&self, response: pb::WatchResponse) -> Output {
+        let response = pb::WatchResponse { watch_id: self.watch_id, ..response };
+        let item = Box::new(StreamItem::Watch(response));
+        Output::StreamItem { id: self.stream, item, bytes: self.bytes }
+    }
+}
+
 /// Collects a step's outputs and counts its cost.
 #[derive(Debug, Default)]
 pub struct Outputs {
     items: Vec<Output>,
     spent: u64,
-    keeps_broadcasts: bool,
 }
 
 /// Units a step may spend: a unit is one key, entry, event or watcher visited. One request may cost
@@ -574,21 +589,15 @@ impl Outputs {
         Outputs::default()
     }
 
-    /// For a driver that takes `Output::Broadcast`. Others get a `StreamItem` for each recipient.
-    pub fn with_broadcasts() -> Outputs {
-        Outputs { keeps_broadcasts: true, ..Outputs::default() }
-    }
-
     /// Adds a watch response for each recipient.
     pub(super) fn broadcast(&mut self, response: pb::WatchResponse, recipients: &[Recipient]) {
-        if self.keeps_broadcasts && recipients.len() > 1 {
-            let broadcast = Broadcast { response, recipients: recipients.to_vec() };
-            return self.push(Output::Broadcast(Box::new(broadcast)));
-        }
-        for (to, response) in recipients.iter().zip(repeat_n(response, recipients.len())) {
-            let response = pb::WatchResponse { watch_id: to.watch_id, ..response };
-            let item = Box::new(StreamItem::Watch(response));
-            self.push(Output::StreamItem { id: to.stream, item, bytes: to.bytes });
+        match recipients {
+            [] => {}
+            [only] => self.push(only.item(response)),
+            _ => {
+                let broadcast = Broadcast { response, recipients: recipients.to_vec() };
+                self.push(Output::Broadcast(Box::new(broadcast)));
+            }
         }
     }
 
@@ -621,6 +630,15 @@ impl Outputs {
     /// Takes the outputs in the order they were made.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Output> {
         self.items.drain(..)
+    }
+
+    /// Like `drain`, with the items of each broadcast in its place.
+    #[cfg(test)]
+    pub fn drain_items(&mut self) -> impl Iterator<Item = Output> {
+        self.drain().flat_map(|output| match output {
+            Output::Broadcast(all) => all.into_items().collect(),
+            output => vec![output],
+        })
     }
 
     /// Whether there are no outputs.

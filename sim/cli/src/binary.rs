@@ -6,7 +6,7 @@ use std::hash::Hasher;
 use std::io::Read;
 use std::sync::LazyLock;
 
-use detsim::world::loop_world::TraceHasher;
+use detsim::trace::TraceHasher;
 
 /// The digest of the program's file, in hexadecimal; `unknown` where that cannot be read.
 pub fn digest() -> &'static str {

@@ -13,7 +13,7 @@ use detsim_reports::words::counted;
 use super::Usage;
 use super::campaign::{Campaign, Job};
 use super::worlds::Choice;
-use detsim::world::loop_world::first_difference;
+use detsim::trace::first_difference;
 
 /// The result of comparing two runs of a job.
 enum Compared {

@@ -12,7 +12,7 @@ use super::explain::{is_record, read_record};
 use super::library::Loaded;
 use super::worlds::Choice;
 use detsim::language::Script;
-use detsim::world::loop_world::first_difference;
+use detsim::trace::first_difference;
 
 /// The command line.
 #[derive(Args, Debug)]

@@ -8,12 +8,12 @@ use detsim_reports::record::Incident;
 use super::active_faults::ActiveFault;
 use super::member::{Role, expand, launch};
 use super::runner::{Runner, Stop};
+use crate::fault::Subject;
 use crate::fault::{DiskFault, End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
 use crate::language::flags::OWN_NAME;
 use crate::language::value::{Settings, duration};
-use crate::world::effect_counts::Subject;
 use crate::world::{Launch, WorldError};
 
 /// The origin of an action.

@@ -8,8 +8,8 @@ use detsim_reports::record::{Effect, Fault, FaultKind, LinkEnd, Mark, Time};
 
 use super::runner::Runner;
 use crate::fault::{ClockFault, DiskFault, End, MessageClass};
+use crate::fault::{EffectCounts, FaultEffect, Subject};
 use crate::world::World;
-use crate::world::effect_counts::{EffectCounts, FaultEffect, Subject};
 
 /// What is wrong with a member or a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

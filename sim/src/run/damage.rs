@@ -13,10 +13,10 @@ use super::active_faults::ActiveFault;
 use super::member::{Damage, Role, launch};
 use super::runner::{Runner, Stop};
 use crate::check::bounds::JOIN_PER_PEER;
+use crate::fault::Subject;
 use crate::fault::{ClockFault, CrashTrigger, DiskFault, NetworkFault, Trap};
 use crate::language::ast::Flag;
 use crate::world::WorldError;
-use crate::world::effect_counts::Subject;
 
 impl Runner<'_> {
     /// Arms a trap, or disarms it with `None`.

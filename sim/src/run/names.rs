@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::active_faults::ActiveFault;
 use super::runner::{Runner, Stop};
 use crate::fault::End;
+use crate::fault::Subject;
 use crate::language::ast::{Action, Address};
 use crate::language::flags::host_name;
-use crate::world::effect_counts::Subject;
 use crate::world::{Launch, host_address};
 
 impl Runner<'_> {

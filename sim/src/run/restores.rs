@@ -12,9 +12,9 @@ use super::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
 use super::offline::unmet;
 use super::runner::{Runner, Stop};
+use crate::fault::Subject;
 use crate::language::ast;
 use crate::language::value::Value;
-use crate::world::effect_counts::Subject;
 use crate::world::{Exit, Launch, Restore};
 
 /// The time limit for an offline tool.

@@ -12,7 +12,7 @@ use detcd::storage::schema::{DatabaseImage, SchemaError, bucket};
 use detsim_reports::record::{Event, Imported, KeyValue};
 use prost::Message;
 
-use super::convert::{alarms as alarms_of, key_value};
+use crate::convert::{alarms as alarms_of, key_value};
 use crate::disk::{DiskTimes, VirtualDisk};
 use crate::fault::BackupDamage;
 use crate::seed::Streams;

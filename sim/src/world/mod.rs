@@ -3,8 +3,6 @@
 //! processes on loopback.
 
 pub mod backup;
-pub mod convert;
-pub mod effect_counts;
 pub mod loop_world;
 pub mod process;
 
@@ -17,10 +15,11 @@ use detsim_reports::record::{
 };
 use thiserror::Error;
 
-use crate::fault::{BackupDamage, ClockFault, DiskFault, LinkQuality, NetworkFault, Trap};
+use crate::fault::{
+    BackupDamage, ClockFault, DiskFault, EffectCounts, LinkQuality, NetworkFault, Subject, Trap,
+};
 use crate::language::ast::Statement;
 use crate::seed::RandomSource;
-use effect_counts::{EffectCounts, Subject};
 
 /// A world cannot do what a scenario asks.
 #[derive(Debug, Error)]

@@ -15,6 +15,7 @@ use detcd::config::flags::parse;
 use detcd::driver::disk::{DatabaseDone, Lane, LogDone};
 use detcd::driver::open::{self, OpenSettings};
 use detcd::driver::workers::DatabaseWorker;
+use detcd::member::io::Input;
 use detcd::member::work::WorkDone;
 use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
@@ -166,9 +167,9 @@ impl Process {
         self.done = later;
         for (_, done) in due {
             match done {
-                Done::Log(done) => self.node.log_done(done, Duration::ZERO, now),
-                Done::Database(done) => self.node.database_done(done, Duration::ZERO, now),
-                Done::Work(done) => self.node.work_done(done),
+                Done::Log(done) => self.node.log_done(done, Duration::ZERO),
+                Done::Database(done) => self.node.database_done(done, Duration::ZERO),
+                Done::Work(done) => self.node.core.submit(Input::WorkDone(Box::new(done))),
             }
         }
     }
@@ -249,14 +250,14 @@ impl Process {
                 self.calls.retain(|(called, _)| *called != number);
             }
             NodeAction::Log(job) => {
-                self.disk.begin_in(Lane::Log, now_ns);
+                self.disk.begin_in(Lane::Log as usize, now_ns);
                 let done = Done::Log(self.log.perform(job));
-                self.done.push((self.disk.completion_in(Lane::Log), done));
+                self.done.push((self.disk.completion_in(Lane::Log as usize), done));
             }
             NodeAction::Database(job) => {
-                self.disk.begin_in(Lane::Database, now_ns);
+                self.disk.begin_in(Lane::Database as usize, now_ns);
                 let done = Done::Database(self.database.perform(job));
-                self.done.push((self.disk.completion_in(Lane::Database), done));
+                self.done.push((self.disk.completion_in(Lane::Database as usize), done));
             }
             NodeAction::Work(work) => self.done.push((now_ns, Done::Work(work.run()))),
             NodeAction::Resolve(host) => unreachable!("all flags spell {host} alike"),
@@ -280,7 +281,7 @@ impl Future for Process {
             let is_idle = orders.is_empty();
             orders.into_iter().for_each(|order| self.perform_action(order));
             self.write(cx);
-            if let Some(code) = self.node.exit_code() {
+            if let Some(code) = self.node.core.exit().map(|stop| stop.exit_code) {
                 return Poll::Ready(Err(io::Error::other(format!("exit code {code}"))));
             }
             if !is_idle || self.node.has_work() {

@@ -248,7 +248,7 @@ impl Cluster {
     }
 
     fn outputs(&mut self, place: usize, out: &mut Outputs) {
-        let outputs: Vec<Output> = out.drain().collect();
+        let outputs: Vec<Output> = out.drain_items().collect();
         for output in outputs {
             self.output(place, output);
         }

@@ -32,6 +32,11 @@ impl Broadcasts {
         }
     }
 
+    /// Whether the batch has no broadcast.
+    pub fn is_empty(&self) -> bool {
+        self.recipients.is_empty()
+    }
+
     /// Adds a broadcast for which `accepts` returned true.
     pub fn push(&mut self, Broadcast { mut response, mut recipients }: Broadcast) {
         recipients.iter_mut().zip(&self.recipients).for_each(|(to, sum)| to.bytes += sum.bytes);

@@ -1,6 +1,7 @@
 //! The peer transport. `driver::peers` decides what to dial, post and close; this module handles
 //! the bytes. Source: contract-cluster.md, section 5.
 
+mod bypass;
 mod databases;
 mod inbound;
 mod probing;
@@ -8,6 +9,7 @@ mod reuse;
 mod timers;
 mod writing;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -102,13 +104,11 @@ struct Connection {
 }
 
 /// The parts of the node that the peer transport uses.
-pub struct PeerContext<'a> {
+pub(super) struct PeerContext<'a> {
     /// Builds the member's identity headers, optionally for a given peer, once they are known.
     pub peer_header: &'a dyn Fn(Option<MemberId>) -> Option<PeerHeader>,
     /// The current time.
     pub now: Now,
-    /// The most recently assigned connection number.
-    pub last: &'a mut u32,
     /// The member's disk queue.
     pub disk: &'a mut DiskQueue,
     /// Inputs for the member.
@@ -133,10 +133,14 @@ pub struct PeerConnections {
     peers: Peers<u32>,
     connections: BTreeMap<u32, Connection>,
     inbound: BTreeMap<CallId, Inbound>,
+    /// The most recently assigned connection number.
+    pub(super) last: u32,
+    /// No timer is due before this time; `None` after a change that may have set an earlier one.
+    due_ns: Cell<Option<u64>>,
     /// Scheduled dials.
     delayed: Vec<(u64, Attempt, String)>,
     /// Connections that may have output.
-    pub touched: BTreeSet<u32>,
+    pub(super) touched: BTreeSet<u32>,
     /// The timeout for establishing a connection.
     dial_timeout_ns: u64,
     /// Traffic counters.
@@ -147,11 +151,13 @@ pub struct PeerConnections {
 
 impl PeerConnections {
     /// Creates a transport without connections.
-    pub fn new(dial_timeout_ns: u64) -> PeerConnections {
+    pub(super) fn new(dial_timeout_ns: u64) -> PeerConnections {
         PeerConnections {
             peers: Peers::default(),
             connections: BTreeMap::new(),
             inbound: BTreeMap::new(),
+            last: 0,
+            due_ns: Cell::new(None),
             delayed: Vec::new(),
             touched: BTreeSet::new(),
             dial_timeout_ns,
@@ -161,12 +167,12 @@ impl PeerConnections {
     }
 
     /// Allocates a connection number.
-    pub(super) fn next_number(&self, last: &mut u32) -> u32 {
-        ids::next_connection(last, |number| self.connections.contains_key(&number))
+    pub(super) fn next_number(&mut self) -> u32 {
+        ids::next_connection(&mut self.last, |number| self.connections.contains_key(&number))
     }
 
     /// Adds an accepted connection.
-    pub fn accept(&mut self, number: u32) {
+    pub(super) fn accept(&mut self, number: u32) {
         let role = Role::Server {
             reader: Reader::of_requests(),
             is_busy: false,
@@ -179,12 +185,12 @@ impl PeerConnections {
     }
 
     /// Starts serving the connections that were accepted before the member started.
-    pub fn begin(&mut self) {
+    pub(super) fn begin(&mut self) {
         self.touched.extend(self.connections.keys());
     }
 
     /// Whether to keep reading. False while a request is pending or responses are backed up.
-    pub fn wants_read(&self, number: u32) -> bool {
+    pub(super) fn wants_read(&self, number: u32) -> bool {
         self.connections.get(&number).is_some_and(|connection| match connection.role {
             Role::Server { is_busy, .. } => !is_busy && connection.output.len() < UNREAD_MAX,
             _ => true,
@@ -192,12 +198,12 @@ impl PeerConnections {
     }
 
     /// Whether a connection is to be closed once all is written.
-    pub fn is_over(&self, number: u32) -> bool {
+    pub(super) fn is_over(&self, number: u32) -> bool {
         self.connections.get(&number).is_some_and(|it| matches!(it.role, Role::Closing))
     }
 
     /// Bytes to write to a connection.
-    pub fn output(&mut self, number: u32, disk: &mut DiskQueue) -> Option<&mut Vec<u8>> {
+    pub(super) fn output(&mut self, number: u32, disk: &mut DiskQueue) -> Option<&mut Vec<u8>> {
         let Connection { output, database, .. } = self.connections.get_mut(&number)?;
         if let Some(database) = database.as_mut().filter(|_| output.is_empty()) {
             database.refill(output, disk);
@@ -206,13 +212,14 @@ impl PeerConnections {
     }
 
     /// Records a successful write, which shows that the connection is established.
-    pub fn wrote(&mut self, number: u32, now_ns: u64) {
+    pub(super) fn wrote(&mut self, number: u32, now_ns: u64) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         connection.is_stalling = false;
         if let Role::Client { limit_ns, answer_ns, .. } = &mut connection.role
             && let Some(answer_ns) = answer_ns.take()
         {
             *limit_ns = now_ns.saturating_add(answer_ns);
+            self.due_ns.set(None);
         }
     }
 
@@ -224,11 +231,12 @@ impl PeerConnections {
     }
 
     /// Applies `change` to the peer state machine and performs the resulting actions.
-    pub fn change(
+    pub(super) fn change(
         &mut self,
         context: &mut PeerContext<'_>,
         change: impl FnOnce(&mut Peers<u32>, &mut Vec<PeerAction<u32>>),
     ) {
+        self.due_ns.set(None);
         let mut actions = Vec::new();
         change(&mut self.peers, &mut actions);
         while !actions.is_empty() {
@@ -277,7 +285,7 @@ impl PeerConnections {
     }
 
     /// Performs a member output that concerns peers.
-    pub fn perform_action(&mut self, context: &mut PeerContext<'_>, output: Output) {
+    pub(super) fn perform_action(&mut self, context: &mut PeerContext<'_>, output: Output) {
         match output {
             Output::Send { to, message } => {
                 self.change(context, |peers, out| peers.send(to, message, out));
@@ -354,8 +362,9 @@ impl PeerConnections {
         (output, database): (Vec<u8>, Option<Outgoing>),
         (timeout_ns, answer_ns): (u64, Option<u64>),
     ) {
+        self.due_ns.set(None);
         let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now_ns()));
-        let number = idle.unwrap_or_else(|| self.next_number(context.last));
+        let number = idle.unwrap_or_else(|| self.next_number());
         let (reader, head, body) = (Reader::of_responses(), None, BytesMut::new());
         let limit_ns = context.now_ns() + timeout_ns;
         let role = Role::Client { purpose, reader, head, body, limit_ns, answer_ns };
@@ -380,7 +389,7 @@ impl PeerConnections {
     }
 
     /// Handles a closed or failed connection.
-    pub fn lost(&mut self, context: &mut PeerContext<'_>, number: u32, why: &str) {
+    pub(super) fn lost(&mut self, context: &mut PeerContext<'_>, number: u32, why: &str) {
         let Some(connection) = self.forget(context, number) else { return };
         match connection.role {
             Role::Server { upload, .. } => match upload {
@@ -456,7 +465,12 @@ impl PeerConnections {
     }
 
     /// Processes bytes received on a connection.
-    pub fn receive(&mut self, context: &mut PeerContext<'_>, number: u32, input: &mut BytesMut) {
+    pub(super) fn receive(
+        &mut self,
+        context: &mut PeerContext<'_>,
+        number: u32,
+        input: &mut BytesMut,
+    ) {
         if let Err(error) = self.process_input(context, number, input) {
             let line = LogLine::new(Level::Warn, UNREADABLE).with("error", &*error);
             context.actions.push(NodeAction::LogLine(line));
@@ -549,7 +563,7 @@ impl PeerConnections {
     }
 
     /// Aborts the transfer of a database that has been unpinned.
-    pub fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
+    pub(super) fn abort_snapshot(&mut self, context: &mut PeerContext<'_>, pin: PinId) {
         self.peers.abort_snapshot(pin);
         let is_idle = |role: &Role| match role {
             Role::Client { purpose: Purpose::Post(post), .. } => !self.peers.is_posting(*post),

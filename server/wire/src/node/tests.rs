@@ -2,6 +2,7 @@
 
 use detcd::config::flags::parse;
 use detcd::storage::backend::Cause;
+use detcd::storage::database::SnapshotTask;
 use detcd::time::{Monotonic, Wall};
 
 use super::*;
@@ -13,7 +14,8 @@ fn connection_numbers_wrap_around_and_skip_those_in_use() {
         [Port::Peers, Port::Clients(PortRole::All)].map(|port| node.accept(port, false))
     };
     assert_eq!(accept(&mut node), [1, ids::CONNECTIONS + 1]);
-    (node.last_peer, node.last_client) = (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
+    (node.wire.peers.last, node.wire.last_client) =
+        (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
     assert_eq!(accept(&mut node), [2, ids::CONNECTIONS]);
     assert_eq!(accept(&mut node), [3, ids::CONNECTIONS + 2]);
 }
@@ -22,7 +24,7 @@ fn connection_numbers_wrap_around_and_skip_those_in_use() {
 fn no_job_follows_one_that_failed() {
     let now = Now { monotonic: Monotonic::from_nanos(1), wall: Wall::from_unix_nanos(1) };
     let starts_job = |node: &mut Node| {
-        node.disk.snapshot(SnapshotTask::Purge);
+        node.core.queues.disk.snapshot(SnapshotTask::Purge);
         node.step(now);
         node.take_actions().iter().any(|action| matches!(action, NodeAction::Log(_)))
     };
@@ -32,6 +34,6 @@ fn no_job_follows_one_that_failed() {
     let source = std::io::ErrorKind::StorageFull.into();
     let cause = Cause::Io { operation: "write", path: "wal".to_owned(), source };
     let failure = Failure { message: "failed", exit_code: 1, cause, place: None };
-    node.log_done(Err(failure), Duration::ZERO, now);
+    node.log_done(Err(failure), Duration::ZERO);
     assert!(!starts_job(&mut node));
 }

@@ -3,6 +3,8 @@
 //!
 //! A snapshot arrives over its client's link, and is kept only if it is complete.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use detcd::auth::ROOT;
 use detcd::backup::{self, BackupError, HashCheck, NamedPath, RestoreSettings};
@@ -12,15 +14,15 @@ use detcd::planted::Planted;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
-use detsim_reports::record::{Body, Header, Imported, OpId, Outcome, Reply};
+use detcd::storage::disk::Disk;
+use detsim_reports::record::{Body, Header, Imported, Outcome, Reply};
 
-use super::device;
-use super::exchange::FRAME_BYTES;
-use super::packet::{Event, Packet};
-use super::{DatabaseKind, LoopWorld};
+use super::guest::path;
+use super::process::{Process, parse};
+use super::{DatabaseKind, LoopWorld, host_of};
 use crate::fault::BackupDamage;
-use crate::world::backup::{Content, content, corrupt_backup, disk_with, import};
-use crate::world::{BackupStatus, Exit, Restore, WorldError, WorldEvent};
+use crate::world::backup::{Content, content, corrupt_backup, disk_with, import, put_file};
+use crate::world::{BackupStatus, Exit, Restore, WorldError};
 
 fn place(name: &str) -> NamedPath {
     NamedPath::new(name, format!("{name}.db"))
@@ -33,7 +35,7 @@ fn exit(error: BackupError) -> Exit {
 
 /// Builds the restore settings from the tool's flags.
 fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSettings {
-    let dir = |named: &str| NamedPath::new(device::path(named), named);
+    let dir = |named: &str| NamedPath::new(path(named), named);
     let file = &restore.from;
     RestoreSettings {
         snapshot: NamedPath::new(format!("backups/{file}"), format!("{file}.db")),
@@ -56,51 +58,32 @@ fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSett
 }
 
 impl LoopWorld {
-    /// Consumes a snapshot chunk at the client, and sends a window update if one is due.
-    pub(super) fn snapshot_piece(&mut self, op: OpId, piece: SnapshotResponse, bytes: u64) {
-        let enough = self.window_update_threshold();
-        let Some(pending) = self.clients.get(op) else { return };
-        let Some(snapshot) = &mut pending.snapshot else { return };
-        snapshot.pieces.push(piece);
-        snapshot.unacknowledged_bytes += bytes;
-        if snapshot.unacknowledged_bytes >= enough {
-            let window_update = std::mem::take(&mut snapshot.unacknowledged_bytes);
-            self.send_up(op, FRAME_BYTES, Packet::Window(op, window_update));
-        }
-    }
-
     /// Saves a fully received snapshot under its name.
-    pub(super) fn snapshot_ended(&mut self, op: OpId) {
-        let Some(pending) = self.clients.get(op) else { return };
-        let Some(snapshot) = pending.snapshot.take() else { return };
-        let (file, pieces) = (place(&snapshot.into), snapshot.pieces.into_iter().map(Ok));
-        let kept = backup::save(&self.backups, &file, pieces);
+    pub(super) fn save_backup(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
+        let file = place(name);
+        let kept = backup::save(&self.backups, &file, chunks.into_iter().map(Ok));
         if kept.is_ok() {
             self.imports.remove(&file.path);
         }
         let file = self.backups.read(&file.path).unwrap_or_default();
-        let read = kept.and_then(|saved| Ok((saved, content(file)?)));
-        self.complete(
-            op,
-            match read {
-                Ok((saved, Content { revision, index })) => {
-                    let (size_bytes, version) = (saved.size_bytes, saved.version);
-                    let body = Body::Snapshot { size_bytes, version, revision, index };
-                    Outcome::Ok(Reply { header: Header::default(), body })
-                }
-                Err(error) => Outcome::Fail(error.to_string()),
-            },
-        );
+        match kept.and_then(|saved| Ok((saved, content(file)?))) {
+            Ok((saved, Content { revision, index })) => {
+                let (size_bytes, version) = (saved.size_bytes, saved.version);
+                let body = Body::Snapshot { size_bytes, version, revision, index };
+                Outcome::Ok(Reply { header: Header::default(), body })
+            }
+            Err(error) => Outcome::Fail(error.to_string()),
+        }
     }
 
-    /// The error to return if this world's database kind does not support snapshot files.
-    pub(super) fn lacks_pages(&self) -> Option<WorldError> {
-        (self.options.database != DatabaseKind::Pages).then(|| WorldError::Unsupported {
-            world: "loop",
-            what:
-                "save, restore or defragment files unless `option database=` is `pages` or left out"
-                    .to_owned(),
-        })
+    /// Fails unless databases are files in etcd's format.
+    pub(super) fn need_pages(&self) -> Result<(), WorldError> {
+        if self.shared.options.database == DatabaseKind::Pages {
+            return Ok(());
+        }
+        let what =
+            "save, restore or defragment files unless `option database=` is `pages` or left out";
+        Err(WorldError::Unsupported { world: "loop", what: what.to_owned() })
     }
 
     /// Imports an external snapshot. If it has auth enabled, clients present root's certificate
@@ -110,20 +93,18 @@ impl LoopWorld {
         name: &str,
         file: &str,
     ) -> Result<(Imported, u64), WorldError> {
-        if let Some(lacking) = self.lacks_pages() {
-            return Err(lacking);
-        }
+        self.need_pages()?;
         let fail = |what: &dyn std::fmt::Display| WorldError::Harness(format!("{file}: {what}"));
         let bytes = Bytes::from(std::fs::read(file).map_err(|error| fail(&error))?);
         let size = bytes.len() as u64;
         let imported = import(&bytes).map_err(|what| fail(&what))?;
-        self.trace.fact(self.now, ("import", name, size, imported.revision));
+        self.shared.fact(("import", name, size, imported.revision));
         self.imports.insert(name.to_owned(), bytes);
         if imported.is_guarded {
             // The snapshot has only password hashes, so clients cannot log in by password.
-            self.credentials = Credentials::Certificate(ROOT.to_owned());
+            self.shared.clients.credentials = Credentials::Certificate(ROOT.to_owned());
         }
-        self.observer.imported(self.now, imported.clone());
+        self.shared.observer.imported(self.shared.kernel.now().0, imported.clone());
         Ok((imported, size))
     }
 
@@ -148,7 +129,7 @@ impl LoopWorld {
         name: &str,
         damage: BackupDamage,
     ) -> Result<(), WorldError> {
-        self.trace.fact(self.now, ("corrupt_backup", name, format!("{damage:?}")));
+        self.shared.fact(("corrupt_backup", name, format!("{damage:?}")));
         let mut bytes = self.saved(name)?.to_vec();
         corrupt_backup(&mut bytes, damage);
         self.imports.remove(name);
@@ -167,126 +148,76 @@ impl LoopWorld {
             .ok_or_else(none)
     }
 
-    /// Restores a data directory from a snapshot.
+    /// Copies a snapshot to a host, and restores a data directory from it.
     pub(super) fn restore_host(
         &mut self,
-        member: usize,
+        index: usize,
         restore: &Restore,
     ) -> Result<(), WorldError> {
-        if let Some(lacking) = self.lacks_pages() {
-            return Err(lacking);
-        }
+        self.need_tools(index)?;
         let file = self.saved(&restore.from)?;
-        self.tool_begins(member)?;
-        self.trace.fact(self.now, ("restore", member, format!("{restore:?}")));
-        let host = &mut self.hosts[member];
+        self.shared.fact(("restore", index, format!("{restore:?}")));
         if restore.wipe {
-            host.device.wipe();
+            self.shared.kernel.wipe_disk(host_of(index));
         }
         if let Some(imported) = self.imports.get(&restore.from) {
-            host.device.share_pages_with(imported.clone());
+            self.shared.disk(index).share_pages_with(imported.clone());
         }
         // The flags that the tool shares with the server have the same meaning.
         let known = restore.flags.iter().filter(|(name, _)| {
             !["bump-revision", "mark-compacted", "skip-hash-check"].contains(&name.as_str())
         });
         let known: Vec<(String, String)> = known.cloned().collect();
-        let planted = self.options.planted;
-        let result = match (self.options.parse)(&known) {
-            Err((exit, _)) => Err(exit),
-            Ok(config) => {
-                let host = &mut self.hosts[member];
-                let mut lines = Vec::new();
-                let settings = settings(&config, restore, planted);
-                let names = &self.network.names;
-                let restored = host.device.restore(self.now, &file, &settings, names, &mut lines);
-                self.tool_says(member, lines, restored)
-            }
-        };
-        self.tool_ends(member, result);
+        let (planted, names) = (self.shared.options.planted, self.shared.kernel.names().clone());
+        self.run_tool(index, |disk, lines| {
+            let config = parse(&known).map_err(|(exit, _)| exit)?;
+            let settings = settings(&config, restore, planted);
+            let copied = put_file(&**disk, &settings.snapshot.path, &file);
+            copied.map_err(|error| exit(BackupError::io("write", &settings.snapshot)(error)))?;
+            backup::restore(disk, &settings, &names, lines).map_err(exit)
+        });
         Ok(())
     }
 
     /// Defragments the database in a data directory.
     pub(super) fn defragment_host(
         &mut self,
-        member: usize,
+        index: usize,
         data_dir: &str,
     ) -> Result<(), WorldError> {
-        if let Some(lacking) = self.lacks_pages() {
-            return Err(lacking);
-        }
-        self.tool_begins(member)?;
-        self.trace.fact(self.now, ("defragment", member, data_dir.to_owned()));
-        let mut lines = Vec::new();
-        let dir = NamedPath::new(device::path(data_dir), data_dir);
-        let rewritten = self.hosts[member].device.defragment_offline(self.now, &dir, &mut lines);
-        let result = self.tool_says(member, lines, rewritten);
-        self.tool_ends(member, result);
+        self.need_tools(index)?;
+        self.shared.fact(("defragment", index, data_dir));
+        let dir = NamedPath::new(path(data_dir), data_dir);
+        self.run_tool(index, |disk, lines| backup::defragment(disk, &dir, lines).map_err(exit));
         Ok(())
     }
 
-    /// Starts a tool on a host. Fails if a process runs there or the disk is hung.
-    fn tool_begins(&mut self, member: usize) -> Result<(), WorldError> {
-        let host = &mut self.hosts[member];
-        if host.process.is_some() || host.device.is_hung() {
-            let what =
-                format!("{} is running or its disk hangs: offline tools cannot run", host.name.0);
+    /// Fails unless an offline tool can run on a host.
+    fn need_tools(&self, index: usize) -> Result<(), WorldError> {
+        self.need_pages()?;
+        self.need_member(index)?;
+        if self.processes[index].is_some() || self.shared.disk(index).is_hung() {
+            let name = &self.names[index].0;
+            let what = format!("{name} is running or its disk hangs: offline tools cannot run");
             return Err(WorldError::Harness(what));
         }
-        host.is_powered = true;
-        host.incarnation += 1;
-        host.lines.begin_process();
         Ok(())
     }
 
-    /// Logs a tool's output and converts its result to an exit status.
-    fn tool_says(
+    /// Starts a tool, which exits when its disk operations are complete.
+    fn run_tool(
         &mut self,
-        member: usize,
-        lines: Vec<LogLine>,
-        result: Result<(), BackupError>,
-    ) -> Result<(), Exit> {
-        let host = &mut self.hosts[member];
-        for line in lines {
-            host.log(self.now, line);
-        }
-        result.map_err(|error| {
-            let text = format!("Error: {error}");
-            host.log(self.now, LogLine::new(Level::Error, text));
-            exit(error)
-        })
-    }
-
-    /// Schedules the tool's exit for when its disk operations complete, or its kill by a trap.
-    fn tool_ends(&mut self, member: usize, result: Result<(), Exit>) {
-        let incarnation = self.hosts[member].incarnation;
-        let device = &mut self.hosts[member].device;
-        let ends = device.tool_ends().max(self.now);
-        let (at, result) = match device.take_trigger_time() {
-            Some(moment) => (moment.max(self.now), None),
-            None => (ends, Some(result)),
-        };
-        self.queue.push(at, Event::ToolExit { place: member, incarnation, result });
-    }
-
-    /// Handles the tool's exit, or fires the trap if there is no `result`.
-    pub(super) fn restore_ended(
-        &mut self,
-        place: usize,
-        incarnation: u32,
-        result: Option<Result<(), Exit>>,
+        index: usize,
+        tool: impl FnOnce(&Arc<dyn Disk>, &mut Vec<LogLine>) -> Result<(), Exit>,
     ) {
-        let host = &mut self.hosts[place];
-        if host.incarnation != incarnation || host.process.is_some() {
-            return;
-        }
-        match result {
-            Some(result) => {
-                host.device.kill(self.now);
-                self.happened.push_back(WorldEvent::Restored { member: place, result });
-            }
-            None => self.fire_trap(place),
-        }
+        self.spawn(index);
+        assert!(self.shared.kernel.begin_io(host_of(index), 0), "the disk does not hang");
+        let (disk, mut lines): (Arc<dyn Disk>, _) = (Arc::new(self.shared.disk(index)), Vec::new());
+        let result = tool(&disk, &mut lines);
+        self.shared.kernel.end_io(host_of(index), 0);
+        let error = result.as_ref().err().map(|exit| format!("Error: {}", exit.reason));
+        lines.extend(error.map(|text| LogLine::new(Level::Error, text)));
+        lines.into_iter().for_each(|line| self.shared.log(index, line));
+        self.processes[index] = Some(Process::Tool(result));
     }
 }

@@ -1,234 +1,186 @@
-//! Fault injection for links, disks and clocks, and process pauses.
+//! Faults of links and disks, and crash points. The kernel injects them, except those that depend on
+//! etcd's messages or files.
 
-use super::LoopWorld;
-use super::connection::Conn;
-use super::host::Host;
-use super::network::Network;
-use super::packet::Event;
-use crate::fault::{ClockFault, DiskFault, End, LinkQuality, MessageClass, NetworkFault};
+use detcd::id::MemberId;
+use detcd::proto::raftpb::MessageType;
+use detsim_kernel::{CrashPoint, HostId};
+
+use super::{CLIENTS, LoopWorld, Shared, host_of};
+use crate::disk::{Fault, OperationKind, VirtualDisk};
+use crate::fault::{
+    CrashTrigger, DiskFault, End, FaultEffect, MessageClass, NetworkFault, Side, Trap,
+};
 use crate::world::WorldError;
-use crate::world::effect_counts::{EffectCounts, FaultEffect, Subject};
+
+/// The host at an end of a link.
+pub(super) fn host_at(end: End) -> HostId {
+    match end {
+        End::Clients => CLIENTS,
+        End::Member(index) => host_of(index),
+    }
+}
+
+/// The class of a raft message, if it has one.
+fn class_of(kind: MessageType) -> Option<MessageClass> {
+    use MessageType as Kind;
+    match kind {
+        Kind::MsgHeartbeat | Kind::MsgHeartbeatResp => Some(MessageClass::Heartbeats),
+        Kind::MsgApp | Kind::MsgAppResp => Some(MessageClass::Appends),
+        Kind::MsgVote | Kind::MsgVoteResp | Kind::MsgPreVote | Kind::MsgPreVoteResp => {
+            Some(MessageClass::Votes)
+        }
+        Kind::MsgReadIndex | Kind::MsgReadIndexResp => Some(MessageClass::ReadIndex),
+        Kind::MsgSnap => Some(MessageClass::Snapshots),
+        _ => None,
+    }
+}
+
+impl Shared {
+    /// Whether the link from a member to a peer drops this kind of message. If so, counts one.
+    #[inline]
+    pub(super) fn drops_class(&mut self, index: usize, to: MemberId, kind: MessageType) -> bool {
+        if self.class_cuts.is_empty() {
+            return false;
+        }
+        let cut = self.index_of(index, to).zip(class_of(kind));
+        let cut = cut.map(|(there, class)| (host_of(index), host_of(there), class));
+        let Some((from, to, _)) = cut.filter(|cut| self.class_cuts.contains(cut)) else {
+            return false;
+        };
+        self.kernel.count_on_link(from, to, FaultEffect::MessageLost);
+        true
+    }
+
+    /// Counts a raft message toward a member's crash point. Returns its side if this is it.
+    #[inline]
+    pub(super) fn count_message(&mut self, index: usize, kind: MessageType) -> Option<Side> {
+        let Trap { side, occasion, count, .. } = self.hosts[index].crash_point.as_mut()?;
+        let CrashTrigger::Send(class) = *occasion else { return None };
+        if *count == 0 || class != MessageClass::All && class_of(kind) != Some(class) {
+            return None;
+        }
+        *count -= 1;
+        (*count == 0).then_some(*side)
+    }
+}
 
 impl LoopWorld {
     /// Applies a network fault.
     pub(super) fn network_fault(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
-        for end in ends(fault).into_iter().flatten() {
-            if let End::Member(place) = end {
-                self.check_place(place)?;
+        let (from, to) = match fault {
+            NetworkFault::Cut { from, to, .. }
+            | NetworkFault::Heal { from, to }
+            | NetworkFault::Reset { from, to }
+            | NetworkFault::HalfOpen { from, to }
+            | NetworkFault::Quality { from, to, .. } => (*from, *to),
+            NetworkFault::HealAll => (End::Clients, End::Clients),
+        };
+        for end in [from, to] {
+            if let End::Member(index) = end {
+                self.need_member(index)?;
             }
         }
-        self.trace.fact(self.now, ("network", format!("{fault:?}")));
+        self.shared.fact(("network", format!("{fault:?}")));
+        let (from, to) = (host_at(from), host_at(to));
+        let Shared { kernel, class_cuts, .. } = &mut self.shared;
         match fault {
-            NetworkFault::Cut { from, to, class } => self.cut(*from, *to, *class),
-            NetworkFault::Heal { from, to } => self.heal(*from, *to),
+            NetworkFault::Cut { class: MessageClass::All, .. } => kernel.cut(from, to),
+            NetworkFault::Cut { class, .. } => _ = class_cuts.insert((from, to, *class)),
+            NetworkFault::Heal { .. } => {
+                class_cuts.retain(|cut| (cut.0, cut.1) != (from, to));
+                kernel.heal(from, to);
+            }
             NetworkFault::HealAll => {
-                for (from, to) in self.network.pairs() {
-                    self.set_quality(from, to, None);
-                    self.heal(from, to);
+                class_cuts.clear();
+                let hosts = || (0..=self.names.len()).map(HostId);
+                for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from, to))) {
+                    kernel.set_quality(from, to, None);
+                    kernel.heal(from, to);
                 }
             }
-            NetworkFault::Reset { from, to } => self.reset(*from, *to),
-            NetworkFault::HalfOpen { from, to } => self.half_open(*from, *to),
-            NetworkFault::Quality { from, to, quality } => {
-                self.set_quality(*from, *to, Some(quality));
-            }
+            NetworkFault::Reset { .. } => kernel.reset(from, to),
+            NetworkFault::HalfOpen { .. } => kernel.leave_half_open(from, to),
+            NetworkFault::Quality { quality, .. } => kernel.set_quality(from, to, Some(quality)),
         }
         Ok(())
-    }
-
-    fn set_quality(&mut self, from: End, to: End, quality: Option<&LinkQuality>) {
-        let Some(latency) = self.network.set_quality(from, to, quality) else { return };
-        let by = self.now + latency;
-        let travels = |event: &Event| match event {
-            Event::Arrives { from: left, to: reaches, .. } => (*left, *reaches) == (from, to),
-            _ => false,
-        };
-        self.queue.expedite(by, travels);
-        if let (End::Member(from), End::Member(to)) = (from, to) {
-            let test = |conn: &Conn| conn.server.place == from && conn.dialer.place == to;
-            for name in self.connections.select(test) {
-                let conn = self.connections.get_mut(name).expect("it was found");
-                conn.last_arrival = conn.last_arrival.min(by);
-            }
-            self.tcp.expedite(from, to, by);
-        }
-        self.clients.expedite(from, to, by);
-        self.sockets.expedite(from, to, by);
-    }
-
-    fn cut(&mut self, from: End, to: End, class: MessageClass) {
-        let has_stopped = self.network.cut(from, to, class);
-        if let (true, End::Member(from), End::Member(to)) = (has_stopped, from, to) {
-            self.schedule_read_timeouts(|conn| {
-                conn.server.place == from && conn.dialer.place == to
-            });
-        }
-    }
-
-    fn heal(&mut self, from: End, to: End) {
-        if !self.network.heal(from, to) {
-            return;
-        }
-        if let (End::Member(from), End::Member(to)) = (from, to) {
-            self.cancel_read_timeouts(|conn| conn.server.place == from && conn.dialer.place == to);
-        }
-        self.flush(from, to);
-    }
-
-    fn half_open(&mut self, from: End, to: End) {
-        let broken = match (from, to) {
-            (End::Member(from), End::Member(to)) => self.half_close(from, to),
-            (End::Member(place), End::Clients) => self.clients_vanish(place),
-            (End::Clients, End::Member(place)) => self.clients_severed(place),
-            (End::Clients, End::Clients) => 0,
-        };
-        self.network.note(from, to, FaultEffect::ConnectionBroken, broken);
     }
 
     /// Applies a disk fault to a member.
-    pub(super) fn disk_fault(&mut self, place: usize, fault: &DiskFault) -> Result<(), WorldError> {
-        self.check_place(place)?;
-        self.trace.fact(self.now, ("disk", place, format!("{fault:?}")));
+    pub(super) fn disk_fault(&mut self, index: usize, fault: &DiskFault) -> Result<(), WorldError> {
+        self.need_member(index)?;
         if matches!(fault, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) {
-            self.need_closed(place)?;
+            self.need_idle(index)?;
         }
-        self.hosts[place].device.fault(self.now, fault);
+        self.shared.fact(("disk", index, format!("{fault:?}")));
         if fault.loses() {
-            self.observer.ledger.damaged(place);
+            self.shared.observer.ledger.damaged(index);
         }
-        if *fault == DiskFault::Recover
-            && let Some(at) = self.hosts[place].process_ref(place)
-        {
-            self.disk_busy(place, at);
-            self.read_disk(place);
-            self.write_disk(place);
-        }
-        Ok(())
-    }
-
-    /// Fails if a process is running, because open files must not be replaced.
-    fn need_closed(&self, place: usize) -> Result<(), WorldError> {
-        let Host { name, process, .. } = &self.hosts[place];
-        match process {
-            None => Ok(()),
-            Some(_) => {
-                let what = format!("{} has its disk open: its files cannot be exchanged", name.0);
-                Err(WorldError::Harness(what))
+        let (host, kernel) = (host_of(index), &mut self.shared.kernel);
+        let disk = VirtualDisk(kernel.disk(host).clone());
+        let (wal_dir, snap_dir) = &self.shared.hosts[index].dirs;
+        let mut is_damaged = false;
+        match fault {
+            DiskFault::SyncLatency(time) => disk.inject(Fault::SyncTime(*time)),
+            DiskFault::Bandwidth(bytes) => disk.inject(Fault::Bandwidth(*bytes)),
+            DiskFault::SyncError => disk.inject(Fault::SyncError),
+            DiskFault::WriteError => disk.inject(Fault::WriteError),
+            DiskFault::ReadError => disk.inject(Fault::ReadError),
+            DiskFault::Full => disk.inject(Fault::Full),
+            DiskFault::ReadOnly => disk.inject(Fault::ReadOnly),
+            DiskFault::LostWrite => disk.inject(Fault::LostWrite),
+            DiskFault::MisdirectedWrite => disk.inject(Fault::MisdirectedWrite),
+            DiskFault::SyncsLie => disk.inject(Fault::SyncsLie),
+            DiskFault::NamesLie => disk.inject(Fault::NamesLie),
+            DiskFault::Lose(missing) => {
+                is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty()
+            }
+            DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
+            DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
+            DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
+            DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),
+            DiskFault::Hang => kernel.hang_disk(host),
+            DiskFault::Remember => kernel.remember_disk(host),
+            DiskFault::RollBack => kernel.roll_back_disk(host),
+            DiskFault::Recover => {
+                if let Some(super::Process::Detcd(detcd)) = &self.processes[index]
+                    && disk.is_hung()
+                {
+                    detcd.count_hung_jobs(kernel);
+                }
+                kernel.recover_disk(host);
             }
         }
+        kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
+        Ok(())
     }
 
     /// Copies one host's disk to another's, durably.
     pub(super) fn copy_host_disk(&mut self, from: usize, to: usize) -> Result<(), WorldError> {
-        for place in [from, to] {
-            self.check_place(place)?;
-            self.need_closed(place)?;
-        }
-        self.trace.fact(self.now, ("copy disk", from, to));
-        let [source, copy] =
-            self.hosts.get_disjoint_mut([from, to]).expect("two hosts, and both are there");
-        copy.device.copy(&source.device);
-        copy.identity = source.identity.take();
+        self.need_idle(from)?;
+        self.need_idle(to)?;
+        self.shared.fact(("copy disk", from, to));
+        let Shared { kernel, hosts, .. } = &mut self.shared;
+        kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from)));
+        hosts[to].identity = hosts[from].identity.take();
         Ok(())
     }
 
-    /// Applies a clock fault to a member.
-    pub(super) fn clock_fault(
-        &mut self,
-        place: usize,
-        fault: ClockFault,
-    ) -> Result<(), WorldError> {
-        self.check_place(place)?;
-        self.trace.fact(self.now, ("clock", place, format!("{fault:?}")));
-        let clocks = &mut self.hosts[place].clocks;
-        match fault {
-            ClockFault::JumpWall { by_ms } => clocks.jump_wall(by_ms),
-            ClockFault::Drift { ppm } => clocks.drift(self.now, ppm),
-            ClockFault::DriftWall { ppm } => clocks.drift_wall(self.now, ppm),
-            ClockFault::Freeze => clocks.freeze(self.now),
-            ClockFault::FreezeWall => clocks.freeze_wall(self.now),
-        }
-        if let Some(process) = &mut self.hosts[place].process {
-            process.armed = None;
-        }
-        self.arm(place);
-        self.await_calls_again(place);
-        Ok(())
-    }
-
-    /// Pauses a process. Its outgoing raft streams go silent.
-    pub(super) fn pause_process(&mut self, place: usize) -> Result<(), WorldError> {
-        self.check_runs(place)?;
-        self.trace.fact(self.now, ("pause", place));
-        if !self.hosts[place].is_paused {
-            self.hosts[place].is_paused = true;
-            self.schedule_read_timeouts(|conn| conn.server.place == place);
-        }
-        Ok(())
-    }
-
-    /// Resumes a process, which then handles the queued events in order.
-    pub(super) fn resume_process(&mut self, place: usize) -> Result<(), WorldError> {
-        self.check_runs(place)?;
-        self.trace.fact(self.now, ("resume", place));
-        self.hosts[place].is_paused = false;
-        let network: &Network = &self.network;
-        let open: Vec<bool> = (0..self.hosts.len())
-            .map(|to| network.is_open(End::Member(place), End::Member(to)))
-            .collect();
-        self.cancel_read_timeouts(|conn| conn.server.place == place && open[conn.dialer.place]);
-        if self.hosts[place].lacks_member() {
-            let at = self.hosts[place].process_ref(place).expect("it runs");
-            self.hosts[place].device.forget_due();
-            self.disk_busy(place, at);
-        }
-        self.schedule_processor(place);
-        Ok(())
-    }
-
-    /// The fault effects on a member or link so far.
-    pub(super) fn effect_counts_of(&self, subject: Subject) -> EffectCounts {
-        match subject {
-            Subject::Link(from, to) => self.network.effect_counts(from, to),
-            Subject::Member(place) => {
-                let Some(host) = self.hosts.get(place) else { return EffectCounts::default() };
-                let mut effect_counts = host.effect_counts + host.device.effect_counts();
-                let error = host.clocks.wall_error_ns(self.now) / 1_000;
-                effect_counts.add_many(FaultEffect::WallClockError, error);
-                effect_counts
-            }
-        }
-    }
-
-    /// Fails unless `place` is a valid member index.
-    pub(super) fn check_place(&self, place: usize) -> Result<(), WorldError> {
-        if place < self.hosts.len() {
-            return Ok(());
-        }
-        Err(WorldError::Harness(format!("there is no member with index {place}")))
-    }
-}
-
-/// The ends that a fault names.
-fn ends(fault: &NetworkFault) -> [Option<End>; 2] {
-    match fault {
-        NetworkFault::Cut { from, to, .. }
-        | NetworkFault::Heal { from, to }
-        | NetworkFault::Reset { from, to }
-        | NetworkFault::HalfOpen { from, to }
-        | NetworkFault::Quality { from, to, .. } => [Some(*from), Some(*to)],
-        NetworkFault::HealAll => [None, None],
-    }
-}
-
-/// A link within one data centre, with a latency of 0.1 to 1 ms.
-pub fn near() -> LinkQuality {
-    LinkQuality {
-        latency: (std::time::Duration::from_micros(100), std::time::Duration::from_micros(1_000)),
-        loss_per_10k: 0,
-        duplicate_per_10k: 0,
-        reorder_per_10k: 0,
-        tail_per_10k: 0,
-        bandwidth: 0,
+    /// Sets or clears the point at which a host's process is killed.
+    pub(super) fn set_crash_point(&mut self, index: usize, point: Option<Trap>) {
+        use OperationKind::{Metadata, Sync, Write};
+        self.shared.fact(("crash point", index, format!("{point:?}")));
+        let host = &mut self.shared.hosts[index];
+        (host.crash_point, host.crashes_after) = (point, None);
+        let on_disk = point.and_then(|Trap { side, occasion, count, power, .. }| {
+            let kinds: &[OperationKind] = match occasion {
+                CrashTrigger::Write => &[Write],
+                CrashTrigger::Sync => &[Sync],
+                CrashTrigger::Name => &[Metadata],
+                CrashTrigger::Disk => &[Write, Sync, Metadata],
+                CrashTrigger::Send(_) => return None,
+            };
+            Some(CrashPoint { kinds, count, side, cuts_power: power })
+        });
+        self.shared.kernel.set_crash_point(host_of(index), on_disk);
     }
 }

@@ -19,7 +19,7 @@ use detcd::storage::schema::DatabaseImage;
 
 use super::PIECE_BYTES;
 use super::interner::Interner;
-use super::trace::TraceHasher;
+use crate::trace::TraceHasher;
 
 /// The first bytes of a database file.
 const MAGIC: &[u8; 8] = b"detsimdb";
@@ -78,16 +78,9 @@ pub struct LogicalEngine {
     states: States,
     /// The values of rows.
     values: Rc<RefCell<Interner>>,
-    /// Databases are padded to their reported size when sent.
-    is_padded: bool,
 }
 
 impl LogicalEngine {
-    /// An engine that pads sent databases to their reported size, as byte-level receivers expect.
-    pub fn padded() -> LogicalEngine {
-        LogicalEngine { is_padded: true, ..LogicalEngine::default() }
-    }
-
     fn add(&self, state: Retained) -> u64 {
         let mut states = self.states.borrow_mut();
         states.push(state);
@@ -221,7 +214,7 @@ impl Database for LogicalDatabase {
 
     fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError> {
         let (name, state) = (self.name(), self.state.clone());
-        Ok(Box::new(PinnedState { name, state, is_padded: self.engine.is_padded }))
+        Ok(Box::new(PinnedState { name, state }))
     }
 
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
@@ -236,7 +229,6 @@ impl Database for LogicalDatabase {
 struct PinnedState {
     name: [u8; FILE_BYTES],
     state: State,
-    is_padded: bool,
 }
 
 impl Pinned for PinnedState {
@@ -248,19 +240,14 @@ impl Pinned for PinnedState {
         self.state.size().total_bytes
     }
 
-    /// Unpadded files are sent in two chunks, so that a fault can fall between them.
+    /// The file is padded to the database's size.
     fn piece(&self, offset: u64) -> Result<Piece, DatabaseError> {
-        if self.is_padded {
-            let left = self.size_bytes().saturating_sub(offset) as usize;
-            let mut bytes = vec![0; left.min(PIECE_BYTES)];
-            if offset == 0 {
-                bytes[..FILE_BYTES].copy_from_slice(&self.name);
-            }
-            return Ok(Piece { is_last: bytes.len() == left, bytes: bytes.into() });
+        let left = self.size_bytes().saturating_sub(offset) as usize;
+        let mut bytes = vec![0; left.min(PIECE_BYTES)];
+        if offset == 0 {
+            bytes[..FILE_BYTES].copy_from_slice(&self.name);
         }
-        let (half, offset) = (FILE_BYTES / 2, offset as usize);
-        let bytes = Bytes::copy_from_slice(&self.name[offset..offset + half]);
-        Ok(Piece { bytes, is_last: offset == half })
+        Ok(Piece { is_last: bytes.len() == left, bytes: bytes.into() })
     }
 }
 

@@ -1,95 +1,59 @@
-//! The loop world: members, disks, links and clients on one virtual clock, in one thread.
+//! The loop world: members and clients as guests of the kernel, on one virtual clock, in one thread.
 //!
-//! Everything that happens is an event in one queue, which alone advances virtual time. Members are
-//! stepped one at a time, and their outputs become further events. A run is a function of the
-//! options, the seed, and the calls made on the world.
-//!
-//! Not modelled: thread interleavings within a process; HTTP/2 and encodings, except with
-//! `wire=bytes`; TCP acknowledgements (a link cut in one direction still carries the reverse
-//! traffic of established connections); SRV records, TLS and permissions. See `README.md` in
-//! this directory.
+//! A run is a function of the options, the seed, and the calls made on the world. `README.md` in
+//! this directory says how things behave, and what is not modelled.
 
 mod backups;
-mod calls;
-mod client;
-mod clock;
-mod connection;
-mod device;
-mod exchange;
+mod clients;
 mod faults;
-mod host;
+mod guest;
 mod interner;
-mod kernel;
-mod ledger;
 mod log;
 mod logical;
-mod machine;
-mod meter;
-mod network;
 mod observer;
-mod outline;
-mod packet;
-mod panic;
-mod peering;
 mod process;
-mod program;
-mod queue;
-mod sending;
-mod sockets;
-mod tcp;
-mod trace;
-mod transitions;
-mod transport;
-mod writing;
-
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use detcd::config::Config;
-use detcd::driver::disk::DiskEvent;
-use detcd::driver::peers::PeerAction;
-use detcd::member::io::{Credentials, Outputs};
+use detcd::id::{ClusterId, MemberId};
+use detcd::member::io::{Credentials, Input};
+use detcd::message::RaftMessage;
 use detcd::planted::Planted;
 use detcd::report::LogLine;
 use detcd::storage::backend::{BoltEngine, Engine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
+use detsim_kernel::HostId;
 use detsim_reports::record::{
     Call, ClientId, Evidence, Imported, Internals, MemberName, OpId, Time,
 };
+use rand_chacha::rand_core::RngCore;
 
-use self::client::Clients;
-use self::connection::{ConnRef, Connections};
-use self::device::Device;
-use self::host::Host;
+use self::clients::{ClientHost, Connections};
+use self::faults::host_at;
 use self::interner::Interner;
+use self::log::HostLog;
 use self::logical::LogicalEngine;
-use self::network::Network;
-use self::observer::Observer;
-use self::packet::Event;
-use self::queue::Queue;
-use self::sockets::Sockets;
-use self::tcp::Tcp;
-use self::trace::Trace;
-use super::effect_counts::{EffectCounts, Subject};
-use super::{BackupStatus, Exit, Launch, MemberStatus, Restore, World, WorldError, WorldEvent};
-use crate::disk::DiskTimes;
-use crate::fault::{BackupDamage, ClockFault, DiskFault, LinkQuality, NetworkFault, Trap};
-use crate::seed::{RandomSource, Stream, Streams};
-
-pub use self::faults::near;
-pub use self::machine::{BootState, Contents, Machine, Program};
 pub use self::observer::IMPORTED_INDEX;
-pub use self::trace::{TraceHasher, first_difference};
-
-/// Parses flags into settings. On failure, returns the process's exit status and log lines.
-pub type ParseFlags = fn(&[(String, String)]) -> Result<Config, (Exit, Vec<LogLine>)>;
+use self::observer::{Observer, raft_view};
+use self::process::Process;
+use super::{
+    BackupStatus, Exit, Launch, MemberStatus, Restore, World, WorldError, WorldEvent, host_address,
+};
+use crate::client::{self, ClientEvent, ClientFrame, Clients, ServerFrame};
+use crate::disk::{DiskTimes, VirtualDisk};
+use crate::fault::{
+    BackupDamage, ClockFault, DiskFault, EffectCounts, LinkQuality, MessageClass, NetworkFault,
+    Subject, Trap,
+};
+use crate::seed::{RandomSource, Stream};
 
 /// The kind of database that members keep in addition to their logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,7 +69,8 @@ pub enum DatabaseKind {
 /// What links carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
-    /// Typed messages, without encoding.
+    /// Raft messages and clients' calls as they are, without encoding. The rest of the peer protocol
+    /// is bytes in any case.
     Messages,
     /// The encoded bytes that members and clients write, split at random points.
     Bytes,
@@ -134,20 +99,14 @@ pub struct Options {
     pub thrifty_reads: bool,
     /// What links carry.
     pub wire: Wire,
-    /// Virtual processor time of a step; 0 for none.
-    pub step_ns: u64,
     /// Bounds of the time that work on a view takes.
     pub work: (Duration, Duration),
-    /// Whether to record members' internals for the white-box checkers.
-    pub observe: bool,
     /// How long disk operations take.
     pub disk: DiskTimes,
     /// How logs are laid out.
     pub wal: WalSettings,
     /// The kind of database that members keep.
     pub database: DatabaseKind,
-    /// The flag parser.
-    pub parse: ParseFlags,
     /// Planted defects of the members; they need a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -157,73 +116,176 @@ impl Options {
     pub fn new(seed: u64) -> Options {
         Options {
             seed,
-            peers: near(),
-            clients: near(),
+            peers: LinkQuality::LAN,
+            clients: LinkQuality::LAN,
             client_window_bytes: 64 * 1024,
             direct_follower_reads: false,
             thrifty_reads: false,
             wire: Wire::Messages,
-            step_ns: 0,
             work: (Duration::from_micros(10), Duration::from_micros(200)),
-            observe: true,
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
             database: DatabaseKind::None,
-            parse: program::parse,
             planted: Planted::NONE,
         }
     }
 }
 
-/// A simulated world.
+/// A typed message on a connection.
 #[derive(Debug)]
-pub struct LoopWorld {
+enum Frame {
+    Raft(RaftMessage),
+    Client(ClientFrame),
+    Server(ServerFrame),
+}
+
+/// What a process does next, or later.
+#[derive(Debug)]
+enum Task {
+    /// It opens its data directory.
+    Boot,
+    /// It gives the member the result of work or of a lookup.
+    Deliver(Box<Input>),
+    /// It handles SIGTERM.
+    Terminate,
+}
+
+type Kernel = detsim_kernel::Kernel<Frame, Task>;
+
+/// The host of all clients.
+const CLIENTS: HostId = HostId(0);
+
+/// The host of the member with this index.
+const fn host_of(index: usize) -> HostId {
+    HostId(index + 1)
+}
+
+/// Where clients find the member with this index.
+fn client_address(index: usize) -> String {
+    format!("{}:2379", host_address(index))
+}
+
+/// What the world knows of a member's host, beyond the kernel.
+#[derive(Debug, Default)]
+struct Host {
+    /// Selects the random streams of its processes.
+    name: String,
+    /// What its processes logged.
+    log: HostLog,
+    /// Where its WAL and its snapshots were when they were last opened.
+    dirs: (String, String),
+    /// The last known identity of a member here, and whether that still runs.
+    identity: Option<(MemberId, ClusterId)>,
+    runs_member: bool,
+    /// How its last process ended.
+    exit: Option<Exit>,
+    /// Where its process is to be killed.
+    crash_point: Option<Trap>,
+    /// That is once its snapshot for this peer is over.
+    crashes_after: Option<MemberId>,
+}
+
+/// All that a process may touch besides itself.
+struct Shared {
     options: Options,
-    program: Rc<dyn Program>,
+    kernel: Kernel,
+    hosts: Vec<Host>,
+    /// The classes of raft messages that links drop.
+    class_cuts: BTreeSet<(HostId, HostId, MessageClass)>,
+    clients: Clients,
+    connections: Connections,
+    observer: Observer,
     /// The storage engine, if members have databases.
     engine: Option<Rc<dyn Engine>>,
-    now: u64,
-    /// The number of events handled at the current instant.
-    at_once: u32,
-    queue: Queue<Event>,
+    /// The payloads of log entries that starting members have read.
+    payloads: Interner,
+    /// The random stream for the duration of background work.
+    work: Stream,
+    /// How many inputs members have taken.
+    steps: u64,
+}
+
+impl Shared {
+    fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
+        self.kernel.trace.fact(self.kernel.now(), what);
+    }
+
+    fn log(&mut self, index: usize, line: LogLine) {
+        self.hosts[index].log.write(self.kernel.now().0, line);
+    }
+
+    /// A handle to a member's disk for its current process.
+    fn disk(&self, index: usize) -> VirtualDisk {
+        VirtualDisk(self.kernel.disk(host_of(index)).mount())
+    }
+
+    /// The random seed of a member's current process.
+    fn entropy(&self, index: usize) -> [u8; 32] {
+        let (name, incarnation) =
+            (&self.hosts[index].name, self.kernel.incarnation(host_of(index)));
+        let mut entropy = [0; 32];
+        self.kernel
+            .streams()
+            .stream(&format!("member/{name}/{incarnation}"))
+            .fill_bytes(&mut entropy);
+        entropy
+    }
+
+    /// Where the member `id` runs, or last ran, in the cluster of the member with the index `asker`.
+    fn index_of(&self, asker: usize, id: MemberId) -> Option<usize> {
+        let wanted = Some((id, self.hosts[asker].identity?.1));
+        let running = self.hosts.iter().position(|it| it.runs_member && it.identity == wanted);
+        running.or_else(|| self.hosts.iter().position(|host| host.identity == wanted))
+    }
+}
+
+/// A simulated world.
+pub struct LoopWorld {
+    shared: Shared,
     names: Vec<MemberName>,
-    hosts: Vec<Host>,
-    network: Network,
-    connections: Connections,
-    /// Peer connections, with `wire=bytes`.
-    tcp: Tcp,
-    clients: Clients,
-    /// Client connections, with `wire=bytes`.
-    sockets: Sockets,
-    /// The credentials that all clients present.
-    credentials: Credentials,
+    processes: Vec<Option<Process>>,
     /// Snapshots that clients saved, by name.
     backups: MemoryDisk,
     /// External snapshots, by name. Disks and members share their bytes.
     imports: BTreeMap<String, bytes::Bytes>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
-    /// The payloads of log entries that starting members have read.
-    payloads: Interner,
-    observer: Observer,
-    trace: Trace,
-    streams: Streams,
-    /// The random stream for network timing that belongs to no link.
-    timing: Stream,
-    /// The random stream for the duration of background work.
-    work: Stream,
-    outputs: Outputs,
-    /// A reusable buffer for peer actions; empty between uses.
-    peer_actions: Vec<PeerAction<ConnRef>>,
-    /// A reusable buffer for disk events; empty between uses.
-    done: Vec<DiskEvent>,
-    steps: u64,
 }
 
 impl LoopWorld {
     /// A world without members, at time zero.
     pub fn new(options: Options) -> LoopWorld {
-        LoopWorld::with_program(options, Rc::new(program::Detcd))
+        let (window_bytes, calls_per_connection, window_update_bytes) = match options.wire {
+            // Linux's largest window. Calls on connections of their own can overtake each other.
+            Wire::Messages => (4 << 20, 1, options.client_window_bytes / 4),
+            // A window that fills up, and calls that share HTTP/2, which batches window updates.
+            Wire::Bytes => (64 << 10, usize::MAX, 1),
+        };
+        let (seed, disk) = (options.seed, options.disk);
+        let mut kernel = Kernel::new(detsim_kernel::Settings { seed, disk, window_bytes });
+        kernel.add_host("all clients", |_| options.clients.clone());
+        kernel.spawn(CLIENTS);
+        let shared = Shared {
+            engine: match options.database {
+                DatabaseKind::None => None,
+                DatabaseKind::Logical => Some(Rc::new(LogicalEngine::default())),
+                DatabaseKind::Pages => {
+                    Some(Rc::new(BoltEngine::new(PAGES).in_pieces_of(PIECE_BYTES)))
+                }
+            },
+            work: kernel.streams().stream("scheduler/work"),
+            options,
+            kernel,
+            hosts: Vec::new(),
+            class_cuts: BTreeSet::new(),
+            clients: Clients::new(client::Settings { calls_per_connection, window_update_bytes }),
+            connections: Connections::default(),
+            observer: Observer::default(),
+            payloads: Interner::default(),
+            steps: 0,
+        };
+        let (names, processes, imports, happened) = Default::default();
+        LoopWorld { shared, names, processes, backups: MemoryDisk::new(), imports, happened }
     }
 
     /// A world with a cluster of `of` founding members, all started.
@@ -257,65 +319,47 @@ impl LoopWorld {
         Launch { flags, wipe: false }
     }
 
-    /// Like `new`, but hosts run `program` instead of detcd.
-    pub fn with_program(options: Options, program: Rc<dyn Program>) -> LoopWorld {
-        let streams = Streams::new(options.seed);
-        let sockets = match options.wire {
-            Wire::Messages => Sockets::default(),
-            Wire::Bytes => Sockets::new(streams.stream("network/cuts")),
-        };
-        LoopWorld {
-            network: Network::new(streams.clone(), options.peers.clone(), options.clients.clone()),
-            timing: streams.stream("network/timing"),
-            work: streams.stream("scheduler/work"),
-            streams,
-            engine: match options.database {
-                DatabaseKind::None => None,
-                DatabaseKind::Logical => Some(Rc::new(match options.wire {
-                    Wire::Messages => LogicalEngine::default(),
-                    Wire::Bytes => LogicalEngine::padded(),
-                })),
-                DatabaseKind::Pages => {
-                    Some(Rc::new(BoltEngine::new(PAGES).in_pieces_of(PIECE_BYTES)))
+    /// How many inputs members took, and how many events were scheduled.
+    pub fn counts(&self) -> (u64, u64) {
+        (self.shared.steps, self.shared.kernel.scheduled())
+    }
+
+    /// Calls the clients, and takes what has happened to their operations.
+    #[inline]
+    fn with_clients<T>(&mut self, call: impl FnOnce(&mut Clients, &mut ClientHost<'_>) -> T) -> T {
+        let Shared { kernel, connections, options, clients, .. } = &mut self.shared;
+        let result = call(clients, &mut ClientHost { kernel, connections, options });
+        kernel.set_deadline(CLIENTS, clients.next_deadline().0);
+        while let Some(event) = self.shared.clients.events.pop_front() {
+            let event = match event {
+                ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
+                ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
+                ClientEvent::Saved(op, name, chunks) => {
+                    WorldEvent::Completed { op, outcome: self.save_backup(&name, chunks) }
                 }
-            },
-            options,
-            program,
-            now: 0,
-            at_once: 0,
-            queue: Queue::default(),
-            names: Vec::new(),
-            hosts: Vec::new(),
-            connections: Connections::default(),
-            tcp: Tcp::default(),
-            clients: Clients::default(),
-            sockets,
-            credentials: Credentials::None,
-            backups: MemoryDisk::new(),
-            imports: BTreeMap::new(),
-            happened: VecDeque::new(),
-            payloads: Interner::default(),
-            observer: Observer::default(),
-            trace: Trace::default(),
-            outputs: Outputs::new(),
-            peer_actions: Vec::new(),
-            done: Vec::new(),
-            steps: 0,
+            };
+            self.happened.push_back(event);
+        }
+        result
+    }
+
+    /// Records the states of all running members.
+    fn sample_all(&mut self) {
+        for process in &self.processes {
+            if let Some(Process::Detcd(detcd)) = process
+                && let Some((seen, member)) = detcd.probe.seen(&self.shared).zip(detcd.member())
+            {
+                self.shared.observer.sample(seen, member);
+            }
         }
     }
 
-    /// How many inputs members took, and how many events were scheduled.
-    pub fn counts(&self) -> (u64, u64) {
-        (self.steps, self.queue.scheduled())
-    }
-
-    /// The log lines of a member's last process, with their times.
-    pub fn lines(&self, place: usize) -> impl Iterator<Item = (Time, String)> {
-        self.hosts[place].lines.of_last_process().map(|(at, line)| {
-            let fields: Vec<String> =
-                line.fields.iter().map(|(name, value)| format!(" {name}={value:?}")).collect();
-            (Time(*at), format!("{:?} {}{}", line.level, line.message, fields.concat()))
-        })
+    /// Adds a member's disk operations to the lines of the trace, if those are kept.
+    fn trace_disk(&self, index: usize) {
+        let kernel = &self.shared.kernel;
+        if let Some(lines) = kernel.trace.lines() {
+            kernel.disk(host_of(index)).trace_to(index, lines.clone());
+        }
     }
 }
 
@@ -325,7 +369,7 @@ impl World for LoopWorld {
     }
 
     fn now(&self) -> Time {
-        Time(self.now)
+        Time(self.shared.kernel.now().0)
     }
 
     fn members(&self) -> &[MemberName] {
@@ -336,51 +380,46 @@ impl World for LoopWorld {
         if self.names.contains(name) {
             return Err(WorldError::Harness(format!("there is a member {} already", name.0)));
         }
-        let Options { disk, wal, .. } = self.options;
-        let engine = self.engine.clone();
-        let mut device = Device::new(&self.streams, name, disk, wal, engine);
-        if let Some(lines) = self.trace.lines() {
-            device.trace_to(self.names.len(), lines.clone());
-        }
-        self.hosts.push(Host::new(name.clone(), device));
+        let Shared { kernel, options, hosts, .. } = &mut self.shared;
+        let links = |to| if to == CLIENTS { &options.clients } else { &options.peers }.clone();
+        kernel.add_host(&name.0, links);
+        hosts.push(Host { name: name.0.clone(), ..Host::default() });
         self.names.push(name.clone());
-        self.network.add_member();
+        self.processes.push(None);
+        self.trace_disk(self.names.len() - 1);
         Ok(self.names.len() - 1)
     }
 
     fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
-        self.check_place(member)?;
         self.start_process(member, launch)
     }
 
     fn kill(&mut self, member: usize) -> Result<(), WorldError> {
-        self.check_place(member)?;
         self.kill_process(member)
     }
 
     fn power_loss(&mut self, members: &[usize]) -> Result<(), WorldError> {
-        for &member in members {
-            self.check_place(member)?;
-        }
-        for &member in members {
-            self.cut_power(member);
-        }
+        members.iter().try_for_each(|member| self.need_member(*member))?;
+        members.iter().for_each(|member| self.cut_power(*member));
         Ok(())
     }
 
     fn stop(&mut self, member: usize) -> Result<(), WorldError> {
-        self.check_place(member)?;
         self.stop_process(member)
     }
 
     fn pause(&mut self, member: usize) -> Result<(), WorldError> {
-        self.check_place(member)?;
-        self.pause_process(member)
+        self.need_running(member)?;
+        self.shared.fact(("pause", member));
+        self.shared.kernel.pause(host_of(member));
+        Ok(())
     }
 
     fn resume(&mut self, member: usize) -> Result<(), WorldError> {
-        self.check_place(member)?;
-        self.resume_process(member)
+        self.need_running(member)?;
+        self.shared.fact(("resume", member));
+        self.shared.kernel.resume(host_of(member));
+        Ok(())
     }
 
     fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
@@ -388,10 +427,10 @@ impl World for LoopWorld {
     }
 
     fn set_address(&mut self, name: &str, address: Option<IpAddr>) -> Result<(), WorldError> {
-        self.trace.fact(self.now, ("resolve", name, address));
+        self.shared.fact(("resolve", name, address));
         match address {
-            Some(address) => self.network.names.insert(name.to_owned(), address),
-            None => self.network.names.remove(name),
+            Some(address) => self.shared.kernel.names().insert(name.to_owned(), address),
+            None => self.shared.kernel.names().remove(name),
         };
         Ok(())
     }
@@ -405,49 +444,54 @@ impl World for LoopWorld {
     }
 
     fn clock(&mut self, member: usize, fault: ClockFault) -> Result<(), WorldError> {
-        self.clock_fault(member, fault)
+        self.need_member(member)?;
+        self.shared.fact(("clock", member, format!("{fault:?}")));
+        self.shared.kernel.skew_clocks(host_of(member), fault);
+        Ok(())
     }
 
     fn trap(&mut self, member: usize, trap: Option<Trap>) -> Result<(), WorldError> {
-        self.check_place(member)?;
-        self.set_trap(member, trap);
-        Ok(())
+        self.need_member(member).map(|()| self.set_crash_point(member, trap))
     }
 
     fn disk_changes(&self, member: usize) -> Option<u64> {
-        self.hosts.get(member).map(|host| host.device.changes())
+        self.names.get(member).map(|_| self.shared.disk(member).changes())
     }
 
     fn pending_disk_errors(&self, member: usize) -> Vec<DiskFault> {
-        self.hosts[member].device.pending_errors()
+        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
+        let errors = errors.into_iter().zip(self.shared.disk(member).fails_next());
+        errors.filter_map(|(error, is_pending)| is_pending.then_some(error)).collect()
     }
 
     fn disk_busy_until(&self, member: usize) -> Option<Time> {
-        self.hosts.get(member).map(|host| Time(host.device.busy_until()))
+        self.names.get(member).map(|_| Time(self.shared.disk(member).busy_until()))
     }
 
     fn effect_counts(&self, subject: Subject) -> EffectCounts {
-        self.effect_counts_of(subject)
+        let kernel = &self.shared.kernel;
+        match subject {
+            Subject::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
+            Subject::Member(index) if index < self.names.len() => {
+                kernel.host_effects(host_of(index))
+            }
+            Subject::Member(_) => EffectCounts::default(),
+        }
     }
 
     fn processor(&mut self, member: usize, step: Duration) -> Result<(), WorldError> {
-        self.check_place(member)?;
-        self.trace.fact(self.now, ("processor", member, step));
-        self.hosts[member].step_ns = step.as_nanos() as u64;
-        Ok(())
+        self.need_member(member).map(|()| self.slow_down(member, step))
     }
 
     fn can_save(&self) -> Result<(), WorldError> {
-        self.lacks_pages().map_or(Ok(()), Err)
+        self.need_pages()
     }
 
     fn restore(&mut self, member: usize, restore: &Restore) -> Result<(), WorldError> {
-        self.check_place(member)?;
         self.restore_host(member, restore)
     }
 
     fn defragment_offline(&mut self, member: usize, data_dir: &str) -> Result<(), WorldError> {
-        self.check_place(member)?;
         self.defragment_host(member, data_dir)
     }
 
@@ -464,81 +508,103 @@ impl World for LoopWorld {
     }
 
     fn enter(&mut self, member: usize, era: usize) {
-        self.observer.enter(member, era);
+        self.shared.observer.enter(member, era);
     }
 
     fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
-        self.streams.branch(number, kinds);
-        if kinds.contains(&RandomSource::Clocks) {
-            self.reseed_members();
+        self.shared.kernel.streams().branch(number, kinds);
+        for process in &mut self.processes {
+            if let Some(Process::Detcd(detcd)) = process
+                && kinds.contains(&RandomSource::Clocks)
+            {
+                detcd.reseed(&self.shared);
+            }
         }
     }
 
     fn status(&mut self, member: usize) -> MemberStatus {
-        self.status_of(member)
+        let (host, detcd) = (&self.shared.hosts[member], self.detcd(member));
+        let running = detcd.and_then(|detcd| detcd.member());
+        let raft = running.and_then(raft_view);
+        MemberStatus {
+            running: detcd.is_some(),
+            ready: detcd.is_some_and(|it| it.is_ready && !it.is_stopping),
+            leader: raft.and_then(|it| self.shared.index_of(member, it.leader)),
+            term: raft.map_or(0, |it| it.term),
+            applied: raft.map_or(0, |it| it.applied),
+            revision: running.and_then(|it| it.revision()).unwrap_or_default(),
+            exit: host.exit.clone(),
+            identity: host.identity.map(|(member, _)| member.0),
+        }
     }
 
     fn log_contains(&mut self, member: usize, text: &str) -> bool {
-        self.hosts[member].lines.of_last_process().any(|(_, line)| {
+        self.shared.hosts[member].log.of_last_process().any(|(_, line)| {
             line.message.contains(text) || line.fields.iter().any(|(_, value)| value.contains(text))
         })
     }
 
     fn log_in(&mut self, token: &str) {
-        self.credentials = Credentials::Token(token.to_owned().into());
+        self.shared.clients.credentials = Credentials::Token(token.to_owned().into());
     }
 
-    fn invoke(
-        &mut self,
-        op: OpId,
-        _client: ClientId,
-        member: usize,
-        call: &Call,
-        timeout: Duration,
-    ) {
-        let deadline = Time(self.now).after(timeout).0;
-        self.invoke_call(op, member, call, deadline);
+    fn invoke(&mut self, op: OpId, _: ClientId, member: usize, call: &Call, timeout: Duration) {
+        self.with_clients(|clients, host| clients.invoke(host, op, member, call, timeout));
     }
 
     fn close(&mut self, op: OpId) {
-        self.close_watch(op);
+        self.with_clients(|clients, host| clients.close_watch(host, op));
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
-        self.run_until(until.0)
-    }
-
-    fn link_quality(&self) -> LinkQuality {
-        self.options.peers.clone()
-    }
-
-    fn trace_hash(&self) -> Option<u64> {
-        Some(self.hash())
-    }
-
-    fn keep_trace(&mut self) {
-        self.trace.keep_lines();
-        for (place, host) in self.hosts.iter_mut().enumerate() {
-            if let Some(lines) = self.trace.lines() {
-                host.device.trace_to(place, lines.clone());
+        loop {
+            if let Some(event) = self.happened.pop_front() {
+                return event;
+            }
+            match self.shared.kernel.next(detsim_kernel::Time(until.0)) {
+                None => return WorldEvent::Reached,
+                Some((CLIENTS, event)) => {
+                    let handled = self.with_clients(|clients, host| host.handle(clients, event));
+                    if let Err((member, unreadable)) = handled {
+                        assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
+                        self.panicked(member, unreadable.to_string());
+                    }
+                }
+                Some((HostId(host), event)) => self.handle(host - 1, event),
             }
         }
     }
 
+    fn link_quality(&self) -> LinkQuality {
+        self.shared.options.peers.clone()
+    }
+
+    fn trace_hash(&self) -> Option<u64> {
+        Some(self.shared.kernel.hash())
+    }
+
+    fn keep_trace(&mut self) {
+        self.shared.kernel.trace.keep_lines();
+        (0..self.names.len()).for_each(|index| self.trace_disk(index));
+    }
+
     fn trace(&self) -> Vec<String> {
-        self.trace.lines().map(|lines| lines.all()).unwrap_or_default()
+        self.shared.kernel.trace.lines().map(|lines| lines.all()).unwrap_or_default()
     }
 
     fn internals(&mut self) -> Internals {
-        self.collect_internals()
+        self.sample_all();
+        let mut internals = self.shared.observer.take_recorded(self.shared.kernel.now().0);
+        internals.identities.resize(self.names.len(), 0);
+        internals
     }
 
     fn free_members(&mut self) {
-        self.hosts.iter_mut().for_each(|host| host.process = None);
+        self.processes.fill_with(|| None);
     }
 
     fn evidence(&mut self) -> Evidence {
-        let logs = self.hosts.iter_mut().map(|host| std::mem::take(&mut host.lines).into_record());
+        let logs = self.shared.hosts.iter_mut().map(|it| std::mem::take(&mut it.log).into_record());
         Evidence { logs: logs.collect(), ..Evidence::default() }
     }
 }

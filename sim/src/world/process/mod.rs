@@ -53,11 +53,11 @@ use self::relay::{Dialers, Relays};
 use self::server::Server;
 use self::small_disk::SmallDisk;
 use self::watch::Closer;
-use super::effect_counts::{EffectCounts, Subject};
 use super::{
     BackupStatus, Exit, KnownDefect, Launch, MemberStatus, Restore, World, WorldError, WorldEvent,
 };
 use crate::fault::{BackupDamage, ClockFault, DiskFault, End, MessageClass, NetworkFault};
+use crate::fault::{EffectCounts, Subject};
 use crate::language::ast::Statement;
 
 /// How often to poll for exited processes.

@@ -17,10 +17,10 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use self::pipe::{Ends, carry};
+use crate::fault::{EffectCounts, FaultEffect};
 use crate::fault::{End, LinkQuality};
 use crate::seed::{Draw, Stream};
 use crate::world::WorldError;
-use crate::world::effect_counts::{EffectCounts, FaultEffect};
 
 /// Linux's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);

@@ -132,7 +132,7 @@ impl Talk {
     }
 
     fn heard(&mut self) -> Vec<String> {
-        self.out.drain().map(|output| format!("< {}", tell(output))).collect()
+        self.out.drain_items().map(|output| format!("< {}", tell(output))).collect()
     }
 }
 

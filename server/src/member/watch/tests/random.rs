@@ -271,7 +271,7 @@ impl<H: Written> Run<H> {
     }
 
     fn hear(&mut self) {
-        let outputs: Vec<Output> = self.out.drain().collect();
+        let outputs: Vec<Output> = self.out.drain_items().collect();
         for output in outputs {
             let Output::StreamItem { id, item, bytes } = output else {
                 panic!("a hub sends watch responses only");

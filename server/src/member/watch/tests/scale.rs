@@ -60,7 +60,7 @@ impl Stage {
     /// The number of events on a stream since the last call.
     fn events(&mut self, stream: u64) -> usize {
         let mut events = 0;
-        for output in self.out.drain() {
+        for output in self.out.drain_items() {
             if let Output::StreamItem { id: StreamId(id), item, .. } = output
                 && let StreamItem::Watch(item) = *item
             {

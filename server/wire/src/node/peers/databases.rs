@@ -48,17 +48,20 @@ pub(super) enum Upload {
 }
 
 impl PeerConnections {
-    /// Routes a disk event to the member or to a peer connection.
-    pub fn on_disk_event(&mut self, context: &mut PeerContext<'_>, event: DiskEvent) {
+    /// Routes a disk event to its peer connection.
+    pub(in crate::node) fn on_disk_event(
+        &mut self,
+        context: &mut PeerContext<'_>,
+        event: DiskEvent,
+    ) {
         match event {
-            DiskEvent::Deliver(input) => context.inputs.push(input),
             DiskEvent::Send { to, message, database } => self.change(context, |peers, out| {
                 peers.send_snapshot(to, message, database, out);
             }),
             DiskEvent::Piece(pin, piece) => self.piece(context, pin, piece),
             DiskEvent::Taken(id) => self.taken(id),
             DiskEvent::Answer { id, is_saved, .. } => self.received(context, id, is_saved),
-            DiskEvent::LogLine(line) => context.actions.push(NodeAction::LogLine(line)),
+            DiskEvent::Deliver(_) | DiskEvent::LogLine(_) => unreachable!("the node takes these"),
         }
     }
 

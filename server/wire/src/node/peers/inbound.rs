@@ -103,7 +103,7 @@ impl PeerConnections {
     }
 
     /// Sends the member's response to a peer call.
-    pub fn peer_answer(
+    pub(in crate::node) fn peer_answer(
         &mut self,
         id: CallId,
         result: &Result<PeerAnswer, PeerCallError>,

@@ -36,6 +36,7 @@ impl PeerConnections {
             && let Some(url) = purpose.reused_for().filter(|_| !head.is_last())
         {
             let idle = Role::Idle { url: url.to_owned(), limit_ns: context.now_ns() + IDLE_NS };
+            self.due_ns.set(None);
             return Some(std::mem::replace(role, idle));
         }
         self.forget(context, number).map(|connection| connection.role)

@@ -14,7 +14,6 @@ const PEER: MemberId = MemberId(2);
 /// The transport of a member with one known peer.
 struct Side {
     connections: PeerConnections,
-    last: u32,
     disk: DiskQueue,
     now_ns: Cell<u64>,
 }
@@ -23,7 +22,7 @@ impl Side {
     fn new() -> Side {
         let connections = PeerConnections::new(2 * SECOND_NS);
         let mut side =
-            Side { connections, last: 0, disk: DiskQueue::default(), now_ns: Cell::new(SECOND_NS) };
+            Side { connections, disk: DiskQueue::default(), now_ns: Cell::new(SECOND_NS) };
         let urls = vec!["http://10.0.0.2:2380".to_owned()];
         // No streams are dialed to a remote.
         let known = PeerChange::Remote { id: PEER, urls };
@@ -52,7 +51,6 @@ impl Side {
             &mut PeerContext {
                 peer_header,
                 now: Now { monotonic: Monotonic::from_nanos(self.now_ns.get()), wall },
-                last: &mut self.last,
                 disk: &mut self.disk,
                 inputs: &mut inputs,
                 actions: &mut actions,

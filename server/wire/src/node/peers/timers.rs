@@ -6,8 +6,15 @@ use detcd::report::{Level, LogLine};
 use super::{Connection, NodeAction, PeerConnections, PeerContext, Role};
 
 impl PeerConnections {
-    /// When `tick` is next due.
-    pub fn next_deadline_ns(&self) -> u64 {
+    /// When `tick` is next due, or earlier.
+    #[inline]
+    pub(in crate::node) fn next_deadline_ns(&self) -> u64 {
+        let due_ns = self.due_ns.get().unwrap_or_else(|| self.earliest_timer_ns());
+        self.due_ns.set(Some(due_ns));
+        due_ns
+    }
+
+    fn earliest_timer_ns(&self) -> u64 {
         let of = |connection: &Connection| match &connection.role {
             Role::Server { .. } | Role::Closing => u64::MAX,
             Role::Writer { last_write_ns, .. } => last_write_ns + KEEP_ALIVE_NS,
@@ -22,9 +29,10 @@ impl PeerConnections {
     }
 
     /// Runs the timers that are due.
-    pub fn tick(&mut self, context: &mut PeerContext<'_>) {
+    pub(in crate::node) fn tick(&mut self, context: &mut PeerContext<'_>) {
         let now_ns = context.now_ns();
-        if self.next_deadline_ns() > now_ns {
+        self.due_ns.set(None);
+        if self.earliest_timer_ns() > now_ns {
             return;
         }
         self.probe(context);
@@ -75,7 +83,7 @@ impl PeerConnections {
 
     /// Closes accepted connections that have waited on the peer without progress since the last
     /// call: idle connections, interrupted snapshots and unread streams.
-    pub fn close_stalled(&mut self, context: &mut PeerContext<'_>) {
+    pub(in crate::node) fn close_stalled(&mut self, context: &mut PeerContext<'_>) {
         let mut stalled = Vec::new();
         for (number, connection) in &mut self.connections {
             let waits = match connection.role {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{Blob, Body, Call, ClientId, OpId, Outcome, Put, Range};
+use detsim_reports::record::{Body, Call, ClientId, OpId, Outcome};
 
-use super::script::run;
+use super::{ask, get, put, run};
 use crate::fault::{End, LinkQuality, NetworkFault};
-use crate::world::loop_world::{LoopWorld, Options, Wire, near};
+use crate::world::loop_world::{LoopWorld, Options, Wire};
 use crate::world::{World, WorldEvent};
 
 /// Larger than a frame and than the flow control window.
@@ -18,27 +18,8 @@ fn serving() -> LoopWorld {
     world
 }
 
-fn put(key: &str, value: &str) -> Call {
-    Call::Put(Put { key: Blob::text(key), value: Blob::text(value), ..Put::default() })
-}
-
-fn get(key: &str) -> Call {
-    Call::Range(Range { key: Blob::text(key), ..Range::default() })
-}
-
 fn invoke(world: &mut LoopWorld, op: u32, call: &Call) {
     world.invoke(OpId(op), ClientId(0), 0, call, Duration::from_secs(5));
-}
-
-/// Invokes an operation and returns its outcome, which must come within a second.
-fn ask(world: &mut LoopWorld, op: u32, call: &Call) -> Outcome {
-    invoke(world, op, call);
-    let mut ended = run(world, 1_000).into_iter();
-    let ended = ended.find_map(|event| match event {
-        WorldEvent::Completed { outcome, .. } => Some(outcome),
-        _ => None,
-    });
-    ended.expect("it ends")
 }
 
 fn value(outcome: Outcome) -> usize {
@@ -50,18 +31,18 @@ fn value(outcome: Outcome) -> usize {
 #[test]
 fn requests_answers_and_refusals_survive_their_encoding() {
     let mut world = serving();
-    assert!(matches!(ask(&mut world, 0, &put("k", &"v".repeat(LARGE))), Outcome::Ok(_)));
-    assert_eq!(value(ask(&mut world, 1, &get("k"))), LARGE);
+    assert!(matches!(ask(&mut world, 0, 0, &put("k", &"v".repeat(LARGE))), Outcome::Ok(_)));
+    assert_eq!(value(ask(&mut world, 1, 0, &get("k"))), LARGE);
     let refused = Outcome::Fail("etcdserver: key is not provided".to_owned());
-    assert_eq!(ask(&mut world, 2, &put("", "v")), refused);
+    assert_eq!(ask(&mut world, 2, 0, &put("", "v")), refused);
 }
 
 #[test]
 fn a_response_cut_off_mid_frame_is_lost() {
     let mut world = serving();
-    ask(&mut world, 0, &put("k", &"v".repeat(LARGE)));
+    ask(&mut world, 0, 0, &put("k", &"v".repeat(LARGE)));
     let (from, to) = (End::Member(0), End::Clients);
-    let quality = LinkQuality { bandwidth: 500_000, ..near() };
+    let quality = LinkQuality { bandwidth: 500_000, ..LinkQuality::LAN };
     let narrow = NetworkFault::Quality { from, to, quality };
     world.network(&narrow).expect("there is such a member");
     invoke(&mut world, 1, &get("k"));
@@ -71,5 +52,5 @@ fn a_response_cut_off_mid_frame_is_lost() {
     let events = run(&mut world, 100);
     assert_eq!(events, [WorldEvent::Completed { op: OpId(1), outcome: lost }]);
     world.network(&NetworkFault::HealAll).expect("always possible");
-    assert_eq!(value(ask(&mut world, 2, &get("k"))), LARGE);
+    assert_eq!(value(ask(&mut world, 2, 0, &get("k"))), LARGE);
 }

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{
-    Blob, Body, Call, ClientId, Command, MemberName, OpId, Outcome, Put, RaftEvent, Range,
-};
+use detsim_reports::record::{Body, ClientId, Command, MemberName, OpId, Outcome, RaftEvent};
 
-use super::script::run;
+use super::{ask, get, leader, put, run};
 use crate::fault::{DiskFault, End, MessageClass, NetworkFault};
 use crate::world::loop_world::{DatabaseKind, LoopWorld, Options, Wire};
 use crate::world::{World, WorldError, WorldEvent};
@@ -24,33 +22,13 @@ fn cluster_with(options: Options, of: usize) -> LoopWorld {
     assert_eq!(events, []);
     for place in 0..of {
         let status = world.status(place);
-        assert!(status.ready, "{place}: {status:?} {:?}", world.lines(place).collect::<Vec<_>>());
+        assert!(status.ready, "{place}: {status:?}");
     }
     world
 }
 
 fn cluster(seed: u64, of: usize) -> LoopWorld {
     cluster_with(Options::new(seed), of)
-}
-
-fn put(key: &str, value: &str) -> Call {
-    Call::Put(Put { key: Blob::text(key), value: Blob::text(value), ..Put::default() })
-}
-
-fn get(key: &str) -> Call {
-    Call::Range(Range { key: Blob::text(key), ..Range::default() })
-}
-
-/// Invokes an operation and waits for its outcome.
-fn ask(world: &mut LoopWorld, op: u32, member: usize, call: &Call) -> Outcome {
-    world.invoke(OpId(op), ClientId(0), member, call, Duration::from_secs(5));
-    loop {
-        match world.advance(world.now().after(Duration::from_secs(10))) {
-            WorldEvent::Completed { op: OpId(ended), outcome } if ended == op => return outcome,
-            WorldEvent::Reached => panic!("operation {op} does not end"),
-            _ => {}
-        }
-    }
 }
 
 #[test]
@@ -75,10 +53,6 @@ fn the_trace_includes_disk_operations() {
     let of_disk: Vec<&String> = lines[before..].iter().filter(|it| it.contains(" disk ")).collect();
     assert!(of_disk.iter().any(|line| line.contains("disk write")), "{of_disk:?}");
     assert!(of_disk.iter().any(|line| line.contains("disk sync")), "{of_disk:?}");
-}
-
-fn leader(world: &mut LoopWorld) -> usize {
-    world.status(0).leader.expect("there is a leader")
 }
 
 fn value(outcome: &Outcome) -> Option<String> {
@@ -301,4 +275,22 @@ fn equal_seeds_give_equal_runs_on_both_wires() {
         assert_eq!(first, trace(9, wire));
         assert_ne!(first, trace(10, wire));
     }
+}
+
+#[test]
+fn bad_flags_and_addresses_in_use_fail_startup() {
+    let mut world = cluster(1, 1);
+    let second = world.add_member(&MemberName("n2".to_owned())).expect("a new name");
+    let mut launch = world.founder(0, 1);
+    let mut exit_of = |launch: &_| {
+        world.start(second, launch).expect("it does not run");
+        match &run(&mut world, 10)[..] {
+            [WorldEvent::Exited { exit, .. }] => (exit.code, exit.reason.clone()),
+            other => panic!("{other:?}"),
+        }
+    };
+    let taken = "listen tcp 10.0.0.1:2380: bind: address already in use".to_owned();
+    assert_eq!(exit_of(&launch), (1, taken));
+    launch.flags.push(("no-such-flag".to_owned(), String::new()));
+    assert_eq!(exit_of(&launch).0, 2);
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use detsim_reports::record::{Blob, Call, ClientId, OpId, Outcome, Put, Watch, WatchMessage};
 
-use super::script::run;
+use super::{on_both_wires, run};
 use crate::fault::{End, NetworkFault};
-use crate::world::loop_world::{LoopWorld, Options, Wire};
+use crate::world::loop_world::{LoopWorld, Options, Wire, guest, host_of};
 use crate::world::{World, WorldEvent};
 
 fn serving() -> LoopWorld {
@@ -94,9 +94,9 @@ fn progress_responses_reach_all_watches_on_a_shared_stream() {
 
 /// How many watchers the member has.
 fn watchers(world: &mut LoopWorld) -> u64 {
-    let now = world.hosts[0].clocks.at(world.now).monotonic;
-    let machine = world.process(0).machine().expect("it runs");
-    machine.stats(now).expect("it serves").watchers
+    let now = guest::now(&world.shared.kernel, host_of(0)).monotonic;
+    let member = world.detcd(0).and_then(|it| it.member()).expect("it runs");
+    member.stats(now).expect("it serves").watchers
 }
 
 fn half_open(world: &mut LoopWorld, from: End, to: End) {
@@ -184,4 +184,48 @@ fn the_rejection_of_a_closed_watch_is_not_attributed_to_another() {
         let [(3, message)] = taken(&events)[..] else { panic!("{wire:?}: {events:?}") };
         assert!(message.created && !message.canceled, "{wire:?}: {message:?}");
     }
+}
+
+#[test]
+fn an_event_for_several_watchers_reaches_each() {
+    on_both_wires(1, |world| {
+        for op in 1..=3 {
+            invoke(world, op, &Call::Watch(Watch { stream: op % 2, ..shared("a") }));
+        }
+        run(world, 100);
+        let events = put(world, 11, "a");
+        let mut reached: Vec<_> =
+            taken(&events).iter().map(|(op, it)| (*op, it.events.len())).collect();
+        reached.sort_unstable();
+        assert_eq!(reached, [(1, 1), (2, 1), (3, 1)]);
+    });
+}
+
+#[test]
+fn a_slow_client_takes_watch_messages_at_its_pace() {
+    on_both_wires(1, |world| {
+        invoke(world, 1, &Call::Watch(Watch { drain_bytes_per_s: 1_000, ..shared("a") }));
+        run(world, 1_000);
+        let put =
+            Put { key: Blob::text("a"), value: Blob::text(&"v".repeat(1_000)), ..Put::default() };
+        (11..14).for_each(|op| invoke(world, op, &Call::Put(put.clone())));
+        let mut count =
+            |ms| taken(&run(world, ms)).iter().map(|it| it.1.events.len()).sum::<usize>();
+        assert_eq!([count(900), count(3_000)], [0, 3]);
+    });
+}
+
+#[test]
+fn a_stopping_member_waits_for_its_watchers_until_the_request_timeout() {
+    on_both_wires(1, |world| {
+        invoke(world, 1, &Call::Watch(shared("a")));
+        run(world, 100);
+        world.stop(0).expect("it runs");
+        assert_eq!(run(world, 6_900), []);
+        let events = put(world, 11, "a");
+        let refused = Outcome::Fail("connection refused".to_owned());
+        assert_eq!(events[0], WorldEvent::Completed { op: OpId(11), outcome: refused });
+        run(world, 100);
+        assert_eq!(world.status(0).exit.map(|exit| exit.code), Some(143));
+    });
 }

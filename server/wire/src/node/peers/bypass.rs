@@ -1,0 +1,29 @@
+//! Raft messages that pass their stream without being encoded, for hosts whose sockets can carry
+//! them as they are. All else about the stream stays: its dial, its keep-alives and its timeouts.
+
+use detcd::id::MemberId;
+use detcd::proto::raftpb::MessageType;
+use detcd::time::Now;
+
+use super::{Connection, PeerConnections, Role};
+
+impl PeerConnections {
+    /// The connection on which the host may itself send a message of this kind: that of its stream,
+    /// unless there is none, or bytes wait on it that the message must not overtake.
+    pub fn bypass_to(&mut self, to: MemberId, kind: MessageType, now: Now) -> Option<u32> {
+        let number = self.peers.stream_for(to, kind)?;
+        let Connection { output, role, .. } = self.connections.get_mut(&number)?;
+        let Role::Writer { last_write_ns, .. } = role else { return None };
+        *last_write_ns = now.monotonic.as_nanos();
+        output.is_empty().then_some(number)
+    }
+
+    /// Notes that the host has received a message on a connection. Returns its sender, if that is a
+    /// stream.
+    pub fn bypassed_from(&mut self, number: u32, now: Now) -> Option<MemberId> {
+        let role = &mut self.connections.get_mut(&number)?.role;
+        let Role::Reader { from, last_read_ns, .. } = role else { return None };
+        *last_read_ns = now.monotonic.as_nanos();
+        Some(*from)
+    }
+}

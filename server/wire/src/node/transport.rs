@@ -1,0 +1,152 @@
+//! The node's transport of bytes: client and peer connections, and what they count and trace.
+
+use detcd::config::{CompatVersion, Config};
+use detcd::driver::disk::DiskEvent;
+use detcd::driver::node::{Context, NodeAction, Transport};
+use detcd::driver::peers::READ_TIMEOUT_NS;
+use detcd::member::io::{Input, Note, Output};
+use detcd::storage::database::PinId;
+use detcd::time::Now;
+
+use super::clients::{Clients, is_timeout};
+use super::metrics::Metrics;
+use super::peers::{PeerConnections, PeerContext};
+use super::traces::Traces;
+use crate::grpc::{Broadcasts, Health};
+use crate::ids;
+
+/// All connections of a node.
+pub struct Wire {
+    pub(super) clients: Clients,
+    /// The peer connections.
+    pub peers: PeerConnections,
+    /// The most recently assigned number of a client connection.
+    pub(super) last_client: u32,
+    pub(super) metrics: Metrics,
+    pub(super) traces: Option<Traces>,
+    /// When to next check for stalled peer connections.
+    stall_check_ns: u64,
+    /// Events that are still to be encoded, once for all their watchers. Empty between steps.
+    broadcasts: Broadcasts,
+    compat: CompatVersion,
+}
+
+impl Wire {
+    pub(super) fn new(config: &Config) -> Wire {
+        Wire {
+            clients: Clients::new(config),
+            peers: PeerConnections::new(config.dial_timeout().as_nanos() as u64),
+            last_client: ids::CONNECTIONS,
+            metrics: Metrics::new(config),
+            traces: Traces::of(config),
+            stall_check_ns: 0,
+            broadcasts: Broadcasts::default(),
+            compat: config.compat,
+        }
+    }
+
+    /// When `tick` is due.
+    pub(super) fn next_deadline_ns(&self) -> u64 {
+        let connections = self.peers.next_deadline_ns().min(self.clients.next_deadline_ns());
+        connections.min(self.stall_check_ns)
+    }
+
+    /// Calls the peer transport.
+    pub(super) fn with_peers(
+        &mut self,
+        node: &mut Context<'_>,
+        act: impl FnOnce(&mut PeerConnections, &mut PeerContext<'_>),
+    ) {
+        let Context { member, now, queues } = node;
+        let (disk, inputs, actions) =
+            (&mut queues.disk, &mut queues.peer_inputs, &mut queues.actions);
+        let peer_header = &|to| member.peer_header(to);
+        act(&mut self.peers, &mut PeerContext { peer_header, now: *now, disk, inputs, actions });
+    }
+
+    fn broadcast(&mut self, node: &mut Context<'_>) {
+        if !self.broadcasts.is_empty() {
+            self.clients.broadcast(&mut self.broadcasts, &mut node.queues.inputs);
+        }
+    }
+}
+
+impl Transport for Wire {
+    fn send(&mut self, output: Output, node: &mut Context<'_>) {
+        match output {
+            Output::Reply { id, result } => {
+                self.metrics.failed_proposals += u64::from(is_timeout(&result));
+                self.clients.reply(id, &result, &mut node.queues.inputs);
+            }
+            Output::Broadcast(broadcast) => {
+                if !self.broadcasts.accepts(&broadcast) {
+                    self.broadcast(node);
+                }
+                self.broadcasts.push(*broadcast);
+            }
+            Output::StreamItem { id, item, bytes } => {
+                self.broadcast(node);
+                self.clients.item(id, &item, bytes, &mut node.queues.inputs);
+            }
+            Output::StreamEnd { id, result } => {
+                self.broadcast(node);
+                self.clients.stream_end(id, &result);
+            }
+            Output::PeerAnswer { id, result } => match ids::split(id.0) {
+                (0, _) => self.peers.peer_answer(id, &result, self.compat),
+                _ => self.clients.peer_answer(id, &result),
+            },
+            output => self.with_peers(node, |peers, context| peers.perform_action(context, output)),
+        }
+    }
+
+    fn on_disk_event(&mut self, event: DiskEvent, node: &mut Context<'_>) {
+        self.with_peers(node, |peers, context| peers.on_disk_event(context, event));
+    }
+
+    fn abort_snapshot(&mut self, pin: PinId, node: &mut Context<'_>) {
+        self.with_peers(node, |peers, context| peers.abort_snapshot(context, pin));
+    }
+
+    fn tick(&mut self, node: &mut Context<'_>) {
+        let now_ns = node.now.monotonic.as_nanos();
+        if self.stall_check_ns <= now_ns {
+            self.stall_check_ns = now_ns + READ_TIMEOUT_NS;
+            self.with_peers(node, PeerConnections::close_stalled);
+        }
+        if self.clients.next_deadline_ns() <= now_ns {
+            self.clients.tick(now_ns, &mut node.queues.inputs);
+        }
+        if self.peers.next_deadline_ns() <= now_ns {
+            self.with_peers(node, PeerConnections::tick);
+        }
+        let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };
+        self.clients.traced.drain(..).for_each(|call| traces.add(call));
+        node.queues.actions.extend(traces.take_due(node.now).map(NodeAction::Trace));
+    }
+
+    fn flush(&mut self, node: &mut Context<'_>) {
+        let is_serving = node.member.is_grpc_serving();
+        self.clients.set_health(if is_serving { Health::Serving } else { Health::NotServing });
+        self.broadcast(node);
+    }
+
+    fn shut_down(&mut self) {
+        self.clients.shut_down();
+    }
+
+    fn clients(&self) -> usize {
+        self.clients.count()
+    }
+
+    fn on_input(&mut self, input: &Input, now: Now) {
+        self.metrics.input(input, now.monotonic);
+    }
+
+    fn on_output(&mut self, output: &Output, node: &mut Context<'_>) {
+        self.metrics.output(output, node.now.monotonic);
+        if let Output::Note(Note::Role { leader, .. }) = output {
+            self.metrics.follows(leader.0);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! A host's monotonic and wall clocks. Both may freeze, or drift from virtual time, from each other
+//! and from other hosts' clocks. The wall clock may also jump.
+//!
+//! Rates are exact: a reading is a function of virtual time and the faults before it, so no error
+//! adds up.
+
+/// Virtual time: nanoseconds since the run began. No host can read it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Time(pub u64);
+
+impl Time {
+    /// Later than any event.
+    pub const NEVER: Time = Time(u64::MAX);
+}
+
+/// What a host's clocks show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reading {
+    /// `CLOCK_MONOTONIC`, which is 0 when the run begins.
+    pub monotonic_ns: u64,
+    /// `CLOCK_REALTIME`, since the Unix epoch.
+    pub wall_ns: i64,
+}
+
+/// A change of one host's clocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockFault {
+    /// The wall clock jumps.
+    JumpWall {
+        /// Milliseconds; negative for a jump back.
+        by_ms: i64,
+    },
+    /// Both clocks run this much faster, in parts per million.
+    Drift {
+        /// Negative: slower.
+        ppm: i32,
+    },
+    /// The wall clock alone runs this much faster.
+    DriftWall {
+        /// Negative: slower.
+        ppm: i32,
+    },
+    /// Both clocks stand still.
+    Freeze,
+    /// The wall clock stands still.
+    FreezeWall,
+}
+
+/// The wall time on all hosts at the start of a run: 2025-01-01T00:00:00Z.
+const EPOCH_NS: i64 = 1_735_689_600_000_000_000;
+
+const MILLION: i128 = 1_000_000;
+
+/// The maximum drift of a running clock in either direction, in parts per million.
+const DRIFT_PPM_MAX: i32 = 500_000;
+
+/// The drift of a frozen clock.
+const STILL_PPM: i32 = -1_000_000;
+
+/// A host's clocks.
+#[derive(Clone, Debug)]
+pub(crate) struct Clocks {
+    /// Virtual time of the last change of rate.
+    since: u64,
+    /// The monotonic reading at that time.
+    reading: u64,
+    /// The wall reading at that time.
+    wall: i64,
+    /// Parts per million by which the monotonic clock runs faster.
+    drift_ppm: i32,
+    /// The same for the wall clock.
+    wall_ppm: i32,
+}
+
+/// The time elapsed from `since` to `time` on a clock that drifts by `ppm`.
+fn passed(since: u64, time: u64, ppm: i32) -> u64 {
+    let passed = time - since;
+    if ppm == 0 {
+        return passed;
+    }
+    (i128::from(passed) * (MILLION + i128::from(ppm)) / MILLION) as u64
+}
+
+impl Default for Clocks {
+    fn default() -> Clocks {
+        Clocks { since: 0, reading: 0, wall: EPOCH_NS, drift_ppm: 0, wall_ppm: 0 }
+    }
+}
+
+impl Clocks {
+    /// Both clocks at a virtual time.
+    pub fn at(&self, time: u64) -> Reading {
+        let wall_ns = self.wall + passed(self.since, time, self.wall_ppm) as i64;
+        Reading { monotonic_ns: self.monotonic(time), wall_ns }
+    }
+
+    fn monotonic(&self, time: u64) -> u64 {
+        self.reading + passed(self.since, time, self.drift_ppm)
+    }
+
+    /// The first virtual time at which the monotonic clock reaches `reading`: `now` if it already
+    /// has, `Time::NEVER` if it is frozen.
+    pub fn when(&self, reading: u64, now: u64) -> Time {
+        let ahead = reading.saturating_sub(self.reading);
+        let passed = if ahead == 0 {
+            return Time(now);
+        } else if self.drift_ppm == STILL_PPM {
+            return Time::NEVER;
+        } else if self.drift_ppm == 0 {
+            ahead
+        } else {
+            let rate = MILLION + i128::from(self.drift_ppm);
+            let passed = (i128::from(ahead) * MILLION + rate - 1) / rate;
+            u64::try_from(passed).unwrap_or(u64::MAX)
+        };
+        Time(self.since.saturating_add(passed).max(now))
+    }
+
+    /// By how much the wall clock is ahead of virtual time, or behind it.
+    pub fn wall_error_ns(&self, time: u64) -> i64 {
+        self.wall + passed(self.since, time, self.wall_ppm) as i64 - EPOCH_NS - time as i64
+    }
+
+    /// Applies a fault at a virtual time. Rates are kept between 0.5 and 1.5 times real time.
+    pub fn apply(&mut self, time: u64, fault: ClockFault) {
+        let clamp = |ppm: i32| ppm.clamp(-DRIFT_PPM_MAX, DRIFT_PPM_MAX);
+        match fault {
+            ClockFault::JumpWall { by_ms } => self.wall += by_ms * 1_000_000,
+            ClockFault::Drift { ppm } => self.run(time, clamp(ppm), clamp(ppm)),
+            ClockFault::DriftWall { ppm } => self.run(time, self.drift_ppm, clamp(ppm)),
+            ClockFault::Freeze => self.run(time, STILL_PPM, STILL_PPM),
+            ClockFault::FreezeWall => self.run(time, self.drift_ppm, STILL_PPM),
+        }
+    }
+
+    fn run(&mut self, time: u64, drift_ppm: i32, wall_ppm: i32) {
+        self.reading = self.monotonic(time);
+        self.wall += passed(self.since, time, self.wall_ppm) as i64;
+        self.since = time;
+        (self.drift_ppm, self.wall_ppm) = (drift_ppm, wall_ppm);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deadline_is_due_when_the_host_clock_reaches_it() {
+        for ppm in [0, 1, -1, 137, -137, 400_000, -400_000] {
+            let mut clocks = Clocks::default();
+            clocks.apply(12_345, ClockFault::Drift { ppm });
+            for ahead in [0, 1, 999, 1_000_003, 100_000_000] {
+                let reading = clocks.reading + ahead;
+                let Time(at) = clocks.when(reading, 12_345);
+                assert!(clocks.at(at).monotonic_ns >= reading);
+                assert!(at == 12_345 || clocks.at(at - 1).monotonic_ns < reading);
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_of_rate_does_not_move_the_clock() {
+        let mut clocks = Clocks::default();
+        clocks.apply(0, ClockFault::Drift { ppm: 300_000 });
+        let before = clocks.at(1_000_000);
+        clocks.apply(1_000_000, ClockFault::Drift { ppm: -200_000 });
+        assert_eq!(clocks.at(1_000_000), before);
+        assert_eq!(before.monotonic_ns, 1_300_000);
+        assert_eq!(clocks.at(2_000_000).monotonic_ns, 2_100_000);
+    }
+
+    #[test]
+    fn a_frozen_clock_reaches_no_deadline_until_it_resumes() {
+        let mut clocks = Clocks::default();
+        clocks.apply(1_000, ClockFault::Freeze);
+        let ahead = 1_001;
+        assert_eq!(clocks.when(ahead, 5_000), Time::NEVER);
+        assert_eq!(clocks.when(1_000, 5_000), Time(5_000));
+        assert_eq!(clocks.at(9_000), clocks.at(1_000));
+        clocks.apply(9_000, ClockFault::Drift { ppm: 0 });
+        assert_eq!(clocks.when(ahead, 9_000), Time(9_001));
+    }
+
+    #[test]
+    fn the_wall_clock_drifts_and_freezes_independently() {
+        let mut clocks = Clocks::default();
+        let begun = clocks.at(0).wall_ns;
+        let read = |clocks: &Clocks, time| {
+            let now = clocks.at(time);
+            (now.monotonic_ns, now.wall_ns - begun)
+        };
+        clocks.apply(0, ClockFault::DriftWall { ppm: 200_000 });
+        assert_eq!(read(&clocks, 1_000_000), (1_000_000, 1_200_000));
+        clocks.apply(1_000_000, ClockFault::FreezeWall);
+        assert_eq!(read(&clocks, 3_000_000), (3_000_000, 1_200_000));
+        clocks.apply(3_000_000, ClockFault::Drift { ppm: 0 });
+        assert_eq!(read(&clocks, 4_000_000), (4_000_000, 2_200_000));
+    }
+
+    #[test]
+    fn the_wall_jumps_and_the_monotonic_clock_does_not() {
+        let mut clocks = Clocks::default();
+        let before = clocks.at(5);
+        clocks.apply(5, ClockFault::JumpWall { by_ms: -2_000 });
+        let after = clocks.at(5);
+        assert_eq!(after.monotonic_ns, before.monotonic_ns);
+        assert_eq!(after.wall_ns, before.wall_ns - 2_000_000_000);
+    }
+}

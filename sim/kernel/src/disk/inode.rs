@@ -1,0 +1,348 @@
+//! A file's content, with a journal of its changes since the last sync.
+//!
+//! `pages` is what a process sees. The journal can roll it back to an earlier time (the storage
+//! code runs ahead of the device's clock), or to a state that a power loss may leave. Each sector
+//! then holds one of its states since the last sync, never a mixture. Length changes survive in
+//! order, independently of the data. If a truncation is lost, so are later writes beyond it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::pages::{Pages, Taken};
+use super::power::Survival;
+use super::timing::Shift;
+use crate::seed::{Draw, Stream};
+
+pub const SECTOR: u64 = 512;
+const JOURNAL_MAX: usize = 4096;
+/// How much room for overwritten bytes an empty journal keeps.
+const UNDO_KEPT: usize = 256 << 10;
+
+/// One change of content or length.
+#[derive(Clone, Debug)]
+struct Change {
+    /// When the device completes the change.
+    end: u64,
+    len_before: u64,
+    kind: ChangeKind,
+}
+
+#[derive(Clone, Debug)]
+enum ChangeKind {
+    /// `Inode::undo` holds the overwritten bytes, or the written bytes while the write is undone.
+    /// A write into a hole gets room there only when it is first undone.
+    Write { offset: u64, len: usize, undo: Option<usize> },
+    /// `taken` is empty while undone.
+    SetLen { len: u64, taken: Option<Taken> },
+}
+
+/// Latent corruption: the content that a sector will have after the next power loss.
+#[derive(Clone, Debug)]
+struct Latent {
+    end: u64,
+    sector: u64,
+    content: [u8; SECTOR as usize],
+}
+
+/// A file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Inode {
+    pages: Pages,
+    journal: Vec<Change>,
+    undo: Vec<u8>,
+    /// Syncs that may be in flight: their end times, and how many journal entries they cover.
+    syncs: Vec<(u64, usize)>,
+    latent: Vec<Latent>,
+    /// The handle that holds the lock.
+    pub(super) locked_by: Option<u64>,
+    /// Open handles.
+    pub(super) handles: u32,
+}
+
+/// What happens to a write on its way to the medium.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Faithful,
+    /// The medium keeps its old data.
+    Lost,
+    /// The target keeps its old data, and the write lands at `to_sector` instead.
+    Misdirected {
+        to_sector: u64,
+    },
+}
+
+fn sectors(offset: u64, len: usize) -> std::ops::Range<u64> {
+    offset / SECTOR..(offset + len as u64).div_ceil(SECTOR)
+}
+
+/// The bytes that a write keeps at `at` in `undo`; zeros are added for a hole.
+fn saved<'a>(undo: &'a mut Vec<u8>, at: &mut Option<usize>, len: usize) -> &'a mut [u8] {
+    let at = *at.get_or_insert_with(|| {
+        undo.resize(undo.len() + len, 0);
+        undo.len() - len
+    });
+    &mut undo[at..at + len]
+}
+
+impl Inode {
+    /// An empty file that shares the pages that it has in common with `base`.
+    pub(super) fn over(base: Bytes) -> Inode {
+        Inode { pages: Pages::over(base), ..Inode::default() }
+    }
+
+    /// What a process sees.
+    pub(super) fn pages(&self) -> &Pages {
+        &self.pages
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.pages.len()
+    }
+
+    /// Reads up to the end of the file; returns the number of bytes read.
+    pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
+        let size = buffer.len().min(self.len().saturating_sub(offset) as usize);
+        self.pages.read(offset, &mut buffer[..size]);
+        size
+    }
+
+    /// Drops journal entries that are durable by `now`.
+    fn prune(&mut self, now: u64) {
+        let Some(&(end, covered)) = self.syncs.last() else { return };
+        if end <= now && covered == self.journal.len() {
+            self.journal.clear();
+            self.undo.clear();
+            self.undo.shrink_to(UNDO_KEPT);
+            self.syncs.clear();
+        } else if self.journal.len() > JOURNAL_MAX {
+            self.prune_part(now);
+        }
+    }
+
+    fn prune_part(&mut self, now: u64) {
+        let ended = self.syncs.iter().filter(|(end, _)| *end <= now);
+        let Some(covered) = ended.map(|(_, covered)| *covered).max() else { return };
+        self.journal.drain(..covered);
+        self.syncs.retain(|(end, _)| *end > now);
+        self.syncs.iter_mut().for_each(|(_, upto)| *upto -= covered);
+        let kept = self.journal.iter().filter_map(|change| match change.kind {
+            ChangeKind::Write { undo, .. } => undo,
+            ChangeKind::SetLen { .. } => None,
+        });
+        let first = kept.min().unwrap_or(self.undo.len());
+        self.undo.drain(..first);
+        for change in &mut self.journal {
+            if let ChangeKind::Write { undo: Some(undo), .. } = &mut change.kind {
+                *undo -= first;
+            }
+        }
+    }
+
+    /// Writes at `offset`; the device completes the write at `end`.
+    pub(super) fn write(
+        &mut self,
+        offset: u64,
+        data: &[u8],
+        delivery: Delivery,
+        now: u64,
+        end: u64,
+    ) {
+        self.prune(now);
+        let touched = sectors(offset, data.len());
+        if !self.latent.is_empty() {
+            self.latent.retain(|latent| !touched.contains(&latent.sector));
+        }
+        if delivery != Delivery::Faithful {
+            touched.clone().for_each(|sector| self.keep_latent(sector, end));
+        }
+        let undo = (!self.pages.is_hole(offset, data.len())).then_some(self.undo.len());
+        if undo.is_some() {
+            self.pages.append_to(offset, data.len(), &mut self.undo);
+        }
+        let kind = ChangeKind::Write { offset, len: data.len(), undo };
+        self.journal.push(Change { end, len_before: self.len(), kind });
+        self.pages.write(offset, data);
+        self.pages.grow(offset + data.len() as u64);
+        if let Delivery::Misdirected { to_sector } = delivery {
+            for (at, sector) in touched.enumerate() {
+                let mut content = [0; SECTOR as usize];
+                self.pages.read(sector * SECTOR, &mut content);
+                self.latent.push(Latent { end, sector: to_sector + at as u64, content });
+            }
+        }
+    }
+
+    /// After a power loss, the sector will hold what it holds now.
+    fn keep_latent(&mut self, sector: u64, end: u64) {
+        let mut content = [0; SECTOR as usize];
+        self.pages.read(sector * SECTOR, &mut content);
+        self.latent.push(Latent { end, sector, content });
+    }
+
+    pub(super) fn set_len(&mut self, len: u64, now: u64, end: u64) {
+        self.prune(now);
+        let len_before = self.len();
+        let taken = Some(self.pages.set_len(len));
+        self.journal.push(Change { end, len_before, kind: ChangeKind::SetLen { len, taken } });
+    }
+
+    pub(super) fn sync(&mut self, now: u64, end: u64) {
+        self.prune(now);
+        if !self.journal.is_empty() {
+            self.syncs.push((end, self.journal.len()));
+        }
+    }
+
+    /// Simulates a failed sync: the changes count as durable, but some of their sectors are not.
+    pub(super) fn fail_sync(&mut self, now: u64, end: u64, rng: &mut Stream) {
+        self.prune(now);
+        let synced = self.syncs.last().map_or(0, |(_, covered)| *covered);
+        for at in (synced..self.journal.len()).rev() {
+            self.undo_change(at);
+        }
+        let writes = self.journal[synced..].iter().filter_map(|change| match change.kind {
+            ChangeKind::Write { offset, len, .. } => Some(sectors(offset, len)),
+            ChangeKind::SetLen { .. } => None,
+        });
+        let touched: BTreeSet<u64> = writes.flatten().collect();
+        for sector in touched {
+            if rng.below(2) == 0 {
+                self.keep_latent(sector, end);
+            }
+        }
+        for at in synced..self.journal.len() {
+            self.redo_change(at);
+        }
+        self.sync(now, end);
+    }
+
+    fn undo_change(&mut self, at: usize) {
+        let change = &mut self.journal[at];
+        match &mut change.kind {
+            ChangeKind::Write { offset, len, undo } => {
+                self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
+                self.pages.set_len(change.len_before);
+            }
+            ChangeKind::SetLen { taken, .. } => {
+                let taken = taken.take().expect("a change is undone once");
+                self.pages.restore(change.len_before, taken);
+            }
+        }
+    }
+
+    fn redo_change(&mut self, at: usize) {
+        match &mut self.journal[at].kind {
+            ChangeKind::Write { offset, len, undo } => {
+                self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
+                self.pages.grow(*offset + *len as u64);
+            }
+            ChangeKind::SetLen { len, taken } => *taken = Some(self.pages.set_len(*len)),
+        }
+    }
+
+    /// Undoes the operations that had not completed by `at`.
+    pub(super) fn roll_back(&mut self, at: u64) {
+        while self.journal.last().is_some_and(|change| change.end > at) {
+            self.undo_change(self.journal.len() - 1);
+            self.journal.pop();
+        }
+        self.syncs.retain(|(end, _)| *end <= at);
+        self.latent.retain(|latent| latent.end <= at);
+    }
+
+    /// Moves the end times of operations in flight.
+    pub(super) fn shift(&mut self, shift: Shift) {
+        let ends = self.journal.iter_mut().map(|change| &mut change.end);
+        let ends = ends.chain(self.syncs.iter_mut().map(|(end, _)| end));
+        let latent = self.latent.iter_mut().map(|latent| &mut latent.end);
+        ends.chain(latent).for_each(|end| shift.apply(end));
+    }
+
+    /// Simulates a power loss at `at`.
+    pub(super) fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
+        self.roll_back(at);
+        let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
+        for change in (durable..self.journal.len()).rev() {
+            self.undo_change(change);
+        }
+        self.journal.drain(..durable);
+        if !self.journal.is_empty() {
+            self.keep_subset(survival, rng);
+        }
+        for latent in std::mem::take(&mut self.latent) {
+            let offset = latent.sector * SECTOR;
+            let size = SECTOR.min(self.len().saturating_sub(offset)) as usize;
+            self.pages.write(offset, &latent.content[..size]);
+        }
+        self.journal.clear();
+        self.undo.clear();
+        self.syncs.clear();
+        self.locked_by = None;
+        self.handles = 0;
+    }
+
+    /// Reapplies the surviving changes. The journal must have been undone.
+    fn keep_subset(&mut self, survival: Survival, rng: &mut Stream) {
+        let fates: Vec<_> =
+            self.journal.iter().map(|change| survival.of(change.end, rng)).collect();
+        // The last surviving write to each sector. Earlier writes to that sector survive with it.
+        let mut kept: BTreeMap<u64, usize> = BTreeMap::new();
+        for (at, change) in self.journal.iter().enumerate() {
+            let ChangeKind::Write { offset, len, .. } = change.kind else { continue };
+            let touched = sectors(offset, len);
+            let survivors = fates[at].survivors(touched.clone().count(), rng);
+            let surviving = touched.zip(survivors).filter(|(_, survives)| *survives);
+            kept.extend(surviving.map(|(sector, _)| (sector, at)));
+        }
+        let lengths = survival.lengths(&fates, rng);
+        let mut journal = std::mem::take(&mut self.journal);
+        let mut lost_from = u64::MAX;
+        for (at, change) in journal.iter_mut().enumerate() {
+            match &mut change.kind {
+                ChangeKind::SetLen { len, .. } if at < lengths => {
+                    self.pages.set_len(*len);
+                }
+                ChangeKind::SetLen { len, .. } => {
+                    if *len < change.len_before {
+                        lost_from = lost_from.min(*len);
+                    }
+                }
+                ChangeKind::Write { offset, len, undo } => {
+                    let data = saved(&mut self.undo, undo, *len);
+                    for sector in sectors(*offset, *len) {
+                        let from = (sector * SECTOR).max(*offset);
+                        let to = ((sector + 1) * SECTOR).min(*offset + *len as u64);
+                        let survives = kept.get(&sector).is_some_and(|last| at <= *last);
+                        if survives && from < lost_from {
+                            let part = (from - *offset) as usize..(to - *offset) as usize;
+                            self.pages.write(from, &data[part]);
+                        }
+                    }
+                    if at < lengths {
+                        self.pages.grow(*offset + *len as u64);
+                    }
+                }
+            }
+        }
+        // Drop surviving sectors that lie beyond the surviving length.
+        let len = self.len();
+        self.pages.set_len(len);
+    }
+
+    /// Overwrites bytes on the medium and in the page cache, bypassing the journal.
+    pub(super) fn overwrite(&mut self, offset: u64, data: &[u8]) {
+        self.pages.write(offset, data);
+    }
+
+    /// The end times of the changes that a power loss may undo.
+    pub(super) fn volatile_ends(&self) -> impl Iterator<Item = u64> {
+        let durable = self.syncs.iter().map(|(_, covered)| *covered).max().unwrap_or(0);
+        self.journal[durable..].iter().map(|change| change.end)
+    }
+
+    /// The offset just past the last nonzero byte.
+    pub(super) fn used(&self) -> u64 {
+        self.pages.used()
+    }
+}

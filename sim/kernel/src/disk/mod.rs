@@ -1,0 +1,461 @@
+//! A simulated disk with fault injection. A `Disk` has files and directories for storage code,
+//! and lets its owner inject delays, power losses and corruption.
+//!
+//! Storage code runs at one instant of virtual time and never blocks; its operations are assigned
+//! successive completion times. The owner calls `begin` before and `completion` after, and may kill
+//! the process or cut the power at any time in between, which undoes the operations that end later.
+//! A power loss leaves a state that a real disk could leave (see `inode` and `names`), drawn from
+//! the disk's own random stream.
+//!
+//! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
+//! completed sync survives every power loss, unless an injected fault breaks this guarantee.
+
+mod inode;
+mod names;
+mod pages;
+mod power;
+mod state;
+#[cfg(test)]
+mod tests;
+mod timing;
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+pub use inode::SECTOR;
+pub use pages::Pages;
+pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
+
+use crate::seed::{Draw, Stream};
+use names::Node;
+use state::State;
+pub use state::{FaultCounts, digest};
+
+/// A disk fault. It either fires once or lasts until `Disk::recover`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// Syncs take this long until recovery.
+    SyncTime(OperationTime),
+    /// Reads and writes are limited to this many bytes per second until recovery.
+    Bandwidth(u64),
+    /// Writes and new files fail for lack of space until recovery.
+    Full,
+    /// Everything that writes, syncs or opens a file fails until recovery or a power loss.
+    ReadOnly,
+    /// The next sync fails, and what it should have made durable may be lost though later syncs
+    /// succeed.
+    SyncError,
+    /// The next write fails.
+    WriteError,
+    /// The next read fails.
+    ReadError,
+    /// The next write is lost at the next power loss, even if it was synced.
+    LostWrite,
+    /// Like `LostWrite`, but the data lands in a random sector of the file.
+    MisdirectedWrite,
+    /// File syncs succeed but make nothing durable. Recovery syncs all files.
+    SyncsLie,
+    /// Like `SyncsLie`, for directory syncs.
+    NamesLie,
+}
+
+/// A shared, human-readable trace with one line per event.
+#[derive(Clone, Debug, Default)]
+pub struct Lines(Arc<Mutex<Vec<String>>>);
+
+impl Lines {
+    /// Appends a line.
+    pub fn push(&self, line: String) {
+        lock(&self.0).push(line);
+    }
+
+    /// A copy of all lines so far.
+    pub fn all(&self) -> Vec<String> {
+        lock(&self.0).clone()
+    }
+}
+
+/// Ignores poisoning: a simulation has one thread, and does not use state left by a panic.
+fn lock<T>(cell: &Mutex<T>) -> MutexGuard<'_, T> {
+    cell.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A handle to a disk; clones share the disk. Its file operations work only for the current
+/// process: after a kill or power loss, the next process needs a new handle from `mount`.
+#[derive(Clone, Debug)]
+pub struct Disk {
+    state: Arc<Mutex<State>>,
+    epoch: u64,
+}
+
+impl Disk {
+    /// An empty disk.
+    pub fn new(times: DiskTimes, rng: Stream) -> Disk {
+        Disk { state: Arc::new(Mutex::new(State::new(times, rng))), epoch: 0 }
+    }
+
+    /// Files created from now on take no memory for the pages that they have in common with `base`,
+    /// at the same offsets, and can then be mapped.
+    pub fn share_pages_with(&self, base: Bytes) {
+        lock(&self.state).base = base;
+    }
+
+    /// A handle for a new process.
+    #[must_use]
+    pub fn mount(&self) -> Disk {
+        Disk { state: Arc::clone(&self.state), epoch: lock(&self.state).epoch }
+    }
+
+    /// An independent copy of the disk, whose faults are drawn from `seed`. Existing handles still
+    /// refer to the original.
+    #[must_use]
+    pub fn fork(&self, seed: u64) -> Disk {
+        let mut state = lock(&self.state).clone();
+        state.reseed(seed);
+        Disk { state: Arc::new(Mutex::new(state)), epoch: self.epoch }
+    }
+
+    /// Sets the time at which the following operations are issued. Time must not go backwards.
+    pub fn begin(&self, now_ns: u64) {
+        self.begin_in(0, now_ns);
+    }
+
+    /// Like `begin`, for one of the two lanes that take turns on the device.
+    pub fn begin_in(&self, lane: usize, now_ns: u64) {
+        lock(&self.state).queue.begin(lane, now_ns);
+    }
+
+    /// The time of the last `begin`.
+    pub fn issue_time(&self) -> u64 {
+        lock(&self.state).queue.now()
+    }
+
+    /// When the last operation since `begin` ends, or the moment of `begin` if there was none.
+    pub fn completion(&self) -> u64 {
+        self.completion_in(0)
+    }
+
+    /// Like `completion`, for one lane. Operations of the other lane may still delay it.
+    pub fn completion_in(&self, lane: usize) -> u64 {
+        lock(&self.state).queue.last_end(lane)
+    }
+
+    /// The number of operations so far.
+    pub fn operations(&self) -> u64 {
+        lock(&self.state).operations()
+    }
+
+    /// The number of operations other than file reads.
+    pub fn changes(&self) -> u64 {
+        lock(&self.state).changes()
+    }
+
+    /// Whether an injected error awaits the next read, write and sync.
+    pub fn fails_next(&self) -> [bool; 3] {
+        let faults = lock(&self.state).faults;
+        [faults.next_read, faults.next_write, faults.next_sync]
+    }
+
+    /// The number of file and directory syncs.
+    pub fn syncs(&self) -> u64 {
+        lock(&self.state).syncs()
+    }
+
+    /// When the device completes all queued operations.
+    pub fn busy_until(&self) -> u64 {
+        lock(&self.state).busy_until()
+    }
+
+    /// How many operations faults have affected so far.
+    pub fn fault_counts(&self) -> FaultCounts {
+        lock(&self.state).fault_counts
+    }
+
+    /// A digest of all operations with their contents and times.
+    pub fn trace_hash(&self) -> u64 {
+        lock(&self.state).trace()
+    }
+
+    /// Logs every further operation to `lines`, labeled with this number.
+    pub fn trace_to(&self, label: usize, lines: Lines) {
+        lock(&self.state).trace_to(label, lines);
+    }
+
+    /// Changes the durations from here on.
+    pub fn set_times(&self, times: DiskTimes) {
+        lock(&self.state).queue.times = times;
+    }
+
+    /// Simulates process death: undoes the operations that end after `at_ns` and keeps all others.
+    /// Invalidates all handles.
+    pub fn kill(&self, at_ns: u64) {
+        lock(&self.state).kill(at_ns);
+    }
+
+    /// Simulates a power loss: undoes the operations that end after `at_ns` and keeps a legal
+    /// subset of the unsynced changes. Invalidates all handles.
+    pub fn power_loss(&self, at_ns: u64) {
+        lock(&self.state).lose_power(at_ns);
+    }
+
+    /// Injects a fault.
+    pub fn inject(&self, fault: Fault) {
+        let mut state = lock(&self.state);
+        match fault {
+            Fault::SyncTime(time) => state.queue.sync_fault = Some(time),
+            Fault::Bandwidth(bytes) => state.queue.bandwidth_fault = Some(bytes),
+            Fault::Full => state.faults.full = true,
+            Fault::ReadOnly => state.faults.read_only = true,
+            Fault::SyncError => state.faults.next_sync = true,
+            Fault::WriteError => state.faults.next_write = true,
+            Fault::ReadError => state.faults.next_read = true,
+            Fault::LostWrite => state.faults.lost_write = true,
+            Fault::MisdirectedWrite => state.faults.misdirected_write = true,
+            Fault::SyncsLie => state.faults.syncs_lie = true,
+            Fault::NamesLie => state.faults.names_lie = true,
+        }
+    }
+
+    /// Hangs the device: operations in flight complete only after `recover`. A process issues no
+    /// operations meanwhile.
+    pub fn hang(&self, now_ns: u64) {
+        lock(&self.state).faults.hung_since.get_or_insert(now_ns);
+    }
+
+    /// Whether the device is hung.
+    pub fn is_hung(&self) -> bool {
+        lock(&self.state).faults.hung_since.is_some()
+    }
+
+    /// Ends lasting faults. Returns how long a hang has delayed the operations in flight, or 0 if
+    /// the device was not hung.
+    pub fn recover(&self, now_ns: u64) -> u64 {
+        lock(&self.state).recover(now_ns)
+    }
+
+    /// Watches for the nth operation of these kinds from now on; `None` stops watching.
+    pub fn await_operation(&self, awaited: Option<(&'static [OperationKind], u32)>) {
+        let mut state = lock(&self.state);
+        state.awaited = awaited.filter(|(_, count)| *count > 0);
+        state.seen = None;
+    }
+
+    /// The start and end times of the awaited operation, once issued. It may still be delayed.
+    pub fn awaited(&self) -> Option<(u64, u64)> {
+        lock(&self.state).seen
+    }
+
+    /// Copies the content of `other`, including unsynced changes. Invalidates all handles.
+    pub fn take_content(&self, other: &Disk) {
+        lock(&self.state).take_content(&lock(&other.state));
+    }
+
+    /// Copies the content of `other` and makes it durable. Invalidates all handles.
+    pub fn take_copy(&self, other: &Disk) {
+        self.take_content(other);
+        self.copy_without("", &[]);
+    }
+
+    /// Replaces the disk by an empty one without faults. Invalidates all handles.
+    pub fn wipe(&self, rng: Stream) {
+        lock(&self.state).wipe(rng);
+    }
+
+    /// Draws a number below `n` from the disk's stream of faults, to choose what to damage.
+    pub fn draw(&self, n: u64) -> u64 {
+        lock(&self.state).fault_rng().below(n)
+    }
+
+    /// A file's length, and that without the zeros at its end. Not a disk operation.
+    pub fn extent(&self, path: &str) -> Option<(u64, u64)> {
+        let state = lock(&self.state);
+        let file = state.file(state.find_file(path).ok()?);
+        Some((file.len(), file.used()))
+    }
+
+    /// Reads from a file, and returns how many bytes there were. Not a disk operation.
+    pub fn peek(&self, path: &str, offset: u64, buffer: &mut [u8]) -> usize {
+        let state = lock(&self.state);
+        state.find_file(path).map_or(0, |node| state.file(node).read(offset, buffer))
+    }
+
+    /// Damages a file, if it exists: these bytes replace its own, in the cache and on the medium.
+    pub fn overwrite(&self, path: &str, offset: u64, bytes: &[u8]) {
+        let mut state = lock(&self.state);
+        if let Ok(node) = state.find_file(path) {
+            state.file_mut(node).overwrite(offset, bytes);
+        }
+    }
+
+    /// Damages a file, if it exists, by cutting it off.
+    pub fn truncate(&self, path: &str, len: u64) {
+        let mut state = lock(&self.state);
+        let (now, end) = (state.queue.now(), state.queue.free_at());
+        if let Ok(node) = state.find_file(path) {
+            state.file_mut(node).set_len(len, now, end);
+        }
+    }
+
+    /// Replaces the disk by a durable copy that lacks some files of `dir`, if that exists.
+    /// Invalidates all handles.
+    pub fn copy_without(&self, dir: &str, names: &[String]) {
+        let mut state = lock(&self.state);
+        if let Ok(node) = state.names.find(dir) {
+            state.copy_without(node, names);
+        }
+    }
+
+    /// Flips a bit of the byte at `offset`. Returns false if there is no such byte.
+    pub fn rot(&self, path: &str, offset: u64) -> bool {
+        let mut state = lock(&self.state);
+        let Ok(node) = state.find_file(path) else { return false };
+        let mut byte = [0];
+        if state.file(node).read(offset, &mut byte) == 0 {
+            return false;
+        }
+        byte[0] ^= 1 << state.fault_rng().below(8);
+        state.file_mut(node).overwrite(offset, &byte);
+        true
+    }
+
+    /// Lists a directory as a process would see it now. For checkers: not a disk operation.
+    pub fn names(&self, dir: &str) -> Vec<String> {
+        let state = lock(&self.state);
+        let Ok(node) = state.names.find(dir) else { return Vec::new() };
+        let mut names: Vec<_> =
+            state.names.entries(node).map(|(name, _)| name.to_owned()).collect();
+        names.sort_unstable();
+        names
+    }
+
+    /// Reads a file as a process would see it now. For checkers: not a disk operation.
+    pub fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {
+        let state = lock(&self.state);
+        let node = state.find_file(path)?;
+        let mut bytes = vec![0; state.file(node).len() as usize];
+        state.file(node).read(0, &mut bytes);
+        Ok(bytes)
+    }
+
+    fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+        let mut state = lock(&self.state);
+        if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
+    }
+
+    fn handle(&self, (node, handle): (Node, u64)) -> File {
+        let state = Arc::clone(&self.state);
+        File { state, epoch: self.epoch, node, handle }
+    }
+}
+
+fn dead() -> io::Error {
+    io::Error::other("the process that had this disk open has ended")
+}
+
+/// The operations of a process, which fail as those of POSIX do. Paths are relative to the root, and
+/// their parts are separated by one slash.
+#[allow(missing_docs)]
+impl Disk {
+    pub fn open(&self, path: &str) -> io::Result<File> {
+        Ok(self.handle(self.run(|state| state.open(path))?))
+    }
+
+    pub fn create(&self, path: &str) -> io::Result<File> {
+        Ok(self.handle(self.run(|state| state.create(path))?))
+    }
+
+    pub fn create_dir_all(&self, path: &str) -> io::Result<()> {
+        self.run(|state| state.create_dir_all(path))
+    }
+
+    pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.run(|state| state.rename(from, to))
+    }
+
+    pub fn remove(&self, path: &str) -> io::Result<()> {
+        self.run(|state| state.remove(path))
+    }
+
+    pub fn remove_dir_all(&self, path: &str) -> io::Result<()> {
+        self.run(|state| state.remove_dir_all(path))
+    }
+
+    pub fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        self.run(|state| state.list(path))
+    }
+
+    pub fn sync_dir(&self, path: &str) -> io::Result<()> {
+        self.run(|state| state.sync_dir(path))
+    }
+}
+
+/// An open file. It refers to an inode, so renames and unlinks do not affect it.
+#[derive(Debug)]
+pub struct File {
+    state: Arc<Mutex<State>>,
+    epoch: u64,
+    node: Node,
+    handle: u64,
+}
+
+impl File {
+    fn run<T>(&self, operation: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+        let mut state = lock(&self.state);
+        if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
+    }
+}
+
+#[allow(missing_docs, clippy::len_without_is_empty)]
+impl File {
+    pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.run(|state| state.read(self.node, offset, buffer))
+    }
+
+    pub fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.run(|state| state.write(self.node, offset, data))
+    }
+
+    pub fn sync_data(&mut self) -> io::Result<()> {
+        self.run(|state| state.sync(self.node))
+    }
+
+    pub fn set_len(&mut self, len: u64) -> io::Result<()> {
+        self.run(|state| state.set_len(self.node, len))
+    }
+
+    pub fn len(&self) -> io::Result<u64> {
+        self.run(|state| Ok(state.file(self.node).len()))
+    }
+
+    pub fn try_lock(&mut self) -> io::Result<()> {
+        self.run(|state| state.try_lock(self.node, self.handle))
+    }
+
+    /// Maps a file that shares pages with a base, in the time that it takes to read it. Other
+    /// files are not mapped, so that their reads remain points at which faults strike.
+    pub fn map(&mut self, len: u64) -> Option<Pages> {
+        const READAHEAD_BYTES: usize = 128 << 10;
+        let pages = self.run(|state| {
+            let pages = state.file(self.node).pages();
+            Ok((pages.shares_base() && !state.faults.next_read).then(|| pages.clone()))
+        });
+        let (pages, mut buffer) = (pages.ok()??, vec![0; READAHEAD_BYTES]);
+        for offset in (0..len).step_by(READAHEAD_BYTES) {
+            self.read_at(offset, &mut buffer).ok()?;
+        }
+        Some(pages)
+    }
+}
+
+impl Drop for File {
+    fn drop(&mut self) {
+        // A handle may be dropped by a panic in the middle of an operation.
+        if let Ok(mut state) = self.state.try_lock()
+            && state.epoch == self.epoch
+        {
+            state.close(self.node, self.handle);
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! The bytes of one file, sparse: a page of one repeated byte costs nothing. Holes are such pages,
+//! and so is most of a large value, which workloads pad. Neither does a page that the file has in
+//! common with its base: the user's snapshot, which all members of a drill start from.
+//!
+//! Invariant: all bytes past the end of the file are zero.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+const PAGE: usize = 4096;
+
+#[derive(Clone, Debug)]
+enum Page {
+    Repeated(u8),
+    /// The same bytes as the base has at this offset.
+    Base,
+    /// Copies of a disk share the bytes until one of them writes.
+    Bytes(Arc<[u8; PAGE]>),
+}
+
+const HOLE: Page = Page::Repeated(0);
+
+impl Page {
+    fn is_hole(&self) -> bool {
+        matches!(self, Page::Repeated(0))
+    }
+}
+
+/// The maximum file size: enough for any database, yet small enough to catch a stray offset.
+pub(super) const LENGTH_MAX: u64 = 1 << 36;
+
+/// The content of a file.
+#[derive(Clone, Debug, Default)]
+pub struct Pages {
+    pages: Vec<Page>,
+    len: u64,
+    base: Bytes,
+}
+
+/// The pages removed by a truncation.
+#[derive(Clone, Debug)]
+pub(super) struct Taken(Vec<(usize, Page)>);
+
+/// The parts of `offset..offset + len` by page: page number, offset in it, length.
+fn parts(offset: u64, len: usize) -> impl Iterator<Item = (usize, usize, usize)> {
+    let end = offset + len as u64;
+    let mut at = offset;
+    std::iter::from_fn(move || {
+        if at >= end {
+            return None;
+        }
+        let within = (at % PAGE as u64) as usize;
+        let size = (PAGE - within).min((end - at) as usize);
+        let page = (at / PAGE as u64) as usize;
+        at += size as u64;
+        Some((page, within, size))
+    })
+}
+
+impl Pages {
+    /// An empty file that stores only the pages in which it differs from `base`.
+    pub(super) fn over(base: Bytes) -> Pages {
+        Pages { base, ..Pages::default() }
+    }
+
+    /// Whether any page is shared with the base.
+    pub(super) fn shares_base(&self) -> bool {
+        self.pages.iter().any(|page| matches!(page, Page::Base))
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Copies bytes out, ignoring the file length. Holes read as zeros.
+    pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) {
+        let mut done = 0;
+        for (page, within, size) in parts(offset, buffer.len()) {
+            let into = &mut buffer[done..done + size];
+            match self.page(page) {
+                Page::Bytes(bytes) => into.copy_from_slice(&bytes[within..within + size]),
+                Page::Base => into.copy_from_slice(&self.base[page * PAGE + within..][..size]),
+                Page::Repeated(byte) => into.fill(*byte),
+            }
+            done += size;
+        }
+    }
+
+    /// Whether these bytes lie in holes.
+    pub(super) fn is_hole(&self, offset: u64, len: usize) -> bool {
+        parts(offset, len).all(|(page, ..)| self.page(page).is_hole())
+    }
+
+    /// Appends bytes to `buffer`. Holes read as zeros.
+    pub(super) fn append_to(&self, offset: u64, len: usize, buffer: &mut Vec<u8>) {
+        for (page, within, size) in parts(offset, len) {
+            match self.page(page) {
+                Page::Bytes(bytes) => buffer.extend_from_slice(&bytes[within..within + size]),
+                Page::Base => buffer.extend_from_slice(&self.base[page * PAGE + within..][..size]),
+                Page::Repeated(byte) => buffer.resize(buffer.len() + size, *byte),
+            }
+        }
+    }
+
+    /// Writes bytes; the length is left to `set_len` and `grow`.
+    pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
+        let mut done = 0;
+        for (page, within, size) in parts(offset, data.len()) {
+            let part = &data[done..done + size];
+            if self.base_page(page).is_some_and(|base| base == part) {
+                *self.page_mut(page) = Page::Base;
+            } else if size == PAGE && part[1..] == part[..PAGE - 1] {
+                *self.page_mut(page) = Page::Repeated(part[0]);
+            } else {
+                self.bytes_mut(page)[within..within + size].copy_from_slice(part);
+            }
+            done += size;
+        }
+    }
+
+    /// Exchanges bytes with `data`.
+    pub(super) fn swap(&mut self, offset: u64, data: &mut [u8]) {
+        let mut done = 0;
+        for (page, within, size) in parts(offset, data.len()) {
+            let bytes = &mut self.bytes_mut(page)[within..within + size];
+            bytes.swap_with_slice(&mut data[done..done + size]);
+            done += size;
+        }
+    }
+
+    fn page(&self, page: usize) -> &Page {
+        self.pages.get(page).unwrap_or(&HOLE)
+    }
+
+    fn page_mut(&mut self, page: usize) -> &mut Page {
+        if self.pages.len() <= page {
+            self.pages.resize(page + 1, HOLE);
+        }
+        &mut self.pages[page]
+    }
+
+    fn base_page(&self, page: usize) -> Option<&[u8; PAGE]> {
+        self.base.get(page * PAGE..)?.first_chunk()
+    }
+
+    /// A page's bytes, which nothing shares from now on.
+    fn bytes_mut(&mut self, page: usize) -> &mut [u8; PAGE] {
+        if !matches!(self.page(page), Page::Bytes(_)) {
+            let mut bytes = [0; PAGE];
+            self.read((page * PAGE) as u64, &mut bytes);
+            *self.page_mut(page) = Page::Bytes(Arc::new(bytes));
+        }
+        let Page::Bytes(bytes) = self.page_mut(page) else { unreachable!("just replaced") };
+        Arc::make_mut(bytes)
+    }
+
+    /// Extends the file to `len` if it is shorter.
+    pub(super) fn grow(&mut self, len: u64) {
+        self.len = self.len.max(len);
+    }
+
+    /// Sets the length; returns the truncated pages.
+    pub(super) fn set_len(&mut self, len: u64) -> Taken {
+        self.len = len;
+        let (first, within) = ((len / PAGE as u64) as usize, (len % PAGE as u64) as usize);
+        let mut taken = Vec::new();
+        if self.pages.len() > first {
+            let page = &self.pages[first];
+            if within > 0 && !page.is_hole() {
+                taken.push((first, page.clone()));
+                self.bytes_mut(first)[within..].fill(0);
+            }
+            let from = if within > 0 { first + 1 } else { first };
+            let behind = (from..).zip(self.pages.drain(from..));
+            taken.extend(behind.filter(|(_, page)| !page.is_hole()));
+        }
+        Taken(taken)
+    }
+
+    /// Undoes `set_len`.
+    pub(super) fn restore(&mut self, len: u64, taken: Taken) {
+        self.len = len;
+        for (at, page) in taken.0 {
+            *self.page_mut(at) = page;
+        }
+    }
+
+    /// The offset just past the last nonzero byte.
+    pub(super) fn used(&self) -> u64 {
+        let pages = self.pages.iter().enumerate().rev();
+        let mut ends = pages.filter_map(|(at, page)| {
+            let last = match page {
+                Page::Bytes(bytes) => bytes.iter().rposition(|&byte| byte != 0)?,
+                Page::Base => self.base_page(at)?.iter().rposition(|&byte| byte != 0)?,
+                Page::Repeated(byte) => (*byte != 0).then_some(PAGE - 1)?,
+            };
+            Some((at * PAGE + last + 1) as u64)
+        });
+        ends.next().unwrap_or(0)
+    }
+}
+
+impl Pages {
+    /// The bytes of a range, without a copy where they are the base's.
+    pub fn share(&self, range: Range<usize>) -> Bytes {
+        let (offset, len) = (range.start as u64, range.len());
+        if parts(offset, len).all(|(page, ..)| matches!(self.page(page), Page::Base)) {
+            return self.base.slice(range);
+        }
+        let mut bytes = Vec::with_capacity(len);
+        self.append_to(offset, len, &mut bytes);
+        bytes.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn content(pages: &Pages) -> Vec<u8> {
+        let (mut read, mut appended) = (vec![1; pages.len() as usize], Vec::new());
+        pages.read(0, &mut read);
+        pages.append_to(0, read.len(), &mut appended);
+        assert_eq!(read, appended);
+        read
+    }
+
+    #[test]
+    fn pages_that_equal_the_base_are_shared_until_they_change() {
+        let base: Bytes = (0..3 * PAGE + 32).map(|at| (at % 251) as u8).collect();
+        let mut pages = Pages::over(base.clone());
+        pages.write(0, &base);
+        pages.grow(base.len() as u64);
+        let mapped = pages.clone();
+        pages.write(PAGE as u64 + 7, b"x");
+        let mut changed = base.to_vec();
+        changed[PAGE + 7] = b'x';
+        assert_eq!((content(&pages), content(&mapped)), (changed.clone(), base.to_vec()));
+        assert_eq!(mapped.share(PAGE..3 * PAGE).as_ptr(), base[PAGE..].as_ptr());
+        assert_eq!(pages.share(PAGE..3 * PAGE), changed[PAGE..3 * PAGE]);
+        pages.set_len(2 * PAGE as u64 + 1);
+        assert_eq!(pages.used(), pages.len());
+    }
+
+    #[test]
+    fn pages_of_one_repeated_byte_take_no_memory_and_change_like_others() {
+        let mut written = vec![b'.'; 4 * PAGE];
+        written[PAGE - 1] = b'x';
+        let mut pages = Pages::default();
+        pages.write(0, &written);
+        pages.grow(written.len() as u64);
+        assert!(matches!(pages.pages[..], [Page::Bytes(_), Page::Repeated(b'.'), _, _]));
+        assert_eq!(pages.used(), pages.len());
+
+        pages.write(PAGE as u64 + 7, b"y");
+        written[PAGE + 7] = b'y';
+        let taken = pages.set_len(2 * PAGE as u64 + 9);
+        pages.grow(written.len() as u64);
+        assert_eq!(content(&pages), [&written[..2 * PAGE + 9], &[0; 2 * PAGE - 9]].concat());
+        pages.restore(written.len() as u64, taken);
+        assert_eq!(content(&pages), written);
+    }
+}

@@ -1,0 +1,234 @@
+//! Disk latencies and the device queue.
+
+use crate::seed::{Draw, Stream};
+
+/// The duration of one kind of operation: uniform within bounds, with an optional tail, plus a
+/// size-dependent part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OperationTime {
+    /// The lower bound.
+    pub min_ns: u64,
+    /// The upper bound, before the tail is applied.
+    pub max_ns: u64,
+    /// The chance that the duration doubles; applied repeatedly, up to one second.
+    pub tail_per_10k: u32,
+    /// The additional time per KiB, rounding the size up.
+    pub ns_per_kib: u64,
+}
+
+impl OperationTime {
+    /// A constant duration.
+    pub const fn constant(ns: u64) -> OperationTime {
+        OperationTime::between(ns, ns)
+    }
+
+    /// A uniformly distributed duration.
+    pub const fn between(min_ns: u64, max_ns: u64) -> OperationTime {
+        OperationTime { min_ns, max_ns, tail_per_10k: 0, ns_per_kib: 0 }
+    }
+
+    fn draw(self, bytes: usize, rng: &mut Stream) -> u64 {
+        let base = match self.max_ns > self.min_ns {
+            true => rng.within(self.min_ns..=self.max_ns),
+            false => self.min_ns,
+        };
+        rng.with_tail(base, self.tail_per_10k) + self.ns_per_kib * bytes.div_ceil(1024) as u64
+    }
+}
+
+/// The durations of a disk's operations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskTimes {
+    /// A read.
+    pub read: OperationTime,
+    /// A write to the page cache.
+    pub write: OperationTime,
+    /// A file or directory sync.
+    pub sync: OperationTime,
+    /// An operation on directory entries or file lengths.
+    pub metadata: OperationTime,
+}
+
+impl DiskTimes {
+    /// A good solid-state disk.
+    pub const SSD: DiskTimes = DiskTimes {
+        read: OperationTime { ns_per_kib: 200, ..OperationTime::between(2_000, 6_000) },
+        write: OperationTime { ns_per_kib: 300, ..OperationTime::between(2_000, 6_000) },
+        sync: OperationTime::between(300_000, 1_500_000),
+        metadata: OperationTime::between(4_000, 20_000),
+    };
+
+    /// Every operation takes one nanosecond, so the crash points are 1, 2, 3, …
+    pub const STEPS: DiskTimes = DiskTimes {
+        read: OperationTime::constant(1),
+        write: OperationTime::constant(1),
+        sync: OperationTime::constant(1),
+        metadata: OperationTime::constant(1),
+    };
+}
+
+/// A kind of operation, as the device's queue and the trace see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A file read.
+    Read,
+    /// A file write.
+    Write,
+    /// A file or directory sync.
+    Sync,
+    /// An operation on directory entries or file lengths.
+    Metadata,
+}
+
+/// The number of threads that issue operations concurrently.
+pub const LANES: usize = 2;
+
+/// A thread that issues operations sequentially.
+#[derive(Clone, Debug, Default)]
+struct Lane {
+    /// When the last issued operation ends.
+    busy_until: u64,
+    /// When the last operation since `begin` ends, or the time of `begin` if there was none.
+    last_end: u64,
+    /// The end times of operations that may be in flight, ascending.
+    ends: Vec<u64>,
+}
+
+/// The device queue. It serves one operation at a time, alternating between busy lanes.
+#[derive(Clone, Debug)]
+pub(super) struct Queue {
+    pub(super) times: DiskTimes,
+    pub(super) sync_fault: Option<OperationTime>,
+    /// Bytes per second.
+    pub(super) bandwidth_fault: Option<u64>,
+    rng: Stream,
+    now: u64,
+    lanes: [Lane; LANES],
+    /// The lane that is issuing operations.
+    lane: usize,
+}
+
+/// The time slot of an operation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub(super) begun: u64,
+    pub(super) end: u64,
+    /// The delay that it imposes on the other lane's operations.
+    pub(super) delays: Option<Shift>,
+}
+
+/// Reschedules the operations that end after `since`.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shift {
+    /// Delays them by `by`.
+    Later { since: u64, by: u64 },
+    /// Divides their remaining time by `times`.
+    Sooner { since: u64, times: u64 },
+}
+
+impl Shift {
+    /// Shifts an end time. `u64::MAX` (never) is left alone.
+    pub(super) fn apply(self, moment: &mut u64) {
+        match self {
+            Shift::Later { since, by } if *moment > since && *moment != u64::MAX => *moment += by,
+            Shift::Sooner { since, times } if *moment > since && *moment != u64::MAX => {
+                *moment = since + (*moment - since).div_ceil(times);
+            }
+            Shift::Later { .. } | Shift::Sooner { .. } => {}
+        }
+    }
+}
+
+impl Queue {
+    pub(super) fn new(times: DiskTimes, rng: Stream) -> Queue {
+        Queue {
+            times,
+            sync_fault: None,
+            bandwidth_fault: None,
+            rng,
+            now: 0,
+            lanes: Default::default(),
+            lane: 0,
+        }
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.now
+    }
+
+    /// When the device completes all queued operations.
+    pub(super) fn free_at(&self) -> u64 {
+        self.lanes.iter().map(|lane| lane.busy_until).max().unwrap_or(0)
+    }
+
+    /// When the lane's last operation since `begin` ends.
+    pub(super) fn last_end(&self, lane: usize) -> u64 {
+        self.lanes[lane].last_end
+    }
+
+    pub(super) fn begin(&mut self, lane: usize, now: u64) {
+        assert!(now >= self.now, "a disk's time does not go back");
+        self.now = now;
+        self.lane = lane;
+        let lane = &mut self.lanes[lane];
+        lane.busy_until = lane.busy_until.max(now);
+        lane.last_end = now;
+        for lane in &mut self.lanes {
+            lane.ends.retain(|end| *end > now);
+        }
+    }
+
+    /// Whether a fault changes how long such an operation takes.
+    pub(super) fn is_slowed(&self, kind: Kind) -> bool {
+        match kind {
+            Kind::Sync => self.sync_fault.is_some(),
+            Kind::Read | Kind::Write => self.bandwidth_fault.is_some(),
+            Kind::Metadata => false,
+        }
+    }
+
+    /// Queues an operation after the one that the other lane has in flight when it is issued.
+    pub(super) fn add(&mut self, kind: Kind, bytes: usize) -> Slot {
+        let time = match kind {
+            Kind::Read => self.times.read,
+            Kind::Write => self.times.write,
+            Kind::Sync => self.sync_fault.unwrap_or(self.times.sync),
+            Kind::Metadata => self.times.metadata,
+        };
+        let mut takes = time.draw(bytes, &mut self.rng);
+        if let Some(per_second) = self.bandwidth_fault
+            && matches!(kind, Kind::Read | Kind::Write)
+        {
+            takes += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
+        }
+        let asked = self.lanes[self.lane].busy_until;
+        let other = &self.lanes[1 - self.lane].ends;
+        let under_way = other.partition_point(|end| *end <= asked);
+        let begun = other.get(under_way).copied().unwrap_or(asked);
+        let delays =
+            (under_way + 1 < other.len()).then_some(Shift::Later { since: begun, by: takes });
+        if let Some(shift) = delays {
+            self.shift(shift);
+        }
+        let end = begun + takes;
+        let lane = &mut self.lanes[self.lane];
+        (lane.busy_until, lane.last_end) = (end, end);
+        lane.ends.push(end);
+        Slot { begun, end, delays }
+    }
+
+    pub(super) fn shift(&mut self, shift: Shift) {
+        for lane in &mut self.lanes {
+            let moments = [&mut lane.busy_until, &mut lane.last_end];
+            moments.into_iter().chain(&mut lane.ends).for_each(|moment| shift.apply(moment));
+        }
+    }
+
+    /// Empties the queue.
+    pub(super) fn clear(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        let now = self.now;
+        self.lanes = std::array::from_fn(|_| Lane { busy_until: now, last_end: now, ends: vec![] });
+        self.lane = 0;
+    }
+}

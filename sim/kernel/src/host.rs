@@ -1,0 +1,288 @@
+//! Hosts and their processes: power, the processor, pauses and timers.
+//!
+//! A process handles one event at a time. Those that come while it is paused or busy wait in order.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::clock::{ClockFault, Clocks, Reading, Time};
+use crate::disk::Disk;
+use crate::effects::{EffectCounts, FaultEffect};
+use crate::seed::Stream;
+use crate::storage::Storage;
+use crate::{Event, Kernel, Scheduled};
+
+/// A slow process takes only as many events at once as it can handle in this time. Otherwise each
+/// batch would be larger than the last, and the process would fall silent for ever longer.
+const BATCH_NS: u64 = 10_000_000;
+
+/// A host, and the process that runs on it. Hosts are numbered from 0 in the order of `add_host`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HostId(pub usize);
+
+#[derive(Debug)]
+pub(crate) struct Host<M, T> {
+    pub name: String,
+    pub is_powered: bool,
+    /// How many processes were started here.
+    pub incarnation: u32,
+    process: Option<Process<M, T>>,
+    /// The processor time of a step.
+    step_ns: u64,
+    clocks: Clocks,
+    pub storage: Storage,
+    /// Those that the disk does not count itself.
+    pub effects: EffectCounts,
+}
+
+#[derive(Debug)]
+struct Process<M, T> {
+    is_paused: bool,
+    busy_until: u64,
+    waiting: VecDeque<Event<M, T>>,
+    /// How many of `waiting` it has taken since `Kernel::next` returned.
+    batched: u64,
+    /// When a `Scheduled::Runnable` is due.
+    runnable_at: Option<u64>,
+    /// The reading of the monotonic clock at which it wants to be woken.
+    deadline_ns: u64,
+    /// When a `Scheduled::Deadline` is due; not after the deadline.
+    armed_at: u64,
+}
+
+impl<M, T> Host<M, T> {
+    pub fn new(name: &str, disk: Disk, stream: Stream) -> Host<M, T> {
+        Host {
+            name: name.to_owned(),
+            is_powered: true,
+            incarnation: 0,
+            process: None,
+            step_ns: 0,
+            clocks: Clocks::default(),
+            storage: Storage::new(disk, stream),
+            effects: EffectCounts::default(),
+        }
+    }
+
+    fn process(&mut self) -> &mut Process<M, T> {
+        self.process.as_mut().expect("the host runs a process")
+    }
+}
+
+/// Processes, as their owner starts, ends and impairs them.
+impl<M, T> Kernel<M, T> {
+    /// Starts a process on a host that has none, and powers the host on.
+    pub fn spawn(&mut self, id: HostId) {
+        let host = &mut self.hosts[id.0];
+        assert!(host.process.is_none(), "{} runs one process at a time", host.name);
+        host.incarnation += 1;
+        host.process = Some(Process {
+            is_paused: false,
+            busy_until: self.now,
+            waiting: VecDeque::new(),
+            batched: 0,
+            runnable_at: None,
+            deadline_ns: u64::MAX,
+            armed_at: u64::MAX,
+        });
+        if !std::mem::replace(&mut host.is_powered, true) {
+            self.retransmit(|_, to| to == id);
+        }
+    }
+
+    /// Ends a process. Its sockets are closed, and its completed writes stay in the page cache.
+    pub fn kill(&mut self, id: HostId) {
+        let host = &mut self.hosts[id.0];
+        assert!(host.process.take().is_some(), "{} runs a process", host.name);
+        host.storage.disk.kill(self.now);
+        host.storage.forget_process();
+        self.close_all(id);
+    }
+
+    /// Cuts a host's power until the next `spawn`. Nobody is told, and unsynced writes may be lost.
+    pub fn power_off(&mut self, id: HostId) {
+        let host = &mut self.hosts[id.0];
+        (host.process, host.is_powered) = (None, false);
+        host.storage.disk.power_loss(self.now);
+        host.storage.forget_process();
+        self.network.forget(id);
+    }
+
+    /// Stops a process, as `SIGSTOP` does. Its host still accepts connections and data.
+    pub fn pause(&mut self, id: HostId) {
+        self.hosts[id.0].process().is_paused = true;
+    }
+
+    /// Continues a process, which first handles the events that have waited.
+    pub fn resume(&mut self, id: HostId) {
+        self.hosts[id.0].process().is_paused = false;
+        self.make_runnable(id);
+    }
+
+    /// Sets the processor time of each `step` on a host; it is zero at first.
+    pub fn set_step_time(&mut self, id: HostId, time: Duration) {
+        self.hosts[id.0].step_ns = time.as_nanos() as u64;
+    }
+
+    /// Changes a host's clocks. Its process's deadline follows them.
+    pub fn skew_clocks(&mut self, id: HostId, fault: ClockFault) {
+        let host = &mut self.hosts[id.0];
+        host.clocks.apply(self.now, fault);
+        if host.process.is_some() {
+            self.arm(id);
+        }
+    }
+
+    /// How many processes were started on a host.
+    pub fn incarnation(&self, id: HostId) -> u32 {
+        self.hosts[id.0].incarnation
+    }
+
+    /// The effects of faults on a host and its disk so far.
+    pub fn host_effects(&self, id: HostId) -> EffectCounts {
+        let host = &self.hosts[id.0];
+        let mut effects = host.effects + host.storage.effects();
+        effects.add_many(FaultEffect::WallClockError, host.clocks.wall_error_ns(self.now) / 1_000);
+        effects
+    }
+
+    /// Counts effects on a host that only the guest can see.
+    pub fn count_on_host(&mut self, id: HostId, effect: FaultEffect, count: usize) {
+        self.hosts[id.0].effects.add_many(effect, count as i64);
+    }
+}
+
+/// The calls of a process that concern time.
+impl<M, T> Kernel<M, T> {
+    /// Reads a host's clocks.
+    pub fn clocks(&self, id: HostId) -> Reading {
+        self.hosts[id.0].clocks.at(self.now)
+    }
+
+    /// Accounts for a step of computation. What the process sends or writes afterwards leaves when
+    /// its steps so far are over, and it takes no event before then.
+    pub fn step(&mut self, id: HostId) {
+        let host = &mut self.hosts[id.0];
+        let step_ns = host.step_ns;
+        if step_ns > 0 {
+            host.effects.add(FaultEffect::StepSlowed);
+            let process = host.process();
+            process.busy_until = process.busy_until.max(self.now) + step_ns;
+        }
+    }
+
+    /// Asks for one `Event::Deadline` when the monotonic clock reads `monotonic_ns`, in place of
+    /// any earlier request; for none with `u64::MAX`.
+    pub fn set_deadline(&mut self, id: HostId, monotonic_ns: u64) {
+        let process = self.hosts[id.0].process();
+        if std::mem::replace(&mut process.deadline_ns, monotonic_ns) > monotonic_ns {
+            self.arm(id);
+        }
+    }
+
+    /// Asks for an `Event::Task` after a delay in virtual time, which no clock fault changes.
+    pub fn schedule(&mut self, id: HostId, delay: Duration, task: T) {
+        let task = Scheduled::Task(id, self.hosts[id.0].incarnation, task);
+        self.queue.push(self.now + delay.as_nanos() as u64, task);
+    }
+
+    /// Takes another event that is ready, to handle it in one batch with that of `next`.
+    pub fn next_in_batch(&mut self, id: HostId) -> Option<Event<M, T>> {
+        let host = &mut self.hosts[id.0];
+        let step_ns = host.step_ns;
+        let process = host.process();
+        if process.waiting.is_empty() || (process.batched + 2) * step_ns > BATCH_NS {
+            return None;
+        }
+        process.batched += 1;
+        self.take_waiting(id)
+    }
+}
+
+impl<M, T> Kernel<M, T> {
+    pub(crate) fn runs(&self, id: HostId, incarnation: u32) -> bool {
+        self.has_process(id) && self.hosts[id.0].incarnation == incarnation
+    }
+
+    pub(crate) fn has_process(&self, id: HostId) -> bool {
+        self.hosts[id.0].process.is_some()
+    }
+
+    /// When what a host sends now leaves it.
+    pub(crate) fn departure(&self, id: HostId) -> u64 {
+        self.hosts[id.0].process.as_ref().map_or(self.now, |it| it.busy_until.max(self.now))
+    }
+
+    /// Returns an event if its process can handle it now, and otherwise lets it wait.
+    pub(crate) fn deliver(&mut self, id: HostId, event: Event<M, T>) -> Option<Event<M, T>> {
+        let host = &mut self.hosts[id.0];
+        let process = host.process();
+        if process.is_paused {
+            host.effects.add(FaultEffect::EventHeld);
+        } else if process.busy_until <= self.now && process.waiting.is_empty() {
+            return self.hand_over(event);
+        }
+        self.post(id, event);
+        None
+    }
+
+    /// Adds an event to those that wait for a process.
+    pub(crate) fn post(&mut self, id: HostId, event: Event<M, T>) {
+        self.hosts[id.0].process().waiting.push_back(event);
+        self.make_runnable(id);
+    }
+
+    fn make_runnable(&mut self, id: HostId) {
+        let process = self.hosts[id.0].process();
+        if process.runnable_at.is_none() && !process.is_paused && !process.waiting.is_empty() {
+            let at = *process.runnable_at.insert(process.busy_until.max(self.now));
+            self.queue.push(at, Scheduled::Runnable(id));
+        }
+    }
+
+    pub(crate) fn run_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
+        let process = self.hosts[id.0].process.as_mut()?;
+        process.runnable_at.take_if(|at| *at == self.now)?;
+        process.batched = 0;
+        let is_free = !process.is_paused && process.busy_until <= self.now;
+        let event = if is_free { self.take_waiting(id) } else { None };
+        self.make_runnable(id);
+        event
+    }
+
+    fn take_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
+        loop {
+            let event = self.hosts[id.0].process().waiting.pop_front()?;
+            if let Some(event) = self.hand_over(event) {
+                return Some(event);
+            }
+        }
+    }
+
+    /// A deadline that moves away leaves its entry in the queue, which then arms the next.
+    fn arm(&mut self, id: HostId) {
+        let Host { process: Some(process), clocks, .. } = &mut self.hosts[id.0] else {
+            unreachable!("only processes have deadlines")
+        };
+        if process.deadline_ns == u64::MAX {
+            return;
+        }
+        let Time(at) = clocks.when(process.deadline_ns, self.now);
+        if at < process.armed_at {
+            process.armed_at = at;
+            self.queue.push(at, Scheduled::Deadline(id));
+        }
+    }
+
+    pub(crate) fn deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
+        let Host { process, clocks, .. } = &mut self.hosts[id.0];
+        let process = process.as_mut().filter(|it| it.armed_at == self.now)?;
+        process.armed_at = u64::MAX;
+        if clocks.at(self.now).monotonic_ns < process.deadline_ns {
+            self.arm(id);
+            return None;
+        }
+        process.deadline_ns = u64::MAX;
+        Some(Event::Deadline)
+    }
+}

@@ -1,0 +1,188 @@
+//! Directed links between hosts: how long a segment takes.
+//!
+//! A link behaves as it appears through TCP: a lost segment is delayed by a retransmission timeout.
+//! Acknowledgements are not modelled, so a link that is cut in one direction still carries the
+//! reverse traffic of established connections.
+
+use std::time::Duration;
+
+use crate::HostId;
+use crate::effects::{EffectCounts, FaultEffect};
+use crate::seed::{Draw, Stream, Streams};
+
+/// The first retransmission timeout, as in Linux; each further one is twice as long.
+pub(super) const RETRANSMISSION_NS: u64 = 200_000_000;
+const RETRANSMISSION_MAX_NS: u64 = 120_000_000_000;
+
+/// This many consecutive losses of one segment reset its connection.
+const LOSSES_MAX: u32 = 6;
+
+/// The quality of one directed link. Rates are per 10,000.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkQuality {
+    /// Uniform latency bounds.
+    pub latency: (Duration, Duration),
+    /// Chance that a segment is lost, and so delayed by a retransmission timeout.
+    pub loss_per_10k: u32,
+    /// Chance that a message of `Kernel::send_unordered` arrives twice. Harsher than TCP.
+    pub duplicate_per_10k: u32,
+    /// Chance that such a message may be overtaken. Harsher than TCP.
+    pub reorder_per_10k: u32,
+    /// Chance that a latency doubles, applied repeatedly up to one second: a heavy tail.
+    pub tail_per_10k: u32,
+    /// Bytes per second; 0 for no limit.
+    pub bandwidth: u64,
+}
+
+impl LinkQuality {
+    /// A link within one data centre, with a latency of 0.1 to 1 ms.
+    pub const LAN: LinkQuality = LinkQuality {
+        latency: (Duration::from_micros(100), Duration::from_millis(1)),
+        loss_per_10k: 0,
+        duplicate_per_10k: 0,
+        reorder_per_10k: 0,
+        tail_per_10k: 0,
+        bandwidth: 0,
+    };
+
+    fn latency_ns(&self) -> (u64, u64) {
+        let (low, high) = self.latency;
+        (low.as_nanos() as u64, high.max(low).as_nanos() as u64)
+    }
+}
+
+/// One direction between two hosts.
+#[derive(Debug)]
+pub(super) struct Link {
+    pub is_cut: bool,
+    pub effects: EffectCounts,
+    healthy: LinkQuality,
+    /// The longest latency of the healthy link.
+    healthy_ns: u64,
+    quality: LinkQuality,
+    latency_ns: (u64, u64),
+    draws: Stream,
+    /// When the last byte of what was sent is on the wire.
+    busy_until: u64,
+}
+
+impl Link {
+    fn new(quality: LinkQuality, draws: Stream) -> Link {
+        Link {
+            is_cut: false,
+            effects: EffectCounts::default(),
+            healthy: quality.clone(),
+            healthy_ns: quality.latency_ns().1,
+            latency_ns: quality.latency_ns(),
+            quality,
+            draws,
+            busy_until: 0,
+        }
+    }
+
+    /// Sets the quality; `None` restores the healthy one. If this lifts a bandwidth limit, returns
+    /// the time within which the queued segments must arrive.
+    pub fn set(&mut self, quality: Option<&LinkQuality>) -> Option<u64> {
+        let was_narrow = self.quality.bandwidth > 0;
+        self.quality = quality.unwrap_or(&self.healthy).clone();
+        self.latency_ns = self.quality.latency_ns();
+        if !was_narrow || self.quality.bandwidth > 0 {
+            return None;
+        }
+        self.busy_until = 0;
+        Some(self.latency_ns.1)
+    }
+
+    /// Draws a latency.
+    pub fn latency(&mut self) -> u64 {
+        let latency = self.draws.within(self.latency_ns.0..=self.latency_ns.1);
+        self.draws.with_tail(latency, self.quality.tail_per_10k)
+    }
+
+    /// When a segment that is sent `now` arrives; `None` if it is lost too often.
+    pub fn arrival(&mut self, now: u64, bytes: u64) -> Option<u64> {
+        let mut at = now;
+        if self.quality.bandwidth > 0 {
+            let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.quality.bandwidth);
+            self.busy_until = self.busy_until.max(now) + nanos as u64;
+            at = self.busy_until;
+        }
+        at += self.latency();
+        let mut losses = 0;
+        while self.happens(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
+            at += RETRANSMISSION_NS << losses;
+            losses += 1;
+            if losses == LOSSES_MAX {
+                return None;
+            }
+        }
+        if at - now > self.healthy_ns {
+            self.effects.add(FaultEffect::MessageSlowed);
+        }
+        Some(at)
+    }
+
+    /// The further delay of a message that others may overtake, if this is one.
+    pub fn detour(&mut self) -> Option<u64> {
+        let is_overtaken =
+            self.happens(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);
+        is_overtaken.then(|| self.latency() + self.latency())
+    }
+
+    /// How long after a message its duplicate arrives, if it has one.
+    pub fn duplicate(&mut self) -> Option<u64> {
+        let is_doubled = self.happens(self.quality.duplicate_per_10k, FaultEffect::MessageDoubled);
+        is_doubled.then(|| self.latency())
+    }
+
+    fn happens(&mut self, per_10k: u32, effect: FaultEffect) -> bool {
+        let happens = per_10k > 0 && self.draws.chance_per_10k(per_10k);
+        if happens {
+            self.effects.add(effect);
+        }
+        happens
+    }
+}
+
+/// The first retransmission, at or after `now`, of an unacknowledged segment sent at `sent`.
+pub(super) fn retransmission(sent: u64, now: u64) -> u64 {
+    let (mut at, mut timeout) = (sent, RETRANSMISSION_NS);
+    while at < now {
+        at = at.saturating_add(timeout);
+        timeout = (timeout * 2).min(RETRANSMISSION_MAX_NS);
+    }
+    at
+}
+
+/// All links, by sender and receiver.
+#[derive(Debug, Default)]
+pub(crate) struct Links(Vec<Vec<Link>>);
+
+impl Links {
+    /// Adds the links to and from the last of the hosts with these names.
+    pub fn add_host(
+        &mut self,
+        streams: &Streams,
+        names: &[&str],
+        quality: impl Fn(HostId) -> LinkQuality,
+    ) {
+        let new = self.0.len();
+        let link = |from: usize, to: usize| {
+            let draws = streams.stream(&format!("network/{}>{}", names[from], names[to]));
+            Link::new(quality(HostId(from.min(to))), draws)
+        };
+        self.0.iter_mut().enumerate().for_each(|(from, row)| row.push(link(from, new)));
+        self.0.push((0..=new).map(|to| link(new, to)).collect());
+    }
+
+    pub(super) fn get(&self, from: HostId, to: HostId) -> &Link {
+        &self.0[from.0][to.0]
+    }
+
+    pub(super) fn get_mut(&mut self, from: HostId, to: HostId) -> &mut Link {
+        &mut self.0[from.0][to.0]
+    }
+}
+
+#[cfg(test)]
+mod tests;

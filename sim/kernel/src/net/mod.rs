@@ -1,0 +1,137 @@
+//! The network: links between hosts, addresses and names, and TCP connections over them.
+
+mod link;
+mod tcp;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+pub use self::link::LinkQuality;
+use self::link::Links;
+use self::tcp::Connections;
+pub(crate) use self::tcp::Segment;
+pub use self::tcp::{CloseReason, SocketId};
+use crate::effects::{EffectCounts, FaultEffect};
+use crate::seed::{Stream, Streams};
+use crate::{HostId, Kernel, Scheduled};
+
+/// Another process listens at the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AddressInUse;
+
+/// An address belongs to the host that last listened at it.
+#[derive(Clone, Copy, Debug)]
+struct Binding {
+    host: HostId,
+    /// The listener's token, while there is one.
+    listener: Option<u32>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Network<M> {
+    pub links: Links,
+    connections: Connections<M>,
+    /// By `host:port`.
+    bindings: BTreeMap<String, Binding>,
+    names: BTreeMap<String, IpAddr>,
+    /// Decides where writes are split into segments.
+    splits: Stream,
+}
+
+impl<M> Network<M> {
+    pub fn new(streams: &Streams) -> Network<M> {
+        Network {
+            links: Links::default(),
+            connections: Connections::default(),
+            bindings: BTreeMap::new(),
+            names: BTreeMap::new(),
+            splits: streams.stream("network/splits"),
+        }
+    }
+
+    /// Drops a host's listeners and sockets without a word to anybody.
+    pub fn forget(&mut self, host: HostId) {
+        self.stop_listening(host, |_| true);
+        self.connections.forget(host);
+    }
+
+    fn stop_listening(&mut self, host: HostId, is_meant: impl Fn(u32) -> bool) {
+        for binding in self.bindings.values_mut().filter(|it| it.host == host) {
+            binding.listener.take_if(|token| is_meant(*token));
+        }
+    }
+
+    /// Who has an address, or the one that its host name stands for now.
+    fn resolve(&self, address: &str) -> Option<Binding> {
+        let by_name = || {
+            let (name, port) = address.rsplit_once(':')?;
+            let ip = self.names.get(&name.to_lowercase())?;
+            self.bindings.get(&SocketAddr::new(*ip, port.parse().ok()?).to_string())
+        };
+        self.bindings.get(address).or_else(by_name).copied()
+    }
+}
+
+/// Addresses and names.
+impl<M, T> Kernel<M, T> {
+    /// Accepts connections at `address`, which is `host:port`, and gives them the token.
+    ///
+    /// # Errors
+    ///
+    /// If there is a listener at the address already.
+    pub fn listen(&mut self, host: HostId, address: &str, token: u32) -> Result<(), AddressInUse> {
+        assert!(self.has_process(host), "only processes listen");
+        if self.network.bindings.get(address).is_some_and(|it| it.listener.is_some()) {
+            return Err(AddressInUse);
+        }
+        self.network.bindings.insert(address.to_owned(), Binding { host, listener: Some(token) });
+        Ok(())
+    }
+
+    /// Closes a process's listeners with this token. Their connections stay.
+    pub fn stop_listening(&mut self, host: HostId, token: u32) {
+        self.network.stop_listening(host, |it| it == token);
+    }
+
+    /// The address of each host name, in lower case. All hosts see the same, and none caches it.
+    pub fn names(&mut self) -> &mut BTreeMap<String, IpAddr> {
+        &mut self.network.names
+    }
+}
+
+/// Faults of links. Each concerns the direction `from` → `to`.
+impl<M, T> Kernel<M, T> {
+    /// Cuts a link. What is sent waits at the sender, and no connection can be made either way.
+    pub fn cut(&mut self, from: HostId, to: HostId) {
+        self.network.links.get_mut(from, to).is_cut = true;
+    }
+
+    /// Heals a link. What has waited is sent at the next retransmission of its connection.
+    pub fn heal(&mut self, from: HostId, to: HostId) {
+        if std::mem::take(&mut self.network.links.get_mut(from, to).is_cut) {
+            self.retransmit(|sender, receiver| (sender, receiver) == (from, to));
+        }
+    }
+
+    /// Sets a link's quality; `None` restores that of the healthy link.
+    pub fn set_quality(&mut self, from: HostId, to: HostId, quality: Option<&LinkQuality>) {
+        let Some(latency_ns) = self.network.links.get_mut(from, to).set(quality) else { return };
+        // What has queued up behind a bandwidth limit is not left to trickle in.
+        let (by, connections) = (self.now + latency_ns, &mut self.network.connections);
+        self.queue.expedite(by, |scheduled| match scheduled {
+            Scheduled::Segment(socket, _) => connections.link_to(*socket) == Some((from, to)),
+            _ => false,
+        });
+        connections.expedite((from, to), by);
+    }
+
+    /// The effects of faults on a link so far.
+    pub fn link_effects(&self, from: HostId, to: HostId) -> EffectCounts {
+        self.network.links.get(from, to).effects
+    }
+
+    /// Counts an effect on a link that only the guest can see.
+    pub fn count_on_link(&mut self, from: HostId, to: HostId, effect: FaultEffect) {
+        self.network.links.get_mut(from, to).effects.add(effect);
+    }
+}

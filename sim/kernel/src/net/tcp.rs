@@ -1,0 +1,519 @@
+//! TCP connections, which carry bytes and typed messages alike: in order, within a window, and
+//! until they are closed, reset or left half-open.
+//!
+//! Segments that cannot arrive, because their link is cut or their host has no power, wait at the
+//! sender. They are sent again at a moment of TCP's exponential back-off (RFC 6298). A sender never
+//! gives up on them, and there are no keep-alives.
+
+use bytes::Bytes;
+
+use super::link::{RETRANSMISSION_NS, retransmission};
+use crate::effects::FaultEffect;
+use crate::seed::Draw;
+use crate::{Event, HostId, Kernel, Scheduled};
+
+/// The delay before a SYN is first repeated; it doubles each time.
+const SYN_RETRY_NS: u64 = 1_000_000_000;
+
+/// One in this many writes arrives in two parts.
+const SPLIT_ONE_IN: u64 = 4;
+
+/// One end of a connection. It is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SocketId {
+    /// Twice the connection's slot, plus one at the accepting end.
+    index: u32,
+    generation: u32,
+}
+
+impl SocketId {
+    /// The other end.
+    pub fn peer(self) -> SocketId {
+        SocketId { index: self.index ^ 1, ..self }
+    }
+}
+
+/// Why nothing more arrives on a socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloseReason {
+    /// The other end has closed it, and all its data has arrived.
+    Eof,
+    /// `ECONNRESET`: data may be lost in both directions.
+    Reset,
+    /// `ECONNREFUSED`: there never was a connection.
+    Refused,
+}
+
+#[derive(Debug)]
+pub(crate) enum Segment<M> {
+    /// The handshake is complete at the accepting end.
+    Ack,
+    Bytes(Bytes),
+    /// A message and its size in bytes.
+    Message(M, u32),
+    WindowUpdate,
+    Fin,
+    Rst,
+}
+
+impl<M> Segment<M> {
+    fn bytes(&self) -> u64 {
+        match self {
+            Segment::Bytes(bytes) => bytes.len() as u64,
+            Segment::Message(_, bytes) => u64::from(*bytes),
+            Segment::Ack | Segment::WindowUpdate | Segment::Fin | Segment::Rst => 0,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// It waits for the answer to its SYN.
+    SynSent,
+    /// Its first SYN was not answered.
+    SynRepeated,
+    Established,
+    /// The host has dropped the connection, and the process has not closed the socket yet.
+    Reset,
+    Closed,
+}
+
+#[derive(Debug)]
+struct Socket<M> {
+    host: HostId,
+    generation: u32,
+    state: State,
+    token: u32,
+    /// Its process has made it, or has been told of it.
+    is_known: bool,
+    /// What a connecting socket dials.
+    address: String,
+    /// When the last segment that it sent arrives.
+    last_arrival: u64,
+    /// The bytes that it has sent and the other process has not consumed.
+    unconsumed: u64,
+    /// Its process waits for a window update.
+    is_blocked: bool,
+    /// What it cannot send now, and since when.
+    held: Vec<Segment<M>>,
+    held_since: u64,
+}
+
+impl<M> Socket<M> {
+    fn new(host: HostId, generation: u32, state: State) -> Socket<M> {
+        Socket {
+            host,
+            generation,
+            state,
+            token: 0,
+            is_known: state == State::SynSent,
+            address: String::new(),
+            last_arrival: 0,
+            unconsumed: 0,
+            is_blocked: false,
+            held: Vec::new(),
+            held_since: 0,
+        }
+    }
+
+    fn hold(&mut self, segment: Segment<M>, now: u64) {
+        if self.held.is_empty() {
+            self.held_since = now;
+        }
+        self.held.push(segment);
+    }
+}
+
+/// The sockets of all connections, in pairs. A pair's slot is free once both are closed.
+#[derive(Debug)]
+pub(super) struct Connections<M> {
+    sockets: Vec<Socket<M>>,
+    free: Vec<u32>,
+}
+
+impl<M> Default for Connections<M> {
+    fn default() -> Connections<M> {
+        Connections { sockets: Vec::new(), free: Vec::new() }
+    }
+}
+
+impl<M> Connections<M> {
+    fn open(&mut self, host: HostId) -> SocketId {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.sockets.extend([0, 0].map(|it| Socket::new(host, it, State::Closed)));
+            u32::try_from(self.sockets.len() - 2).expect("fewer than 2^31 connections are open")
+        });
+        let generation = self.sockets[index as usize].generation;
+        self.sockets[index as usize] = Socket::new(host, generation, State::SynSent);
+        self.sockets[index as usize + 1] = Socket::new(host, generation, State::Closed);
+        SocketId { index, generation }
+    }
+
+    /// A socket and its peer, until both are closed.
+    fn pair(&mut self, id: SocketId) -> Option<[&mut Socket<M>; 2]> {
+        let [first, second] = &mut self.sockets.as_chunks_mut().0[id.index as usize / 2];
+        let pair = if id.index.is_multiple_of(2) { [first, second] } else { [second, first] };
+        (pair[0].generation == id.generation).then_some(pair)
+    }
+
+    /// A socket that its process has not closed, and its peer.
+    fn owned(&mut self, id: SocketId) -> [&mut Socket<M>; 2] {
+        let pair = self.pair(id).filter(|[socket, _]| socket.state != State::Closed);
+        pair.expect("a socket is not used after it is closed")
+    }
+
+    fn close(&mut self, id: SocketId) {
+        let [socket, peer] = self.owned(id);
+        socket.state = State::Closed;
+        if peer.state == State::Closed {
+            for socket in [socket, peer] {
+                (socket.generation, socket.held) = (id.generation + 1, Vec::new());
+            }
+            self.free.push(id.index & !1);
+        }
+    }
+
+    /// Drops a socket's connection. Returns what its process must be told.
+    fn reset<T>(&mut self, id: SocketId) -> Option<Event<M, T>> {
+        let [socket, _] = self.owned(id);
+        (socket.state, socket.held) = (State::Reset, Vec::new());
+        if socket.is_known {
+            return Some(Event::Closed(id, CloseReason::Reset));
+        }
+        self.close(id);
+        None
+    }
+
+    /// The sockets that satisfy `test`, which also gets their peers.
+    fn select(&self, test: impl Fn(&Socket<M>, &Socket<M>) -> bool) -> Vec<SocketId> {
+        let all = (0..).zip(&self.sockets);
+        let found = all.filter(|(index, it)| test(it, &self.sockets[(index ^ 1_u32) as usize]));
+        found.map(|(index, it)| SocketId { index, generation: it.generation }).collect()
+    }
+
+    fn of(&self, host: HostId) -> Vec<SocketId> {
+        self.select(|socket, _| socket.host == host && socket.state != State::Closed)
+    }
+
+    pub fn forget(&mut self, host: HostId) {
+        self.of(host).into_iter().for_each(|id| self.close(id));
+        self.sockets.iter_mut().filter(|it| it.host == host).for_each(|it| it.held.clear());
+    }
+
+    /// The link over which segments reach a socket.
+    pub fn link_to(&self, id: SocketId) -> Option<(HostId, HostId)> {
+        let [from, to] = [id.peer(), id].map(|it| &self.sockets[it.index as usize]);
+        (to.generation == id.generation).then_some((from.host, to.host))
+    }
+
+    /// Notes that all segments on a link arrive `by` a time.
+    pub fn expedite(&mut self, link: (HostId, HostId), by: u64) {
+        for id in self.select(|socket, peer| (socket.host, peer.host) == link) {
+            let socket = &mut self.sockets[id.index as usize];
+            socket.last_arrival = socket.last_arrival.min(by);
+        }
+    }
+}
+
+/// The calls of a process on its sockets. They panic on a socket that it has closed. What is sent
+/// on a connection that was reset is dropped.
+impl<M, T> Kernel<M, T> {
+    /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows,
+    /// unless nobody answers: the process has to time out.
+    pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
+        assert!(self.has_process(host), "only processes connect");
+        let id = self.network.connections.open(host);
+        let [socket, _] = self.network.connections.owned(id);
+        (socket.address, socket.token) = (address, token);
+        let since = self.departure(host);
+        self.queue.push(since, Scheduled::Syn(id, since));
+        id
+    }
+
+    /// The process's own number for a socket, like epoll's user data.
+    pub fn token(&mut self, id: SocketId) -> &mut u32 {
+        &mut self.network.connections.owned(id)[0].token
+    }
+
+    /// Whether a connection is established and has room in its window. If not, `Event::Writable`
+    /// tells when it has. A process that sends regardless has an unlimited send buffer.
+    pub fn is_writable(&mut self, id: SocketId) -> bool {
+        let [socket, _] = self.network.connections.owned(id);
+        socket.is_blocked = socket.unconsumed >= self.settings.window_bytes;
+        socket.state == State::Established && !socket.is_blocked
+    }
+
+    /// Whether a connection is neither half-open, nor backing off, nor on a cut link in either
+    /// direction that it has tried. No real process can tell this at once.
+    pub fn is_healthy(&mut self, id: SocketId) -> bool {
+        let [socket, peer] = self.network.connections.owned(id);
+        let flows = |it: &Socket<M>| {
+            it.state == State::Established
+                && it.held.is_empty()
+                && it.last_arrival < self.now + RETRANSMISSION_NS
+        };
+        socket.state == State::SynSent || flows(socket) && flows(peer)
+    }
+
+    /// Sends bytes, which may arrive in parts.
+    pub fn write(&mut self, id: SocketId, mut bytes: Bytes) {
+        self.trace.bytes(self.now, &bytes);
+        let splits = &mut self.network.splits;
+        if bytes.len() > 1 && splits.below(SPLIT_ONE_IN) == 0 {
+            let first = bytes.split_to(1 + splits.below(bytes.len() as u64 - 1) as usize);
+            self.send_data(id, Segment::Bytes(first));
+        }
+        self.send_data(id, Segment::Bytes(bytes));
+    }
+
+    /// Sends a message that takes `bytes` of the link's bandwidth and of the window.
+    pub fn send(&mut self, id: SocketId, message: M, bytes: u32) {
+        self.send_data(id, Segment::Message(message, bytes));
+    }
+
+    /// Like `send`, for a message that a link's quality may duplicate or reorder. `wrap` makes
+    /// it from its content, so that other messages need not be `Clone`.
+    pub fn send_unordered<C: Clone>(
+        &mut self,
+        id: SocketId,
+        content: C,
+        bytes: u32,
+        wrap: impl Fn(C) -> M,
+    ) {
+        let [socket, peer] = self.network.connections.owned(id);
+        let (from, to) = (socket.host, peer.host);
+        let link = self.network.links.get_mut(from, to);
+        if socket.state != State::Established || link.is_cut || !socket.held.is_empty() {
+            return self.send(id, wrap(content), bytes);
+        }
+        let (detour, duplicate) = (link.detour(), link.duplicate());
+        // Only the messages that keep their place take up the window.
+        if let Some(delay) = duplicate {
+            self.send_aside(id, wrap(content.clone()), delay);
+        }
+        match detour {
+            Some(delay) => self.send_aside(id, wrap(content), delay),
+            None => self.send(id, wrap(content), bytes),
+        }
+    }
+
+    /// Notes that the process has read received bytes, which opens the sender's window.
+    pub fn consume(&mut self, id: SocketId, bytes: u64) {
+        let [socket, peer] = self.network.connections.owned(id);
+        peer.unconsumed = peer.unconsumed.checked_sub(bytes).expect("only sent bytes are read");
+        if peer.is_blocked
+            && peer.unconsumed < self.settings.window_bytes
+            && socket.state == State::Established
+        {
+            peer.is_blocked = false;
+            self.transmit(id, Segment::WindowUpdate);
+        }
+    }
+
+    /// Closes a socket. What it has sent still arrives. Its events that wait are dropped.
+    pub fn close(&mut self, id: SocketId) {
+        let [socket, peer] = self.network.connections.owned(id);
+        if socket.state == State::Established && peer.state == State::Established {
+            self.transmit(id, Segment::Fin);
+        }
+        self.network.connections.close(id);
+    }
+}
+
+/// Faults of connections.
+impl<M, T> Kernel<M, T> {
+    /// Resets the connections between two hosts, at both ends at once.
+    pub fn reset(&mut self, one: HostId, other: HostId) {
+        self.leave_half_open(one, other);
+        self.drop_connections(one, other);
+    }
+
+    /// Resets the connections between two hosts at `other` alone. `unaware` finds out when it sends.
+    pub fn leave_half_open(&mut self, unaware: HostId, other: HostId) {
+        let broken = self.drop_connections(other, unaware);
+        let link = self.network.links.get_mut(unaware, other);
+        link.effects.add_many(FaultEffect::ConnectionBroken, broken as i64);
+    }
+
+    fn drop_connections(&mut self, host: HostId, other: HostId) -> usize {
+        let all = self.network.connections.select(|socket, peer| {
+            (socket.host, peer.host, socket.state) == (host, other, State::Established)
+        });
+        all.iter().for_each(|id| self.abort(*id));
+        all.len()
+    }
+
+    /// Drops one end of a connection, and tells its process.
+    fn abort(&mut self, id: SocketId) {
+        let Some([socket, _]) = self.network.connections.pair(id) else { return };
+        if socket.state == State::Established {
+            let host = socket.host;
+            if let Some(event) = self.network.connections.reset(id) {
+                self.post(host, event);
+            }
+        }
+    }
+}
+
+impl<M, T> Kernel<M, T> {
+    /// Closes the listeners and sockets of a process that has ended.
+    pub(crate) fn close_all(&mut self, host: HostId) {
+        self.network.stop_listening(host, |_| true);
+        self.network.connections.of(host).into_iter().for_each(|id| self.close(id));
+    }
+
+    fn send_data(&mut self, id: SocketId, segment: Segment<M>) {
+        let [socket, _] = self.network.connections.owned(id);
+        if socket.state != State::Reset {
+            assert!(socket.state == State::Established, "data follows the handshake");
+            socket.unconsumed += segment.bytes();
+            self.transmit(id, segment);
+        }
+    }
+
+    /// Sends a message outside the order of its connection.
+    fn send_aside(&mut self, id: SocketId, message: M, delay: u64) {
+        let [socket, peer] = self.network.connections.owned(id);
+        let (from, to, earliest) = (socket.host, peer.host, socket.last_arrival);
+        let at = self.departure(from) + self.network.links.get_mut(from, to).latency();
+        let segment = Scheduled::Segment(id.peer(), Segment::Message(message, 0));
+        self.queue.push(at.max(earliest) + delay, segment);
+    }
+
+    /// Sends a segment from a socket, in order.
+    fn transmit(&mut self, id: SocketId, segment: Segment<M>) {
+        let leaves = self.departure(self.network.connections.sockets[id.index as usize].host);
+        let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
+        let link = self.network.links.get_mut(socket.host, peer.host);
+        if link.is_cut || !socket.held.is_empty() {
+            link.effects.add_many(FaultEffect::MessageHeld, i64::from(link.is_cut));
+            return socket.hold(segment, leaves);
+        }
+        match link.arrival(leaves, segment.bytes()) {
+            Some(at) => {
+                socket.last_arrival = socket.last_arrival.max(at);
+                self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), segment));
+            }
+            None => {
+                // Nothing may follow a lost segment, and the sender may be in the middle of a call.
+                socket.hold(segment, leaves);
+                for end in [id, id.peer()] {
+                    self.queue.push(self.now, Scheduled::Segment(end, Segment::Rst));
+                }
+            }
+        }
+    }
+
+    /// Sends what is held on the links that satisfy `test` and are not cut.
+    pub(crate) fn retransmit(&mut self, test: impl Fn(HostId, HostId) -> bool) {
+        let connections = &mut self.network.connections;
+        for id in connections.select(|it, peer| !it.held.is_empty() && test(it.host, peer.host)) {
+            let [socket, peer] = connections.pair(id).expect("free slots hold nothing");
+            let link = self.network.links.get_mut(socket.host, peer.host);
+            if link.is_cut {
+                continue;
+            }
+            let again = retransmission(socket.held_since, self.now);
+            for segment in socket.held.drain(..) {
+                socket.last_arrival = socket.last_arrival.max(again + link.latency());
+                self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), segment));
+            }
+        }
+    }
+
+    /// Sends a SYN, and decides its answer at once. Data cannot arrive before a round trip is over.
+    pub(crate) fn try_connect(
+        &mut self,
+        id: SocketId,
+        since: u64,
+    ) -> Option<(HostId, Event<M, T>)> {
+        let network = &mut self.network;
+        let [socket, _] = network.connections.pair(id).filter(|it| it[0].state != State::Closed)?;
+        let here = socket.host;
+        let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
+        let there = binding.map_or(here, |it| it.host);
+        let [socket, peer] = network.connections.owned(id);
+        let mut is_dropped = !self.hosts[there.0].is_powered;
+        for (from, to) in [(here, there), (there, here)] {
+            let link = network.links.get_mut(from, to);
+            link.effects.add_many(FaultEffect::ConnectUnanswered, i64::from(link.is_cut));
+            is_dropped |= link.is_cut;
+        }
+        if is_dropped {
+            socket.state = State::SynRepeated;
+            self.queue.push(2 * self.now - since + SYN_RETRY_NS, Scheduled::Syn(id, since));
+            return None;
+        }
+        let mut latency = |from, to| network.links.get_mut(from, to).latency();
+        let answered = self.now + latency(here, there) + latency(there, here);
+        let Some(token) = binding.and_then(|it| it.listener) else {
+            // It is doomed, so `is_healthy` must not vouch for it.
+            socket.state = State::SynRepeated;
+            self.queue.push(answered, Scheduled::Segment(id, Segment::Rst));
+            return None;
+        };
+        (peer.host, peer.token) = (there, token);
+        for end in [socket, peer] {
+            (end.state, end.last_arrival) = (State::Established, answered);
+        }
+        self.queue.push(answered, Scheduled::Segment(id.peer(), Segment::Ack));
+        Some((here, Event::Writable(id)))
+    }
+
+    /// Handles a segment at the host of the socket `id`.
+    pub(crate) fn arrive(
+        &mut self,
+        id: SocketId,
+        segment: Segment<M>,
+    ) -> Option<(HostId, Event<M, T>)> {
+        let [socket, peer] = self.network.connections.pair(id)?;
+        let event = match (socket.state, segment) {
+            (State::Established, Segment::Ack) => {
+                socket.is_known = true;
+                Event::Accepted(id)
+            }
+            (State::Established, Segment::Bytes(bytes)) => Event::Bytes(id, bytes),
+            (State::Established, Segment::Message(message, bytes)) => {
+                let host = socket.host;
+                self.consume(id, bytes.into());
+                return Some((host, Event::Message(id, message)));
+            }
+            (State::Established, Segment::WindowUpdate) => Event::Writable(id),
+            (State::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
+            (State::Established, Segment::Rst) => {
+                return Some((socket.host, self.network.connections.reset(id)?));
+            }
+            (State::SynRepeated, Segment::Rst) => {
+                socket.state = State::Reset;
+                Event::Closed(id, CloseReason::Refused)
+            }
+            (_, data @ (Segment::Bytes(_) | Segment::Message(..)))
+                if peer.state == State::Established =>
+            {
+                if self.hosts[socket.host.0].is_powered {
+                    self.transmit(id, Segment::Rst);
+                } else {
+                    peer.hold(data, self.now);
+                }
+                return None;
+            }
+            _ => return None,
+        };
+        Some((socket.host, event))
+    }
+
+    /// Returns an event, unless it is for a socket that the process has closed meanwhile.
+    pub(crate) fn hand_over(&mut self, event: Event<M, T>) -> Option<Event<M, T>> {
+        match &event {
+            Event::Accepted(id)
+            | Event::Writable(id)
+            | Event::Bytes(id, _)
+            | Event::Message(id, _)
+            | Event::Closed(id, _) => {
+                let [socket, _] = self.network.connections.pair(*id)?;
+                (socket.state != State::Closed).then_some(event)
+            }
+            _ => Some(event),
+        }
+    }
+}

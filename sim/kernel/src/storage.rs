@@ -1,0 +1,208 @@
+//! A host's disk, as its process and its owner use it: completions, crash points and faults.
+//!
+//! A process does not block. It calls `begin_io`, performs operations on the `Disk` at once, and
+//! calls `end_io`; it must not act on their success before `Event::DiskDone`. A kill or a power
+//! loss in between undoes the operations that would have ended later.
+
+use rand_chacha::rand_core::RngCore;
+
+use crate::disk::{Disk, LANES, OperationKind};
+use crate::effects::{EffectCounts, FaultEffect};
+use crate::seed::Stream;
+use crate::{Event, HostId, Kernel, Scheduled};
+
+/// When a process is killed, relative to an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Side {
+    Before,
+    Within,
+    After,
+}
+
+/// A future disk operation at which a process is killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CrashPoint {
+    /// The kinds of operations that count.
+    pub kinds: &'static [OperationKind],
+    /// Which of them, counted from now on and from 1.
+    pub count: u32,
+    /// Before, within or after it.
+    pub side: Side,
+    /// The host also loses power.
+    pub cuts_power: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Storage {
+    pub disk: Disk,
+    /// For each busy lane, when its `Scheduled::Disk` is due.
+    due: [Option<u64>; LANES],
+    crash_point: Option<CrashPoint>,
+    /// The crash point's operation has been issued.
+    is_crashing: bool,
+    /// The content that `roll_back_disk` restores.
+    remembered: Option<Disk>,
+    stream: Stream,
+}
+
+impl Storage {
+    pub fn new(disk: Disk, stream: Stream) -> Storage {
+        let (due, crash_point, is_crashing, remembered) = Default::default();
+        Storage { disk, due, crash_point, is_crashing, remembered, stream }
+    }
+
+    pub fn forget_process(&mut self) {
+        self.due = [None; LANES];
+        if std::mem::take(&mut self.is_crashing) {
+            self.crash_point = None;
+        }
+    }
+
+    /// When the process is to crash, once its operation is issued. The other lane may delay it.
+    fn crash_time(&self) -> Option<u64> {
+        let (side, (begins, ends)) = (self.crash_point?.side, self.disk.awaited()?);
+        Some(match side {
+            Side::Before => begins,
+            Side::Within => begins + (ends - begins) / 2,
+            Side::After => ends,
+        })
+    }
+
+    pub fn effects(&self) -> EffectCounts {
+        let (counts, mut effects) = (self.disk.fault_counts(), EffectCounts::default());
+        for (effect, count) in [
+            (FaultEffect::OperationSlowed, counts.slowed),
+            (FaultEffect::OperationRefused, counts.refused),
+            (FaultEffect::OperationFailed, counts.failed),
+            (FaultEffect::SyncFaked, counts.faked),
+            (FaultEffect::WriteLost, counts.lost),
+        ] {
+            effects.add_many(effect, count as i64);
+        }
+        effects
+    }
+}
+
+/// The calls of a process that concern its disk.
+impl<M, T> Kernel<M, T> {
+    /// A host's disk. A new process needs a handle of its own, from `Disk::mount`.
+    pub fn disk(&self, id: HostId) -> &Disk {
+        &self.hosts[id.0].storage.disk
+    }
+
+    /// Begins operations in an idle lane, which stands for a thread; there are `LANES` of them.
+    /// Returns false if the disk hangs: the process then waits for `Event::DiskRecovered`.
+    #[must_use]
+    pub fn begin_io(&mut self, id: HostId, lane: usize) -> bool {
+        let Storage { disk, due, .. } = &self.hosts[id.0].storage;
+        assert!(due[lane].is_none(), "a lane does one thing at a time");
+        if disk.is_hung() {
+            return false;
+        }
+        // On a slow processor, the previous process may have been ahead of time.
+        disk.begin_in(lane, self.departure(id).max(disk.issue_time()));
+        true
+    }
+
+    /// Asks for `Event::DiskDone` when the operations since `begin_io` are complete.
+    pub fn end_io(&mut self, id: HostId, lane: usize) {
+        let host = &mut self.hosts[id.0];
+        if !host.storage.is_crashing
+            && let Some(at) = host.storage.crash_time()
+        {
+            host.storage.is_crashing = true;
+            self.queue.push(at.max(self.now), Scheduled::Crash(id, host.incarnation));
+        }
+        self.await_lane(id, lane);
+    }
+
+    fn await_lane(&mut self, id: HostId, lane: usize) {
+        let storage = &mut self.hosts[id.0].storage;
+        let at = *storage.due[lane].insert(storage.disk.completion_in(lane).max(self.now));
+        self.queue.push(at, Scheduled::Disk(id, lane));
+    }
+
+    pub(crate) fn disk_done(&mut self, id: HostId, lane: usize) -> Option<Event<M, T>> {
+        let storage = &mut self.hosts[id.0].storage;
+        if storage.due[lane] != Some(self.now) || storage.disk.is_hung() {
+            return None;
+        }
+        if storage.disk.completion_in(lane) > self.now {
+            self.await_lane(id, lane);
+            return None;
+        }
+        storage.due[lane] = None;
+        Some(Event::DiskDone(lane))
+    }
+
+    pub(crate) fn crash(&mut self, id: HostId, incarnation: u32) -> Option<(HostId, Event<M, T>)> {
+        let storage = &self.hosts[id.0].storage;
+        if !self.runs(id, incarnation) || !storage.is_crashing {
+            return None;
+        }
+        let (point, at) = (storage.crash_point?, storage.crash_time()?);
+        if at > self.now {
+            self.queue.push(at, Scheduled::Crash(id, incarnation));
+            return None;
+        }
+        if point.cuts_power {
+            self.power_off(id);
+        } else {
+            self.kill(id);
+        }
+        Some((id, Event::Crashed))
+    }
+}
+
+/// Faults of disks. Those that concern no process are injected into the `Disk` itself.
+impl<M, T> Kernel<M, T> {
+    /// Sets or clears the point at which the host's process, or a later one, is killed once.
+    pub fn set_crash_point(&mut self, id: HostId, point: Option<CrashPoint>) {
+        let storage = &mut self.hosts[id.0].storage;
+        storage.disk.await_operation(point.map(|it| (it.kinds, it.count)));
+        (storage.crash_point, storage.is_crashing) = (point, false);
+    }
+
+    /// Hangs a disk: nothing completes until `recover_disk`.
+    pub fn hang_disk(&mut self, id: HostId) {
+        self.disk(id).hang(self.now);
+    }
+
+    /// Ends a disk's lasting faults.
+    pub fn recover_disk(&mut self, id: HostId) {
+        let Storage { disk, due, .. } = &self.hosts[id.0].storage;
+        let (was_hung, busy) = (disk.is_hung(), due.map(|it| it.is_some()));
+        disk.recover(self.now);
+        for lane in (0..LANES).filter(|lane| busy[*lane]) {
+            self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
+            self.await_lane(id, lane);
+        }
+        if was_hung && self.has_process(id) {
+            self.post(id, Event::DiskRecovered);
+        }
+    }
+
+    /// Replaces the disk of a host without a process by an empty one.
+    pub fn wipe_disk(&mut self, id: HostId) {
+        assert!(!self.has_process(id), "no process has the disk open");
+        let storage = &mut self.hosts[id.0].storage;
+        storage.disk.wipe(storage.stream.split());
+    }
+
+    /// Saves a disk's content for `roll_back_disk`.
+    pub fn remember_disk(&mut self, id: HostId) {
+        let storage = &mut self.hosts[id.0].storage;
+        storage.remembered = Some(storage.disk.fork(storage.stream.next_u64()));
+    }
+
+    /// Restores the remembered content, if there is any, on a host without a process.
+    pub fn roll_back_disk(&mut self, id: HostId) {
+        assert!(!self.has_process(id), "no process has the disk open");
+        let host = &mut self.hosts[id.0];
+        if let Some(old) = host.storage.remembered.take() {
+            host.storage.disk.take_content(&old);
+            host.effects.add(FaultEffect::Damage);
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! The trace: a hash over all events with their times, and optionally human-readable lines.
+//!
+//! Equal runs have equal hashes. The hash distinguishes runs but is not cryptographic, and is
+//! comparable only between runs of the same binary.
+
+use std::hash::{Hash, Hasher};
+
+use crate::Time;
+use crate::disk::{Lines, digest};
+
+/// An odd constant with well spread bits.
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// More bytes than this are hashed faster in parallel lanes.
+const SHORT_MAX: usize = 64;
+
+/// A streaming 64-bit hash. Every step is a bijection of the state, so identical later input never
+/// cancels an earlier difference.
+#[derive(Clone, Copy, Debug)]
+pub struct TraceHasher(u64);
+
+impl Default for TraceHasher {
+    fn default() -> TraceHasher {
+        TraceHasher(0x243f_6a88_85a3_08d3)
+    }
+}
+
+impl TraceHasher {
+    #[inline]
+    fn add(&mut self, word: u64) {
+        self.0 = (self.0.rotate_left(23) ^ word).wrapping_mul(MULTIPLIER);
+    }
+}
+
+impl Hasher for TraceHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        if bytes.len() > SHORT_MAX {
+            return self.add(digest(bytes));
+        }
+        let (words, rest) = bytes.as_chunks::<8>();
+        for word in words {
+            self.add(u64::from_le_bytes(*word));
+        }
+        if !rest.is_empty() {
+            self.add(rest.iter().rfold(0, |word, byte| (word << 8) | u64::from(*byte)));
+        }
+    }
+
+    fn write_u8(&mut self, value: u8) {
+        self.add(u64::from(value));
+    }
+
+    fn write_u32(&mut self, value: u32) {
+        self.add(u64::from(value));
+    }
+
+    fn write_u64(&mut self, value: u64) {
+        self.add(value);
+    }
+
+    fn write_usize(&mut self, value: usize) {
+        self.add(value as u64);
+    }
+
+    fn finish(&self) -> u64 {
+        let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER);
+        mixed ^ (mixed >> 29)
+    }
+}
+
+/// The trace of a run.
+#[derive(Debug, Default)]
+pub struct Trace {
+    hash: TraceHasher,
+    lines: Option<Lines>,
+}
+
+impl Trace {
+    /// The hash so far.
+    pub fn hash(&self) -> u64 {
+        self.hash.finish()
+    }
+
+    /// Keeps lines from now on.
+    pub fn keep_lines(&mut self) {
+        self.lines.get_or_insert_default();
+    }
+
+    /// The human-readable lines, if enabled.
+    pub fn lines(&self) -> Option<&Lines> {
+        self.lines.as_ref()
+    }
+
+    /// Traces what a guest takes in or puts out, given as what it adds to the hash, and as a line.
+    #[inline]
+    pub fn record(
+        &mut self,
+        time: Time,
+        hash: impl FnOnce(&mut TraceHasher),
+        line: impl FnOnce() -> String,
+    ) {
+        hash(&mut self.hash);
+        if let Some(lines) = &self.lines {
+            lines.push(format!("{} {}", seconds(time.0), line()));
+        }
+    }
+
+    pub(crate) fn event(&mut self, time: u64, host: usize) {
+        self.hash.add(time);
+        self.hash.add(host as u64);
+    }
+
+    pub(crate) fn bytes(&mut self, time: u64, bytes: &[u8]) {
+        self.fact(Time(time), ("bytes", bytes.len(), digest(bytes)));
+    }
+
+    /// Traces any other event that affects the run, such as a fault, a start or a disk job.
+    pub fn fact(&mut self, Time(time): Time, what: impl Hash + std::fmt::Debug) {
+        self.hash.add(time);
+        what.hash(&mut self.hash);
+        if let Some(lines) = &self.lines {
+            lines.push(format!("{} * {what:?}", seconds(time)));
+        }
+    }
+}
+
+/// The first difference between two traces: its 1-based line number, and the line from each trace
+/// that has one.
+pub fn first_difference<'a>(
+    one: &'a [String],
+    other: &'a [String],
+) -> Option<(usize, Option<&'a str>, Option<&'a str>)> {
+    let longest = one.len().max(other.len());
+    let at = (0..longest).find(|&at| one.get(at) != other.get(at))?;
+    Some((at + 1, one.get(at).map(String::as_str), other.get(at).map(String::as_str)))
+}
+
+/// Seconds with nanoseconds.
+fn seconds(time: u64) -> String {
+    format!("{:4}.{:09}", time / 1_000_000_000, time % 1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_of_any_length_are_hashed_to_their_end() {
+        let of = |bytes: &[u8]| {
+            let mut hasher = TraceHasher::default();
+            bytes.hash(&mut hasher);
+            hasher.finish()
+        };
+        assert_ne!(of(b"12345678a"), of(b"12345678b"));
+        assert_ne!(of(b"a"), of(b"a\0"));
+        assert_ne!(of(b""), of(b"\0"));
+        let long = |last: u8| of(&[&[7; 2 * SHORT_MAX][..], &[last]].concat());
+        assert_ne!(long(1), long(2));
+    }
+
+    #[test]
+    fn the_first_difference_is_found() {
+        let lines = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let (one, other) = (lines("a b c"), lines("a x c d"));
+        assert_eq!(first_difference(&one, &other), Some((2, Some("b"), Some("x"))));
+        assert_eq!(first_difference(&one, &lines("a b")), Some((3, Some("c"), None)));
+        assert_eq!(first_difference(&one, &one), None);
+    }
+}

@@ -1,0 +1,72 @@
+//! What passes between a client and a member: gRPC without its encoding. A call is named after the
+//! operation that began it.
+
+use detcd::api::{CallError, Request, Response};
+use detcd::member::io::{CallOptions, StreamItem, StreamMessage};
+use detsim_reports::record::OpId;
+
+use crate::convert::Shape;
+
+/// The approximate size of a frame's headers, and of a message that has no keys or values.
+const OVERHEAD_BYTES: usize = 120;
+
+/// A frame from a client.
+#[derive(Debug)]
+pub enum ClientFrame {
+    /// A unary request, or a stream with its first message.
+    Begin(OpId, Shape, CallOptions),
+    /// A further message of a stream.
+    Message(OpId, Box<StreamMessage>),
+    /// A window update: the client has consumed this many bytes of a stream.
+    Window(OpId, u64),
+    /// The client has given up the call.
+    Cancel(OpId),
+}
+
+/// A frame from a member.
+#[derive(Debug)]
+pub enum ServerFrame {
+    /// The connection takes calls.
+    Ready,
+    /// The connection takes no more calls.
+    GoAway,
+    /// The answer to a unary request.
+    Reply(OpId, Box<Result<Response, CallError>>),
+    /// A message of a stream, and what it takes of the stream's window in bytes.
+    Item(OpId, Box<StreamItem>, u64),
+    /// The end of a stream.
+    End(OpId, Result<(), CallError>),
+    /// The call was refused before the member saw it.
+    Unprocessed(OpId),
+}
+
+impl ClientFrame {
+    /// Roughly its size when encoded.
+    pub fn size_bytes(&self) -> u32 {
+        let content = match self {
+            ClientFrame::Begin(_, Shape::Unary(request), _) => match &**request {
+                Request::Put(put) => put.key.len() + put.value.len(),
+                _ => 0,
+            },
+            _ => 0,
+        };
+        (OVERHEAD_BYTES + content) as u32
+    }
+}
+
+impl ServerFrame {
+    /// Roughly its size when encoded.
+    pub fn size_bytes(&self) -> u32 {
+        let content = match self {
+            ServerFrame::Reply(_, result) => match &**result {
+                Ok(Response::Range(range)) => {
+                    range.kvs.iter().map(|kv| kv.key.len() + kv.value.len() + 20).sum()
+                }
+                _ => 0,
+            },
+            ServerFrame::Item(_, _, bytes) => *bytes as usize,
+            _ => 0,
+        };
+        (OVERHEAD_BYTES + content) as u32
+    }
+}

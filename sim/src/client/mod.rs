@@ -1,0 +1,393 @@
+//! The clients of a run, without I/O: they turn operations into calls on connections, and what comes
+//! back into outcomes. Their host owns the sockets and the clock.
+//!
+//! A client talks only to the member that it was given, and never retries. An operation fails for
+//! certain if it was refused, or never left; a write without an answer has an unknown outcome.
+
+mod frame;
+pub mod grpc;
+mod pool;
+mod watches;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::time::Duration;
+
+use detcd::api::{ApiError, CallError, Response};
+use detcd::member::io::{CallOptions, Credentials, StreamItem};
+use detcd::proto::etcdserverpb as pb;
+use detsim_reports::record::{Call, OpId, Outcome, Time, WatchMessage};
+
+pub use self::frame::{ClientFrame, ServerFrame};
+use self::pool::Pool;
+pub use self::pool::{ConnectionId, Sockets};
+use self::watches::{WatchState, WatchStream};
+use crate::convert::{self, Shape};
+
+/// How clients use their connections.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// How many calls share a connection at a time.
+    pub calls_per_connection: usize,
+    /// How many bytes of a stream a client consumes before it reports them.
+    pub window_update_bytes: u64,
+}
+
+/// What has happened to an operation.
+#[derive(Debug)]
+pub enum ClientEvent {
+    /// It is over.
+    Completed(OpId, Outcome),
+    /// It is a watch, and has received a message.
+    Watched(OpId, WatchMessage),
+    /// It is over, and has received these chunks of a snapshot, to be saved under this name.
+    Saved(OpId, String, Vec<pb::SnapshotResponse>),
+}
+
+/// What an operation waits for.
+#[derive(Debug)]
+enum Awaited {
+    Reply,
+    /// The first message of a keep-alive stream.
+    KeepAlive,
+    /// The end of a snapshot, whose chunks so far are to be saved under a name.
+    Snapshot(String, Vec<pb::SnapshotResponse>),
+    /// The end of a streamed range, whose chunks so far are merged.
+    Range(Option<Box<pb::RangeResponse>>),
+    Watch(Box<WatchState>),
+}
+
+#[derive(Debug)]
+struct Pending {
+    /// Its call: its own name, unless it is a watch that shares a stream.
+    call: OpId,
+    /// It is read-only, so every failure is definite.
+    is_read: bool,
+    /// Its request, until its connection is ready.
+    unsent: Option<Shape>,
+    awaited: Awaited,
+}
+
+/// An RPC, named after the operation that began it.
+#[derive(Debug)]
+struct OpenCall {
+    connection: ConnectionId,
+    /// The member has been sent its beginning.
+    is_begun: bool,
+    /// Bytes consumed since the last window update.
+    unacknowledged_bytes: u64,
+    watches: Option<Box<WatchStream>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    Timeout,
+    /// A slow client takes the next message of a watch stream.
+    Drain,
+    /// A progress request may be due on an idle watch.
+    Progress,
+}
+
+/// All clients.
+#[derive(Debug)]
+pub struct Clients {
+    /// What all clients present from now on.
+    pub credentials: Credentials,
+    /// What has happened, for the host to take.
+    pub events: VecDeque<ClientEvent>,
+    settings: Settings,
+    pool: Pool,
+    pending: BTreeMap<OpId, Pending>,
+    calls: BTreeMap<OpId, OpenCall>,
+    /// The watch streams that more watches may join, by member, number and `require_leader`.
+    joinable: BTreeMap<(usize, u32, bool), OpId>,
+    timers: BinaryHeap<Reverse<(Time, OpId, Timer)>>,
+}
+
+impl Pending {
+    /// The outcome if no response arrives.
+    fn unanswered(&self, why: &str) -> Outcome {
+        let is_definite = self.is_read || self.unsent.is_some();
+        if is_definite { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
+    }
+
+    /// The outcome if the member returns `error`.
+    fn refused(&self, error: &CallError) -> Outcome {
+        if error.api().is_some_and(is_definite) {
+            Outcome::Fail(error.text().to_owned())
+        } else {
+            self.unanswered(error.text())
+        }
+    }
+
+    fn answered(&self, response: Response) -> Outcome {
+        let wrong = || self.unanswered("a response of the wrong type");
+        convert::reply(response).map_or_else(wrong, Outcome::Ok)
+    }
+}
+
+/// Whether this error is definite, meaning that the request had and will have no effect: it was
+/// rejected before being proposed, or identically by every member that applies it.
+fn is_definite(error: ApiError) -> bool {
+    !matches!(
+        error,
+        ApiError::Timeout
+            | ApiError::TimeoutLeaderFailure
+            | ApiError::TimeoutConnectionLost
+            | ApiError::TimeoutWaitAppliedIndex
+            | ApiError::TimeoutLeaderTransfer
+            | ApiError::LeaderChanged
+            | ApiError::Stopped
+            | ApiError::RequestCanceled
+            | ApiError::ContextCanceled
+            | ApiError::DeadlineExceeded
+            // A member that exceeds its quota while applying the entry still applies it.
+            | ApiError::NoSpace
+    )
+}
+
+impl Clients {
+    /// Clients without connections.
+    pub fn new(settings: Settings) -> Clients {
+        Clients {
+            credentials: Credentials::None,
+            events: VecDeque::new(),
+            pool: Pool::new(settings.calls_per_connection),
+            settings,
+            pending: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            joinable: BTreeMap::new(),
+            timers: BinaryHeap::new(),
+        }
+    }
+
+    /// Sends an operation to a member. A watch times out only until it is created.
+    pub fn invoke(
+        &mut self,
+        sockets: &mut impl Sockets,
+        op: OpId,
+        member: usize,
+        request: &Call,
+        timeout: Duration,
+    ) {
+        let mut shape = convert::shape(request);
+        let (call, awaited) = match request {
+            Call::Watch(watch) => self.add_watch(sockets, (op, member), watch, &mut shape),
+            Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
+            Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
+            Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
+            _ => (op, Awaited::Reply),
+        };
+        let connection = self.open_call(sockets, call, member).connection;
+        let pending = Pending { call, is_read: request.is_read(), unsent: Some(shape), awaited };
+        assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
+        self.timers.push(Reverse((sockets.now().after(timeout), op, Timer::Timeout)));
+        if self.pool.is_ready(connection) {
+            self.begin(sockets, op);
+        }
+    }
+
+    fn open_call(
+        &mut self,
+        sockets: &mut impl Sockets,
+        name: OpId,
+        member: usize,
+    ) -> &mut OpenCall {
+        self.calls.entry(name).or_insert_with(|| OpenCall {
+            connection: self.pool.acquire(sockets, member, name),
+            is_begun: false,
+            unacknowledged_bytes: 0,
+            watches: None,
+        })
+    }
+
+    /// Sends an operation's request, unless it was sent before.
+    fn begin(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = self.pending.get_mut(&op).expect("it waits");
+        let Some(shape) = pending.unsent.take() else { return };
+        let call = self.calls.get_mut(&pending.call).expect("an operation has a call");
+        let require_leader = call.watches.as_mut().is_some_and(|stream| stream.sent(op));
+        let frame = match (shape, std::mem::replace(&mut call.is_begun, true)) {
+            (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
+            (shape, _) => {
+                let options = CallOptions { require_leader, credentials: self.credentials.clone() };
+                ClientFrame::Begin(pending.call, shape, options)
+            }
+        };
+        sockets.send(call.connection, frame);
+    }
+
+    /// Handles a frame from a member.
+    pub fn receive(&mut self, sockets: &mut impl Sockets, from: ConnectionId, frame: ServerFrame) {
+        match frame {
+            ServerFrame::Ready => {
+                self.pool.set_ready(from);
+                self.operations_on(from).into_iter().for_each(|op| self.begin(sockets, op));
+            }
+            ServerFrame::GoAway => self.pool.retire(sockets, from),
+            ServerFrame::Reply(op, result) => {
+                let Some(pending) = self.pending.get(&op) else { return };
+                let outcome = match *result {
+                    Ok(response) => pending.answered(response),
+                    Err(error) => pending.refused(&error),
+                };
+                self.complete(sockets, op, outcome);
+            }
+            ServerFrame::Item(name, item, bytes) => self.item(sockets, name, *item, bytes),
+            ServerFrame::End(name, result) => {
+                self.operations_of(name).into_iter().for_each(|op| self.end(sockets, op, &result));
+            }
+            ServerFrame::Unprocessed(name) => {
+                for op in self.operations_of(name) {
+                    self.complete(sockets, op, Outcome::Fail("connection refused".to_owned()));
+                }
+            }
+        }
+    }
+
+    /// Handles the loss of a connection, which ends its calls. The clients then close it.
+    pub fn closed(&mut self, sockets: &mut impl Sockets, connection: ConnectionId) {
+        let operations = self.operations_on(connection);
+        self.pool.retire(sockets, connection);
+        for op in operations {
+            let pending = &self.pending[&op];
+            let why =
+                if pending.unsent.is_some() { "connection refused" } else { "connection lost" };
+            self.complete(sockets, op, pending.unanswered(why));
+        }
+    }
+
+    /// When `tick` is due.
+    pub fn next_deadline(&mut self) -> Time {
+        while let Some(Reverse((at, op, timer))) = self.timers.peek() {
+            if *timer != Timer::Timeout || self.pending.contains_key(op) {
+                return *at;
+            }
+            self.timers.pop();
+        }
+        Time::NEVER
+    }
+
+    /// Runs the timers that are due.
+    pub fn tick(&mut self, sockets: &mut impl Sockets) {
+        while self.next_deadline() <= sockets.now() {
+            let Reverse((_, op, timer)) = self.timers.pop().expect("one is due");
+            match timer {
+                Timer::Timeout => self.time_out(sockets, op),
+                Timer::Drain => self.drain(sockets, op),
+                Timer::Progress => self.request_progress(sockets, op),
+            }
+        }
+    }
+
+    fn time_out(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = &self.pending[&op];
+        let outcome = pending.unanswered(match (&pending.awaited, &pending.unsent) {
+            (Awaited::Watch(watch), _) if watch.is_created => return,
+            (_, None) => "context deadline exceeded",
+            (_, Some(_)) => {
+                "context deadline exceeded while waiting for connections to become ready"
+            }
+        });
+        self.cancel(sockets, op);
+        self.complete(sockets, op, outcome);
+    }
+
+    /// Tells the member that an operation is given up.
+    fn cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let pending = &self.pending[&op];
+        let call = &self.calls[&pending.call];
+        if pending.unsent.is_some() {
+            return;
+        }
+        let frame = match &call.watches {
+            Some(stream) if stream.watches.len() > 1 => watches::cancel(pending.call, op),
+            _ => ClientFrame::Cancel(pending.call),
+        };
+        sockets.send(call.connection, frame);
+    }
+
+    fn item(&mut self, sockets: &mut impl Sockets, name: OpId, item: StreamItem, bytes: u64) {
+        let awaited = self.pending.get_mut(&name).map(|pending| &mut pending.awaited);
+        match (item, awaited) {
+            (StreamItem::Watch(response), _) => self.watch_response(sockets, name, response, bytes),
+            (StreamItem::KeepAlive(response), Some(Awaited::KeepAlive)) => {
+                self.cancel(sockets, name);
+                self.complete(sockets, name, Outcome::Ok(convert::keep_alive(&response)));
+            }
+            (StreamItem::Snapshot(chunk), Some(Awaited::Snapshot(_, chunks))) => {
+                chunks.push(chunk);
+                self.consumed(sockets, name, bytes);
+            }
+            // The last chunk has the header, `more` and `count`.
+            (StreamItem::Range(chunk), Some(Awaited::Range(all))) => {
+                if let Some(chunk) = chunk.range_response {
+                    let all = all.get_or_insert_default();
+                    all.kvs.extend(chunk.kvs);
+                    (all.header, all.more, all.count) = (chunk.header, chunk.more, chunk.count);
+                }
+                self.consumed(sockets, name, bytes);
+            }
+            (item, awaited) => assert!(awaited.is_none(), "{item:?} does not answer {awaited:?}"),
+        }
+    }
+
+    /// Returns bytes to a stream's flow-control window, once there are enough.
+    fn consumed(&mut self, sockets: &mut impl Sockets, name: OpId, bytes: u64) {
+        let call = self.calls.get_mut(&name).expect("it has just received them");
+        call.unacknowledged_bytes += bytes;
+        if call.unacknowledged_bytes >= self.settings.window_update_bytes {
+            let bytes = std::mem::take(&mut call.unacknowledged_bytes);
+            sockets.send(call.connection, ClientFrame::Window(name, bytes));
+        }
+    }
+
+    /// Ends an operation whose stream the member has ended.
+    fn end(&mut self, sockets: &mut impl Sockets, op: OpId, result: &Result<(), CallError>) {
+        let mut pending = self.remove(sockets, op);
+        let outcome = match (result, std::mem::replace(&mut pending.awaited, Awaited::Reply)) {
+            (Ok(()), Awaited::Watch(watch)) => watch.closed(),
+            (Ok(()), Awaited::Snapshot(name, chunks)) => {
+                return self.events.push_back(ClientEvent::Saved(op, name, chunks));
+            }
+            (Ok(()), Awaited::Range(Some(all))) => pending.answered(Response::Range(*all)),
+            (Ok(()), _) => pending.unanswered("the stream ended without an answer"),
+            // The error describes the state after the first chunk was sent.
+            (Err(error), Awaited::Range(Some(_))) => {
+                pending.unanswered(&format!("the stream broke off: {}", error.text()))
+            }
+            (Err(error), _) => pending.refused(error),
+        };
+        self.events.push_back(ClientEvent::Completed(op, outcome));
+    }
+
+    fn complete(&mut self, sockets: &mut impl Sockets, op: OpId, outcome: Outcome) {
+        self.remove(sockets, op);
+        self.events.push_back(ClientEvent::Completed(op, outcome));
+    }
+
+    /// Removes an operation, and its call unless other watches share that.
+    fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
+        let pending = self.pending.remove(&op).expect("an operation ends once");
+        let mut call = self.calls.remove(&pending.call).expect("an operation has a call");
+        if call.watches.as_mut().is_some_and(|stream| stream.leave(op)) {
+            self.calls.insert(pending.call, call);
+        } else {
+            self.pool.release(sockets, call.connection, pending.call);
+        }
+        pending
+    }
+
+    /// The operations that a call carries.
+    fn operations_of(&self, name: OpId) -> Vec<OpId> {
+        match self.calls.get(&name) {
+            Some(OpenCall { watches: Some(it), .. }) => it.watches.iter().copied().collect(),
+            Some(_) => vec![name],
+            None => Vec::new(),
+        }
+    }
+
+    fn operations_on(&self, connection: ConnectionId) -> Vec<OpId> {
+        self.pool.calls(connection).flat_map(|name| self.operations_of(name)).collect()
+    }
+}

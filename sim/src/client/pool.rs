@@ -1,0 +1,129 @@
+//! The clients' connections, and which of them takes the next call.
+
+use detsim_reports::record::{OpId, Time};
+
+use super::ClientFrame;
+
+/// A small number, which is used again after `Sockets::close`.
+pub type ConnectionId = usize;
+
+/// What clients need from their host. It reports back with `Clients::receive` and
+/// `Clients::closed`, but never from within these calls, or for a connection that they have closed.
+pub trait Sockets {
+    /// The current time.
+    fn now(&self) -> Time;
+
+    /// Opens a connection to a member. `ServerFrame::Ready` follows once that serves.
+    fn connect(&mut self, connection: ConnectionId, member: usize);
+
+    /// Whether a connection is known to work, or at least not known to be broken or stalled.
+    fn is_healthy(&mut self, connection: ConnectionId) -> bool;
+
+    /// Sends a frame.
+    fn send(&mut self, connection: ConnectionId, frame: ClientFrame);
+
+    /// Closes a connection.
+    fn close(&mut self, connection: ConnectionId);
+}
+
+#[derive(Debug, Default)]
+struct Connection {
+    member: usize,
+    is_ready: bool,
+    /// It takes no more calls, and is closed after its last.
+    is_retired: bool,
+    calls: Vec<OpId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Pool {
+    calls_max: usize,
+    connections: Vec<Connection>,
+    free: Vec<ConnectionId>,
+    /// By member, the connections that are neither retired nor full.
+    available: Vec<Vec<ConnectionId>>,
+}
+
+impl Pool {
+    pub fn new(calls_max: usize) -> Pool {
+        Pool { calls_max, connections: Vec::new(), free: Vec::new(), available: Vec::new() }
+    }
+
+    /// Finds or opens a connection for a call.
+    pub fn acquire(
+        &mut self,
+        sockets: &mut impl Sockets,
+        member: usize,
+        call: OpId,
+    ) -> ConnectionId {
+        if self.available.len() <= member {
+            self.available.resize(member + 1, Vec::new());
+        }
+        let id = loop {
+            match self.available[member].last() {
+                Some(&id) if sockets.is_healthy(id) => break id,
+                Some(&id) => self.retire(sockets, id),
+                None => break self.connect(sockets, member),
+            }
+        };
+        let calls = &mut self.connections[id].calls;
+        calls.push(call);
+        if calls.len() == self.calls_max {
+            self.available[member].pop();
+        }
+        id
+    }
+
+    fn connect(&mut self, sockets: &mut impl Sockets, member: usize) -> ConnectionId {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.connections.push(Connection::default());
+            self.connections.len() - 1
+        });
+        self.connections[id] = Connection { member, ..Connection::default() };
+        self.available[member].push(id);
+        sockets.connect(id, member);
+        id
+    }
+
+    /// Notes that a call is over.
+    pub fn release(&mut self, sockets: &mut impl Sockets, id: ConnectionId, call: OpId) {
+        let connection = &mut self.connections[id];
+        if connection.calls.len() == self.calls_max && !connection.is_retired {
+            self.available[connection.member].push(id);
+        }
+        connection.calls.retain(|it| *it != call);
+        self.close_if_over(sockets, id);
+    }
+
+    /// Gives a connection no more calls.
+    pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
+        let connection = &mut self.connections[id];
+        if !std::mem::replace(&mut connection.is_retired, true) {
+            self.available[connection.member].retain(|it| *it != id);
+            self.close_if_over(sockets, id);
+        }
+    }
+
+    fn close_if_over(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
+        if self.connections[id].is_retired && self.connections[id].calls.is_empty() {
+            sockets.close(id);
+            self.free.push(id);
+        }
+    }
+
+    pub fn set_ready(&mut self, id: ConnectionId) {
+        self.connections[id].is_ready = true;
+    }
+
+    pub fn is_ready(&self, id: ConnectionId) -> bool {
+        self.connections[id].is_ready
+    }
+
+    pub fn is_retired(&self, id: ConnectionId) -> bool {
+        self.connections[id].is_retired
+    }
+
+    pub fn calls(&self, id: ConnectionId) -> impl Iterator<Item = OpId> {
+        self.connections[id].calls.iter().copied()
+    }
+}

@@ -1,0 +1,224 @@
+//! The client side of watches: streams that one or more of them share, slow readers, and requests
+//! for progress.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use detcd::member::io::StreamMessage;
+use detcd::proto::etcdserverpb as pb;
+use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detsim_reports::record::{Body, Header, OpId, Outcome, Reply, Time, Watch};
+
+use super::{Awaited, ClientEvent, ClientFrame, Clients, Sockets, Timer};
+use crate::convert::{self, Shape};
+
+/// The watch ID of responses that apply to all watches of a stream.
+const TO_ALL: i64 = -1;
+
+#[derive(Debug)]
+pub(super) struct WatchState {
+    /// The member has confirmed the watch's creation.
+    pub is_created: bool,
+    /// The idle time after which the client requests progress; zero for never.
+    progress_after: Duration,
+    /// The client's read rate; 0 for unlimited.
+    drain_bytes_per_s: u64,
+    /// When the last message was consumed, and its header.
+    last: (Time, Header),
+}
+
+/// A stream that carries one or more watches.
+#[derive(Debug, Default)]
+pub(super) struct WatchStream {
+    pub watches: BTreeSet<OpId>,
+    is_shared: bool,
+    /// The member closes the stream when it has been leaderless for too long.
+    requires_leader: bool,
+    /// Watches whose create request is unanswered, in order; some may have ended since.
+    unanswered: VecDeque<OpId>,
+    /// Some of its watches have a limited read rate.
+    is_slow: bool,
+    /// When the client will have consumed everything received so far.
+    free_at: Time,
+    /// Responses that are received and not yet consumed, with their sizes.
+    unread: VecDeque<(pb::WatchResponse, u64)>,
+}
+
+impl WatchState {
+    pub fn closed(&self) -> Outcome {
+        Outcome::Ok(Reply { header: self.last.1, body: Body::WatchClosed })
+    }
+}
+
+impl WatchStream {
+    /// Notes that a watch's create request is sent. Returns whether the stream requires a leader.
+    pub fn sent(&mut self, op: OpId) -> bool {
+        self.unanswered.push_back(op);
+        self.requires_leader
+    }
+
+    /// Removes a watch. Returns whether others are left.
+    pub fn leave(&mut self, op: OpId) -> bool {
+        self.watches.remove(&op);
+        !self.watches.is_empty()
+    }
+}
+
+/// The ID that a client gives to a watch on a shared stream.
+fn watch_id(op: OpId) -> i64 {
+    i64::from(op.0) + 1
+}
+
+fn request(stream: OpId, request: RequestUnion) -> ClientFrame {
+    let request = pb::WatchRequest { request_union: Some(request) };
+    ClientFrame::Message(stream, Box::new(StreamMessage::Watch(request)))
+}
+
+/// The request that cancels one watch on a shared stream.
+pub(super) fn cancel(stream: OpId, op: OpId) -> ClientFrame {
+    request(stream, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: watch_id(op) }))
+}
+
+impl Clients {
+    /// Adds a watch to the member's stream with the same number, or to a new stream, whose name it
+    /// returns. It joins a half-open stream too, as a real client would.
+    pub(super) fn add_watch(
+        &mut self,
+        sockets: &mut impl Sockets,
+        (op, member): (OpId, usize),
+        watch: &Watch,
+        shape: &mut Shape,
+    ) -> (OpId, Awaited) {
+        let (mut name, is_shared) = (op, watch.stream > 0);
+        if is_shared {
+            let known = self.joinable.entry((member, watch.stream, watch.require_leader));
+            let known = known.or_insert(op);
+            if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
+                *known = op;
+            }
+            name = *known;
+            if let Shape::Stream(_, message) = shape
+                && let StreamMessage::Watch(request) = &mut **message
+                && let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
+            {
+                create.watch_id = watch_id(op);
+            }
+        }
+        let stream = self.open_call(sockets, name, member).watches.get_or_insert_default();
+        (stream.is_shared, stream.requires_leader) = (is_shared, watch.require_leader);
+        stream.is_slow |= watch.drain_bytes_per_s > 0;
+        stream.watches.insert(op);
+        let state = WatchState {
+            is_created: false,
+            progress_after: Duration::from_millis(watch.request_progress_ms),
+            drain_bytes_per_s: watch.drain_bytes_per_s,
+            last: Default::default(),
+        };
+        (name, Awaited::Watch(Box::new(state)))
+    }
+
+    /// Closes a watch, if it is still open.
+    pub fn close_watch(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        if let Some(outcome) = self.watch(op).map(WatchState::closed) {
+            self.cancel(sockets, op);
+            self.complete(sockets, op, outcome);
+        }
+    }
+
+    fn watch(&self, op: OpId) -> Option<&WatchState> {
+        let Awaited::Watch(watch) = &self.pending.get(&op)?.awaited else { return None };
+        Some(watch)
+    }
+
+    fn stream(&mut self, name: OpId) -> Option<&mut WatchStream> {
+        self.calls.get_mut(&name)?.watches.as_deref_mut()
+    }
+
+    /// The watches of a stream that a response is for.
+    fn recipients(&self, name: OpId, response: &pb::WatchResponse) -> Vec<OpId> {
+        let stream = self.calls[&name].watches.as_ref().expect("it carries watches");
+        let watches = stream.watches.iter().copied();
+        match response.watch_id {
+            _ if !stream.is_shared => watches.collect(),
+            // A rejected watch gets no ID, but the member responds in order.
+            TO_ALL if response.created => {
+                watches.filter(|op| stream.unanswered.front() == Some(op)).collect()
+            }
+            TO_ALL => {
+                watches.filter(|op| self.watch(*op).is_some_and(|it| it.is_created)).collect()
+            }
+            id => watches.filter(|op| watch_id(*op) == id).collect(),
+        }
+    }
+
+    /// Takes a response, at the pace of the slowest watch that it is for.
+    pub(super) fn watch_response(
+        &mut self,
+        sockets: &mut impl Sockets,
+        name: OpId,
+        response: pb::WatchResponse,
+        bytes: u64,
+    ) {
+        let Some(stream) = self.stream(name) else { return };
+        if !stream.is_slow {
+            return self.consume(sockets, name, response, bytes);
+        }
+        let watches = self.recipients(name, &response).into_iter().filter_map(|op| self.watch(op));
+        let rate = watches.map(|it| it.drain_bytes_per_s).filter(|rate| *rate > 0).min();
+        let takes = rate.map_or(0, |rate| bytes.max(1) * 1_000_000_000 / rate);
+        let stream = self.stream(name).expect("it was found");
+        let at = stream.free_at.max(sockets.now()).after(Duration::from_nanos(takes));
+        stream.free_at = at;
+        stream.unread.push_back((response, bytes));
+        self.timers.push(Reverse((at, name, Timer::Drain)));
+    }
+
+    /// A slow client takes the next response.
+    pub(super) fn drain(&mut self, sockets: &mut impl Sockets, name: OpId) {
+        if let Some((response, bytes)) = self.stream(name).and_then(|it| it.unread.pop_front()) {
+            self.consume(sockets, name, response, bytes);
+        }
+    }
+
+    fn consume(
+        &mut self,
+        sockets: &mut impl Sockets,
+        name: OpId,
+        response: pb::WatchResponse,
+        bytes: u64,
+    ) {
+        let (watches, now) = (self.recipients(name, &response), sockets.now());
+        let unanswered = &mut self.stream(name).expect("it has just received this").unanswered;
+        let is_answered = |op: &OpId| [TO_ALL, watch_id(*op)].contains(&response.watch_id);
+        if let Some(at) = unanswered.iter().position(is_answered).filter(|_| response.created) {
+            unanswered.remove(at);
+        }
+        let (header, has_ended) = (convert::header(response.header), response.canceled);
+        let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
+        for (&op, message) in watches.iter().zip(messages) {
+            let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
+            let Awaited::Watch(watch) = &mut pending.awaited else { unreachable!("it is a watch") };
+            watch.last = (now, header);
+            if !std::mem::replace(&mut watch.is_created, true) && !watch.progress_after.is_zero() {
+                self.timers.push(Reverse((now.after(watch.progress_after), op, Timer::Progress)));
+            }
+            self.events.push_back(ClientEvent::Watched(op, message));
+        }
+        self.consumed(sockets, name, bytes);
+        watches.into_iter().filter(|_| has_ended).for_each(|op| self.close_watch(sockets, op));
+    }
+
+    /// Requests progress on a watch if it has been idle for long enough.
+    pub(super) fn request_progress(&mut self, sockets: &mut impl Sockets, op: OpId) {
+        let Some(watch) = self.watch(op) else { return };
+        let (now, mut due) = (sockets.now(), watch.last.0.after(watch.progress_after));
+        if due <= now {
+            due = now.after(watch.progress_after);
+            let name = self.pending[&op].call;
+            let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+            sockets.send(self.calls[&name].connection, request(name, progress));
+        }
+        self.timers.push(Reverse((due, op, Timer::Progress)));
+    }
+}

@@ -1,0 +1,156 @@
+//! Damage to a write-ahead log. Each record of a segment has an eight-byte frame, with its length
+//! in the low 56 bits and its padding in the high bits. Records are not decoded.
+
+use detcd::storage::disk::Path;
+use detsim_kernel::disk::SECTOR;
+
+use super::{Damage, VirtualDisk, join};
+
+const FRAME: u64 = 8;
+
+/// Which files a copy of a member's disk lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missing {
+    /// The oldest segment of the log.
+    FirstSegment,
+    /// The newest segment of the log.
+    LastSegment,
+    /// All segments of the log.
+    Log,
+}
+
+impl Missing {
+    /// Reduces a sorted list of all segments to the missing ones.
+    pub fn of<T>(self, segments: &mut Vec<T>) {
+        match self {
+            Missing::FirstSegment => segments.truncate(1),
+            Missing::LastSegment => drop(segments.drain(..segments.len().saturating_sub(1))),
+            Missing::Log => {}
+        }
+    }
+}
+
+impl VirtualDisk {
+    /// Tears the tail of the newest log segment in `dir` by zeroing up to three whole sectors. Does
+    /// nothing if there is no segment.
+    pub fn tear_log_tail(&self, dir: &Path) -> Option<Damage> {
+        let path = join(dir, &self.segments(dir).pop()?);
+        let (len, used) = self.extent(&path)?;
+        let last = used.checked_sub(1)? / SECTOR;
+        let offset = last.saturating_sub(self.draw(3)).max(1.min(last)) * SECTOR;
+        self.overwrite(&path, offset, &vec![0; (len.min((last + 1) * SECTOR) - offset) as usize]);
+        Some(Damage { path, offset })
+    }
+
+    /// Flips a bit in the middle half of the data of the newest log segment in `dir`.
+    pub fn corrupt_log_middle(&self, dir: &Path) -> Option<Damage> {
+        let path = join(dir, &self.segments(dir).pop()?);
+        let (_, used) = self.extent(&path)?;
+        let offset = used / 4 + self.draw((used / 2).max(1));
+        self.rot(&path, offset).then_some(Damage { path, offset })
+    }
+
+    /// Flips a bit in the last byte of a random record of the log in `dir`. That byte is payload,
+    /// so only the checksum detects it. Does nothing if there is no record.
+    pub fn rot_log(&self, dir: &Path) -> Option<Damage> {
+        let paths: Vec<String> = self.segments(dir).iter().map(|name| join(dir, name)).collect();
+        let records = paths.iter().flat_map(|it| self.record_ends(it).map(move |end| (it, end)));
+        let records: Vec<(&String, u64)> = records.collect();
+        if records.is_empty() {
+            return None;
+        }
+        let (path, end) = records[self.draw(records.len() as u64) as usize];
+        self.rot(path, end - 1).then(|| Damage { path: path.clone(), offset: end - 1 })
+    }
+
+    /// Removes segments of the log in `dir` and makes the rest durable, like an incomplete copy of
+    /// the disk. Invalidates all handles. Returns the names of the removed segments.
+    pub fn lose_segments(&self, dir: &Path, missing: Missing) -> Vec<String> {
+        let mut lost = self.segments(dir);
+        missing.of(&mut lost);
+        self.copy_without(dir, &lost);
+        lost
+    }
+
+    /// The names of the segments, oldest first.
+    fn segments(&self, dir: &Path) -> Vec<String> {
+        self.names(dir).into_iter().filter(|name| name.ends_with(".wal")).collect()
+    }
+
+    /// The offset just after each non-empty record of a segment, in order.
+    fn record_ends(&self, path: &Path) -> impl Iterator<Item = u64> {
+        let (len, mut at) = (self.extent(path).map_or(0, |(len, _)| len), 0);
+        std::iter::from_fn(move || {
+            let mut frame = [0; FRAME as usize];
+            if self.peek(path, at, &mut frame) < frame.len() {
+                return None;
+            }
+            let frame = u64::from_le_bytes(frame);
+            let (length, padding) = (frame & ((1 << 56) - 1), frame >> 56 & 7);
+            let end = at.checked_add(FRAME)?.checked_add(length)?;
+            at = end + padding;
+            (length > 0 && end <= len).then_some(end)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::storage::disk::Disk;
+
+    use super::*;
+    use crate::disk::DiskTimes;
+    use crate::seed::Streams;
+
+    fn disk() -> VirtualDisk {
+        VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"))
+    }
+
+    #[test]
+    fn losing_segments_leaves_the_other_files_durable() {
+        let left = |missing| {
+            let disk = disk();
+            disk.begin(0);
+            disk.create_dir_all("wal").unwrap();
+            for name in ["0-0.wal", "1-5.wal", "2-9.wal", "2.tmp"] {
+                disk.create(&format!("wal/{name}")).unwrap().write_at(0, b"b").unwrap();
+            }
+            let at = disk.completion();
+            disk.kill(at);
+            disk.lose_segments("wal", missing);
+            disk.power_loss(at);
+            let disk = disk.mount();
+            let names = disk.list("wal").unwrap();
+            for name in &names {
+                assert_eq!(disk.read_file(&format!("wal/{name}")).unwrap(), b"b");
+            }
+            names.join(" ")
+        };
+        assert_eq!(left(Missing::FirstSegment), "1-5.wal 2-9.wal 2.tmp");
+        assert_eq!(left(Missing::LastSegment), "0-0.wal 1-5.wal 2.tmp");
+        assert_eq!(left(Missing::Log), "2.tmp");
+    }
+
+    #[test]
+    fn damage_is_at_the_reported_offset() {
+        let disk = disk();
+        disk.create_dir_all("wal").unwrap();
+        assert_eq!(disk.tear_log_tail("wal"), None);
+        for name in ["wal/0-0.wal", "wal/1-1.wal"] {
+            let mut file = disk.create(name).unwrap();
+            file.set_len(64_000_000).unwrap();
+            file.write_at(0, &[7; 3000]).unwrap();
+        }
+        let flipped = disk.corrupt_log_middle("wal").unwrap();
+        assert_eq!(flipped.path, "wal/1-1.wal");
+        let bytes = disk.read_file("wal/1-1.wal").unwrap();
+        let changed: Vec<u64> = (0..3000).filter(|at| bytes[*at as usize] != 7).collect();
+        assert_eq!(changed, [flipped.offset]);
+        let torn = disk.tear_log_tail("wal").unwrap();
+        assert_eq!(torn.offset % 512, 0);
+        let bytes = disk.read_file("wal/1-1.wal").unwrap();
+        assert_eq!(bytes.iter().rposition(|&byte| byte != 0).unwrap() as u64 + 1, torn.offset);
+        assert!(!disk.rot("wal/2", 0));
+        assert!(!disk.rot("wal/1-1.wal", 64_000_000));
+    }
+}

@@ -1,0 +1,202 @@
+//! A process's sockets that carry bytes: all of peers, and those of clients with `wire=bytes`.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use detcd::member::io::Credentials;
+use detcd::time::Now;
+use detcd_wire::client::PortRole;
+use detcd_wire::node::{EOF, Node, Port};
+use detsim_kernel::net::{CloseReason, SocketId};
+use detsim_kernel::{Event, HostId};
+
+use super::super::{Frame, Kernel, Shared, Task, Wire};
+use super::typed::TypedClients;
+
+/// The tokens of the listeners. Those of connections are the node's numbers, which are smaller.
+pub const PEER_PORT: u32 = u32::MAX;
+pub const CLIENT_PORT: u32 = u32::MAX - 1;
+
+#[derive(Debug)]
+struct Socket {
+    id: SocketId,
+    /// What the node has not taken yet.
+    input: BytesMut,
+    /// The node wants more than `input`, which ends within a frame.
+    is_starved: bool,
+    /// Nothing follows `input`.
+    is_ended: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sockets {
+    /// By the node's number.
+    open: BTreeMap<u32, Socket>,
+    /// Client connections that wait for the member to be ready.
+    backlog: BTreeMap<SocketId, BytesMut>,
+    /// The client's end of each connection that the node has been given.
+    clients: BTreeMap<u32, SocketId>,
+}
+
+impl Sockets {
+    /// The socket of a connection that the node has open.
+    pub fn id(&self, number: u32) -> Option<SocketId> {
+        self.open.get(&number).map(|socket| socket.id)
+    }
+
+    /// The client's end of a connection.
+    pub fn client(&self, number: u32) -> Option<SocketId> {
+        self.clients.get(&number).copied()
+    }
+
+    /// Dials a peer.
+    pub fn connect(&mut self, kernel: &mut Kernel, host: HostId, number: u32, to: (&str, &str)) {
+        let address = match to {
+            ("localhost", port) => ["127.0.0.1:", port].concat(),
+            (name, port) if name.contains(':') && !name.starts_with('[') => {
+                format!("[{name}]:{port}")
+            }
+            (name, port) => [name, ":", port].concat(),
+        };
+        let id = kernel.connect(host, address, number);
+        self.open.insert(
+            number,
+            Socket { id, input: BytesMut::new(), is_starved: false, is_ended: false },
+        );
+    }
+
+    /// Closes a connection if it is still open.
+    pub fn close(&mut self, kernel: &mut Kernel, number: u32) {
+        if let Some(socket) = self.open.remove(&number) {
+            kernel.close(socket.id);
+        }
+    }
+
+    /// Handles an event of a socket.
+    pub fn handle(
+        &mut self,
+        world: &mut Shared,
+        event: Event<Frame, Task>,
+        (node, typed): (&mut Node, &mut TypedClients),
+        now: Now,
+    ) {
+        let kernel = &mut world.kernel;
+        let (Event::Accepted(id)
+        | Event::Writable(id)
+        | Event::Bytes(id, _)
+        | Event::Closed(id, _)) = event
+        else {
+            unreachable!("{event:?} concerns no socket")
+        };
+        match (event, *kernel.token(id)) {
+            (Event::Accepted(_), PEER_PORT) => {
+                self.add(kernel, node.accept(Port::Peers, false), id, BytesMut::new());
+            }
+            (Event::Accepted(_), _) => {
+                self.backlog.insert(id, BytesMut::new());
+                self.serve_backlog(world, (node, typed), now);
+            }
+            (Event::Bytes(_, bytes), CLIENT_PORT) => {
+                self.backlog.get_mut(&id).expect("it waits").extend_from_slice(&bytes);
+            }
+            (Event::Closed(..), CLIENT_PORT) => {
+                self.backlog.remove(&id);
+                kernel.close(id);
+            }
+            (Event::Closed(_, CloseReason::Refused), number) => {
+                self.lose(kernel, node, number, "connect: connection refused", now);
+            }
+            (Event::Closed(_, CloseReason::Reset), number) => {
+                self.lose(kernel, node, number, "connection reset by peer", now);
+            }
+            (event, number) => {
+                let socket = self.open.get_mut(&number).expect("the kernel drops late events");
+                match event {
+                    Event::Bytes(_, bytes) => {
+                        socket.input.extend_from_slice(&bytes);
+                        socket.is_starved = false;
+                    }
+                    Event::Closed(..) => socket.is_ended = true,
+                    _ => {}
+                }
+                self.attend(kernel, node, number, now);
+            }
+        }
+    }
+
+    /// Accepts the clients that wait, if the member serves.
+    pub fn serve_backlog(
+        &mut self,
+        world: &mut Shared,
+        (node, typed): (&mut Node, &mut TypedClients),
+        now: Now,
+    ) {
+        let port = Port::Clients(PortRole::All);
+        while node.accepts(port)
+            && let Some((id, input)) = self.backlog.pop_first()
+        {
+            if world.options.wire == Wire::Messages {
+                typed.accept(&mut world.kernel, id);
+                continue;
+            }
+            let number = node.accept(port, false);
+            if let Credentials::Certificate(name) = &world.clients.credentials {
+                node.certified(number, name.clone());
+            }
+            self.clients.insert(number, id.peer());
+            self.add(&mut world.kernel, number, id, input);
+            self.attend(&mut world.kernel, node, number, now);
+        }
+    }
+
+    fn add(&mut self, kernel: &mut Kernel, number: u32, id: SocketId, input: BytesMut) {
+        *kernel.token(id) = number;
+        self.open.insert(number, Socket { id, input, is_starved: false, is_ended: false });
+    }
+
+    /// Writes what the node has for its connections, and lets it read what it had to leave.
+    #[inline]
+    pub fn flush(&mut self, kernel: &mut Kernel, node: &mut Node, now: Now) {
+        if node.has_touched() {
+            for number in node.take_touched() {
+                self.attend(kernel, node, number, now);
+            }
+        }
+    }
+
+    fn attend(&mut self, kernel: &mut Kernel, node: &mut Node, number: u32, now: Now) {
+        let Some(Socket { id, input, is_starved, is_ended }) = self.open.get_mut(&number) else {
+            return;
+        };
+        let why = loop {
+            if !input.is_empty() && !*is_starved {
+                let unread = input.len();
+                node.receive(number, input, now);
+                kernel.consume(*id, (unread - input.len()) as u64);
+                *is_starved = input.len() == unread && node.wants_read(number);
+            }
+            if *is_ended && node.wants_read(number) {
+                break EOF;
+            }
+            let Some(output) = node.output(number, now) else { break "closed" };
+            if output.is_empty() {
+                if node.is_over(number) {
+                    break "closed";
+                }
+                return;
+            }
+            if !kernel.is_writable(*id) {
+                return;
+            }
+            let written = std::mem::take(output);
+            node.wrote(number, written.len(), now);
+            kernel.write(*id, written.into());
+        };
+        self.lose(kernel, node, number, why, now);
+    }
+
+    fn lose(&mut self, kernel: &mut Kernel, node: &mut Node, number: u32, why: &str, now: Now) {
+        node.closed(number, why, now);
+        self.close(kernel, number);
+    }
+}

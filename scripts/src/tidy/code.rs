@@ -93,6 +93,13 @@ const BANS: &[Ban] = &[
         instead: "checkers share no code with the server: use `detsim_reports::record` types",
     },
     Ban {
+        rule: "independence",
+        words: &["detcd", "etcd", "raft", "detsim_reports"],
+        within: &["sim/kernel/"],
+        except: &[],
+        instead: "the kernel knows no guest: move the code to the guest",
+    },
+    Ban {
         rule: "prose",
         words: &["incident.what"],
         within: &["sim/checkers/", "sim/src/swarm/"],
@@ -115,6 +122,7 @@ const MANIFESTS: &[(&str, &[&str])] = &[
     ("server/tls/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
     ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
     ("sim/checkers/Cargo.toml", &["detcd", "detcd-wire"]),
+    ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
     ("reports/Cargo.toml", &["detcd", "detsim"]),
 ];
 

@@ -1,11 +1,11 @@
-//! Every workspace dependency must be listed and justified in ARCHITECTURE.md.
+//! Every workspace dependency must be listed and justified in docs/dependencies.md.
 
 use super::{Finding, Tree};
 
 /// Reports undocumented dependencies.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let (Some(manifest), Some(document)) =
-        (tree.texts.get("Cargo.toml"), tree.texts.get("ARCHITECTURE.md"))
+        (tree.texts.get("Cargo.toml"), tree.texts.get("docs/dependencies.md"))
     else {
         return;
     };
@@ -20,7 +20,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
                     path: "Cargo.toml".to_owned(),
                     line: at + 1,
                     rule: "dependency",
-                    message: format!("`{name}`: give its reason in ARCHITECTURE.md, or remove it"),
+                    message: format!("`{name}`: give its reason in docs/dependencies.md, or remove it"),
                 });
             }
         }

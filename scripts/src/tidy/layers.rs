@@ -34,10 +34,11 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/src/",
         &[
             "allocator",
-            "seed",
             "disk",
             "fault",
             "language",
+            "convert",
+            "client",
             "workload",
             "world",
             "run",

@@ -80,7 +80,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     drop(tx);
     // The bucket may have been renamed or become a value.
     if bolt.commit(&[put("key", b"next", b"value")]).is_ok() {
-        assert_eq!(bolt.check().expect("memory does not fail"), []);
+        // Opening ignores the headers of the meta pages, and a commit rewrites only one of them.
+        let findings = bolt.check().expect("memory does not fail");
+        assert!(findings.iter().all(|finding| finding.page < 2), "{findings:?}");
         drop(bolt);
         let again = open().expect("what was continued stays acceptable");
         let value = again.read().get(b"key", b"next").expect("it can be read");

@@ -226,7 +226,8 @@ fn bump(
     let latest = latest_revision(tx)?;
     let too_large = || BackupError::BumpTooLarge { latest, by };
     let amount = i64::try_from(by).map_err(|_| too_large())?;
-    let bumped = latest.checked_add(amount).ok_or_else(too_large)?;
+    let bumped = latest.checked_add(amount).filter(|bumped| *bumped <= Revision::BUMPED_MAX);
+    let bumped = bumped.ok_or_else(too_large)?;
     lines.push(
         LogLine::new(Level::Info, "bumping latest revision")
             .with("latest-revision", latest.to_string())

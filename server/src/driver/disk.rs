@@ -19,10 +19,10 @@ use crate::report::{Level, LogLine};
 use crate::state::Recovered;
 use crate::storage::backend::Piece;
 use crate::storage::database::{
-    DatabaseAnswer, DatabaseReceipt, DatabaseTask, DatabaseTaskId, DatabaseWrite, PinId,
-    SnapshotTask,
+    DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseTask, DatabaseTaskId, DatabaseWrite,
+    PinId, SnapshotTask,
 };
-use crate::storage::log::{LogDurable, LogWrite, Staged};
+use crate::storage::log::{LogDurable, LogNumber, LogWrite, Staged};
 use crate::storage::snap::MembersImage;
 
 /// The worker that runs a job.
@@ -233,11 +233,33 @@ pub enum DiskEvent {
     LogLine(LogLine),
 }
 
+/// The numbers of a lane's last queued write and of its last durable one.
+#[derive(Debug, Default)]
+struct Progress {
+    queued: u64,
+    durable: u64,
+}
+
+impl Progress {
+    fn queue(&mut self, number: u64) {
+        assert_eq!(number, self.queued + 1, "writes are queued in order, and none is left out");
+        self.queued = number;
+    }
+
+    fn confirm(&mut self, number: u64) {
+        assert!(number > self.durable, "writes become durable in order, and once");
+        assert!(number <= self.queued, "only a queued write becomes durable");
+        self.durable = number;
+    }
+}
+
 /// A member's pending disk jobs.
 #[derive(Debug, Default)]
 pub struct DiskQueue {
     log: VecDeque<LogJob>,
     database: VecDeque<DatabaseJob>,
+    log_progress: Progress,
+    database_progress: Progress,
     /// Log receipts held back until the snapshot's database is installed.
     installing: Option<Vec<LogDurable>>,
     /// The pins still in use.
@@ -254,9 +276,12 @@ impl DiskQueue {
     /// Queues a log write. One that installs a snapshot drops the pending commits to the database
     /// being replaced.
     pub fn log(&mut self, write: Staged) {
+        let LogNumber(number) = write.number();
+        self.log_progress.queue(number);
         let mut arrived = None;
         if let LogWrite::Snapshot(mark) = write.write() {
             arrived = self.arrived.get(&mark.index).cloned().map(Box::new);
+            assert!(arrived.is_some(), "a snapshot's database arrives before it is installed");
             self.database.retain(|job| !matches!(job, DatabaseJob::Commit(_)));
             self.database.push_back(DatabaseJob::Install(mark.index));
         }
@@ -278,6 +303,8 @@ impl DiskQueue {
 
     /// Queues a database write.
     pub fn write(&mut self, write: DatabaseWrite) {
+        let DatabaseNumber(number) = write.number;
+        self.database_progress.queue(number);
         match self.database.back_mut() {
             Some(DatabaseJob::Commit(writes)) => writes.push(write),
             _ => self.database.push_back(DatabaseJob::Commit(vec![write])),
@@ -292,13 +319,21 @@ impl DiskQueue {
             }
             SnapshotTask::Purge => return self.log.push_back(LogJob::Purge),
             SnapshotTask::Pin(pin) => {
-                self.held.insert(pin);
+                let is_new = self.held.insert(pin);
+                assert!(is_new, "a pin is taken once");
                 DatabaseJob::Pin(pin)
             }
-            SnapshotTask::Read(pin) => DatabaseJob::Read(pin),
-            SnapshotTask::Send { to, message, pin } => DatabaseJob::Send { to, message, pin },
+            SnapshotTask::Read(pin) => {
+                assert!(self.held.contains(&pin), "only a pinned state is read");
+                DatabaseJob::Read(pin)
+            }
+            SnapshotTask::Send { to, message, pin } => {
+                assert!(self.held.contains(&pin), "only a pinned state is sent");
+                DatabaseJob::Send { to, message, pin }
+            }
             SnapshotTask::Unpin(unpinned) => {
-                self.held.remove(&unpinned);
+                let was_held = self.held.remove(&unpinned);
+                assert!(was_held, "a pin is released once");
                 self.database.retain(|job| match job {
                     DatabaseJob::Pin(pin)
                     | DatabaseJob::Read(pin)
@@ -328,7 +363,8 @@ impl DiskQueue {
         let line = LogLine::new(Level::Info, "receiving database snapshot")
             .with("remote-snapshot-sender-id", incoming.from.to_string())
             .with("incoming-snapshot-index", index.to_string());
-        self.arriving.insert(incoming.id, incoming);
+        let replaced = self.arriving.insert(incoming.id, incoming);
+        assert!(replaced.is_none(), "each transfer has an ID of its own");
         line
     }
 
@@ -434,11 +470,13 @@ impl DiskQueue {
 
     /// Handles the completion of a log job.
     pub fn log_done(&mut self, done: LogDone, events: &mut Vec<DiskEvent>) {
+        assert!(self.installing.is_none(), "the log waits while a snapshot is installed");
         match done {
-            LogDone::Written { durable, installs: true } => self.installing = Some(durable),
-            LogDone::Written { durable, installs: false } => {
-                events.extend(durable.into_iter().map(Input::LogDurable).map(DiskEvent::Deliver));
+            LogDone::Written { durable, installs: true } => {
+                assert!(!durable.is_empty(), "the member awaits a snapshot's record");
+                self.installing = Some(durable);
             }
+            LogDone::Written { durable, installs: false } => self.report_durable(durable, events),
             LogDone::Saved(mark) if self.is_ending => drop(mark),
             LogDone::Saved(mark) => {
                 self.database.push_back(DatabaseJob::Release(mark.index));
@@ -449,10 +487,19 @@ impl DiskQueue {
         }
     }
 
+    fn report_durable(&mut self, durable: Vec<LogDurable>, events: &mut Vec<DiskEvent>) {
+        for write in durable {
+            self.log_progress.confirm(write.number().0);
+            events.push(DiskEvent::Deliver(Input::LogDurable(write)));
+        }
+    }
     /// Handles the completion of a database job.
     pub fn database_done(&mut self, done: DatabaseDone, events: &mut Vec<DiskEvent>) {
         let input = match done {
-            DatabaseDone::Committed(receipt) => Input::DatabaseDurable(receipt),
+            DatabaseDone::Committed(receipt) => {
+                self.database_progress.confirm(receipt.up_to().0);
+                Input::DatabaseDurable(receipt)
+            }
             DatabaseDone::Answered(id, answer) => Input::DatabaseTaskDone { id, answer },
             DatabaseDone::Pinned(pin, mark) if self.held.contains(&pin) => {
                 Input::SnapshotPinned { pin, mark: Box::new(mark) }
@@ -484,9 +531,8 @@ impl DiskQueue {
             DatabaseDone::Received(id, result) => return self.received(id, result, events),
             DatabaseDone::Installed => {
                 self.arrived.clear();
-                let durable = self.installing.take().unwrap_or_default();
-                return events
-                    .extend(durable.into_iter().map(Input::LogDurable).map(DiskEvent::Deliver));
+                let durable = self.installing.take().expect("an install follows its log record");
+                return self.report_durable(durable, events);
             }
         };
         events.push(DiskEvent::Deliver(input));

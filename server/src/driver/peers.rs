@@ -214,6 +214,10 @@ impl<C: Copy + PartialEq> Peers<C> {
     }
 
     fn add(&mut self, id: MemberId, urls: Vec<String>) {
+        assert!(!self.knows(id), "a peer is added once");
+        // Posts can outlast a peer's removal, and end after it was added again.
+        let posts = self.posts.values().filter(|it| it.peer == id && it.snapshot.is_none());
+        let posting = posts.count() as u32;
         self.peers.push(Peer {
             id,
             urls,
@@ -222,7 +226,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             writers: [None, None],
             is_active: false,
             reached_at: 0,
-            posting: 0,
+            posting,
             pipeline: VecDeque::new(),
         });
     }
@@ -264,7 +268,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     /// Dials a peer's stopped streams.
     fn dial_stopped(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
         for stream in Stream::ALL {
-            let readers = self.peer(id).map_or([Reader::Stopped; 2], |peer| peer.readers);
+            let readers = self.peer(id).expect("only a known peer is dialed").readers;
             if readers[stream as usize] == Reader::Stopped {
                 self.dial(id, stream, Duration::ZERO, out);
             }
@@ -279,7 +283,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         out: &mut Vec<PeerAction<C>>,
     ) {
         let number = self.number();
-        let Some(peer) = self.peer(id) else { return };
+        let peer = self.peer(id).expect("only a known peer is dialed");
         peer.readers[stream as usize] = Reader::Dialing(number);
         let Some(url) = peer.url().cloned() else { return };
         out.push(PeerAction::Dial { attempt: Attempt { peer: id, stream, number }, url, pause });
@@ -341,7 +345,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         match (reads(peer), writes(peer)) {
             (Some(stream), _) => self.dial(id, Stream::ALL[stream], REDIAL, out),
             (None, Some(stream)) => peer.writers[stream] = None,
-            (None, None) => {}
+            (None, None) => unreachable!("the peer was found by this stream"),
         }
         self.lost(id, false, out);
     }
@@ -360,7 +364,8 @@ impl<C: Copy + PartialEq> Peers<C> {
 
     fn post(&mut self, to: MemberId, message: RaftMessage, out: &mut Vec<PeerAction<C>>) {
         let number = self.number();
-        let Some(peer) = self.peer(to) else { return };
+        let peer = self.peer(to).expect("messages are posted only to a known peer");
+        assert!(peer.posting < POSTS_MAX, "a post needs a free slot");
         let Some(url) = peer.url().cloned() else { return };
         peer.posting += 1;
         self.posts.insert(number, Posted { peer: to, snapshot: None });
@@ -409,6 +414,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         let id = posted.peer;
         let Some(peer) = self.peer(id) else { return false };
         if posted.snapshot.is_none() {
+            assert!(peer.posting > 0, "every post in flight holds a slot");
             peer.posting -= 1;
             if let Some(next) = peer.pipeline.pop_front() {
                 self.post(id, next, out);
@@ -417,9 +423,8 @@ impl<C: Copy + PartialEq> Peers<C> {
         match result {
             Ok(()) => self.reached(id, out),
             Err(refusal) => {
-                if let Some(peer) = self.peer(id) {
-                    peer.next_url = peer.next_url.wrapping_add(1);
-                }
+                let peer = self.peer(id).expect("posting removes no peer");
+                peer.next_url = peer.next_url.wrapping_add(1);
                 let refused = refusal.map(|refusal| Input::DialRefused { peer: id, refusal });
                 out.extend(refused.map(tell));
                 match self.is_outdated(id, number) {

@@ -149,6 +149,7 @@ fn unpinning_cancels_queued_jobs_and_their_events() {
     assert!(events.is_empty());
     assert!(matches!(queue.next_database(), Some(DatabaseJob::Unpin(PinId(1)))));
     assert!(matches!(queue.next_database(), Some(DatabaseJob::Unpin(PinId(2)))));
+    queue.write(write(1));
     let receipt = write(1).committed(DatabaseSize::default());
     queue.database_done(DatabaseDone::Committed(receipt), &mut events);
     assert_eq!(events.len(), 1);
@@ -277,4 +278,17 @@ fn a_stale_failed_post_does_not_deactivate_a_reconnected_peer() {
     assert!(matches!(told(&lost)[..], [Input::MessageLost(PEER)]));
     let lost = after(&mut peers, |it, out| assert!(it.posted(later, Err(None), out)));
     assert!(matches!(told(&lost)[..], [Input::PeerUnreachable(PEER)]));
+}
+
+#[test]
+fn a_post_may_end_after_its_peer_was_removed_and_added_again() {
+    let (mut peers, _) = added();
+    let message = message(raft::eraftpb::MessageType::MsgHeartbeat);
+    let sent = after(&mut peers, |it, out| it.send(PEER, message, out));
+    let [PeerAction::Post { number, .. }] = sent[..] else { panic!("posted") };
+    after(&mut peers, |it, out| it.change(PeerChange::Remove(PEER), out));
+    let urls = vec!["http://a:2380".to_owned()];
+    after(&mut peers, |it, out| it.change(PeerChange::Remote { id: PEER, urls }, out));
+    let ended = after(&mut peers, |it, out| assert!(it.posted(number, Ok(()), out)));
+    assert!(matches!(told(&ended)[..], [Input::PeerActive(PEER)]));
 }

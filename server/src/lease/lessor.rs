@@ -136,11 +136,14 @@ impl Lessor {
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, ApiError> {
         let lease = self.leases.remove(&id).ok_or(ApiError::LeaseNotFound)?;
         self.digest = self.digest.wrapping_sub(lease.digest(id));
+        assert_eq!(lease.deadline.is_some(), self.is_primary, "only the primary has deadlines");
         if let Some(deadline) = lease.deadline {
-            self.looks.remove(&(deadline.look, id));
+            let was_queued = self.looks.remove(&(deadline.look, id));
+            assert!(was_queued, "every deadline is in the expiry queue");
         }
         if let Some(due) = lease.checkpoint {
-            self.checkpoints.remove(&(due, id));
+            let was_queued = self.checkpoints.remove(&(due, id));
+            assert!(was_queued, "every scheduled checkpoint is queued");
         }
         Ok(lease.keys.into_iter().collect())
     }
@@ -251,12 +254,14 @@ impl Lessor {
     }
 
     fn set_deadline(&mut self, id: LeaseId, deadline: Deadline) {
+        assert!(self.is_primary, "only the primary has deadlines");
         let lease = self.leases.get_mut(&id).expect("deadlines are set for leases that exist");
         let is_left = self.defect.is(Defect::LeaseQueueGrows);
         if let Some(old) = lease.deadline.replace(deadline)
             && !is_left
         {
-            self.looks.remove(&(old.look, id));
+            let was_queued = self.looks.remove(&(old.look, id));
+            assert!(was_queued, "every deadline is in the expiry queue");
         }
         self.looks.insert((deadline.look, id));
     }
@@ -272,6 +277,11 @@ impl Lessor {
                 *look > now || own.is_some_and(|deadline| deadline.look == *look)
             });
         }
+        let deadlines = if self.is_primary { self.leases.len() } else { 0 };
+        assert!(
+            self.looks.len() == deadlines || self.defect.is(Defect::LeaseQueueGrows),
+            "the expiry queue has each of the primary's leases once"
+        );
         let due = self.looks.iter().take_while(|(look, _)| *look <= now).take(limit);
         let ids: Vec<LeaseId> = due.map(|(_, id)| *id).collect();
         for id in &ids {
@@ -304,6 +314,7 @@ impl Lessor {
     }
 
     fn schedule_checkpoint(&mut self, id: LeaseId, now: Monotonic) {
+        assert!(self.is_primary, "only the primary schedules checkpoints");
         if !self.config.checkpoint {
             return;
         }
@@ -329,7 +340,8 @@ impl Lessor {
             };
             self.checkpoints.remove(&(when, id));
             let lease = self.leases.get_mut(&id).expect("a revoked lease has no checkpoint");
-            lease.checkpoint = None;
+            let scheduled = lease.checkpoint.take();
+            assert_eq!(scheduled, Some(when), "a lease has one checkpoint queued, its latest");
             let expiry = lease.deadline.expect("the primary has deadlines").expiry;
             let left = expiry.since(now).as_nanos().div_ceil(1_000_000_000);
             let left = i64::try_from(left).unwrap_or(i64::MAX);

@@ -204,7 +204,11 @@ impl Server {
         let has_space = is_overlooked || self.has_space(command.cost());
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
+        let before = self.state.store.revision();
         let Applied { answer, lines, consequence } = self.state.apply(command, &by);
+        let added = self.state.store.revision() - before;
+        assert!(matches!(added, 0 | 1), "a command makes at most one revision");
+        assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");
         match &answer {
             Ok(Some(Response::LeaseGrant(_))) => self.lease_counts.granted += 1,
             Ok(Some(Response::LeaseRevoke(_))) => self.lease_counts.revoked += 1,

@@ -16,6 +16,7 @@ mod read_index;
 mod snapshots;
 mod status;
 mod thrifty;
+mod validity;
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -23,7 +24,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::eraftpb::{self, Entry, EntryType, MessageType};
-use raft::{RawNode, StateRole};
+use raft::{RawNode, Ready, StateRole};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -171,12 +172,7 @@ impl Consensus {
         now: Monotonic,
     ) -> Result<Consensus, Fatal> {
         let base = (origin.snapshot.index, origin.snapshot.term);
-        let last = origin.entries.last().map_or(base.0, |entry| entry.index);
-        let commit = origin.hard_state.commit;
-        if !(base.0..=last).contains(&commit) {
-            let reason = format!("{id} state.commit {commit} is out of range [{}, {last}]", base.0);
-            return Err(Fatal(reason));
-        }
+        validity::check_origin(id, &origin)?;
         let log = RaftLog::new(
             to_raft_hard_state(origin.hard_state),
             origin.conf_state.cloned().map(conf_state_from_raftpb).unwrap_or_default(),
@@ -313,6 +309,9 @@ impl Consensus {
     /// Steps a message from a peer. Returns `Fatal` where etcd would panic.
     pub(super) fn step(&mut self, message: RaftMessage) -> Result<(), Fatal> {
         let mut message = message.0;
+        if !self.is_well_formed(&message) {
+            return Ok(());
+        }
         self.check_fatal(&message)?;
         if self.defect.is(Defect::RaftPrevoteDeadlock) && self.is_of_older_vote(&message) {
             return Ok(());
@@ -358,15 +357,25 @@ impl Consensus {
     fn check_fatal(&self, message: &eraftpb::Message) -> Result<(), Fatal> {
         let raft = &self.node.raft;
         let last_index = raft.raft_log.last_index();
+        let out_of_range = |commit: u64| {
+            Fatal(format!(
+                "tocommit({commit}) is out of range [lastIndex({last_index})]. \
+                 Was the raft log corrupted, truncated, or lost?"
+            ))
+        };
         match message.msg_type {
             MessageType::MsgHeartbeat
                 if message.term >= raft.term && message.commit > last_index =>
             {
-                Err(Fatal(format!(
-                    "tocommit({}) is out of range [lastIndex({last_index})]. \
-                     Was the raft log corrupted, truncated, or lost?",
-                    message.commit
-                )))
+                Err(out_of_range(message.commit))
+            }
+            // Raft gives an entry that it lacks the term 0, which then matches.
+            MessageType::MsgAppend
+                if message.term >= raft.term
+                    && message.log_term == 0
+                    && message.commit.min(message.index) > last_index =>
+            {
+                Err(out_of_range(message.commit.min(message.index)))
             }
             MessageType::MsgAppendResponse
                 if raft.state == StateRole::Leader
@@ -459,6 +468,11 @@ impl Consensus {
     /// Handles a staged write becoming durable.
     pub(super) fn durable(&mut self, durable: LogDurable, now: Monotonic, out: &mut Outputs) {
         let number = durable.number();
+        assert!(number.0 < self.next_number, "only a staged write becomes durable");
+        assert!(
+            self.outstanding.front().is_none_or(|oldest| oldest.number >= number),
+            "writes are reported durable in order, and none is left out"
+        );
         self.note_sync(now, out);
         let mut ready = None;
         while self.outstanding.front().is_some_and(|write| write.number <= number) {
@@ -470,6 +484,10 @@ impl Consensus {
             ready = ready.max(Some(behind.ready));
             released.extend(behind.messages);
         }
+        assert!(
+            self.behind.is_empty() || !self.outstanding.is_empty(),
+            "messages wait only behind an outstanding write"
+        );
         if let Some(ready) = ready {
             self.persisted(ready);
             self.finish_install();
@@ -548,16 +566,7 @@ impl Consensus {
                 self.send(addressed(&mut persisted), out);
             }
             let hard_state = ready.hs().map(to_hard_state);
-            if let Some(state) = ready.hs() {
-                self.node.mut_store().set_hard_state(state.clone());
-            }
-            if !ready.snapshot().is_empty() {
-                self.accepted = Some(self.stage_install(&ready, now, out));
-            }
-            let entries = match ready.entries().is_empty() {
-                true => Vec::new(),
-                false => self.append(ready.take_entries()),
-            };
+            let entries = self.update_log(&mut ready, now, out);
             self.to_apply.extend(ready.take_committed_entries());
             if self.defect.is(Defect::RaftPageSkip) {
                 self.skip_end_of_page();
@@ -570,6 +579,7 @@ impl Consensus {
             if is_nothing {
                 self.follow(number, &mut persisted, out);
             } else if write.is_commit() {
+                assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
                 self.note_commit(write, now, out);
                 self.follow(number, &mut persisted, out);
             } else {
@@ -585,10 +595,35 @@ impl Consensus {
         changes
     }
 
-    /// Appends entries to the in-memory log, and returns them for writing to disk.
-    fn append(&mut self, entries: Vec<Entry>) -> Vec<LogEntry> {
-        let entries: Vec<_> = entries.into_iter().map(into_log_entry).collect();
-        self.node.mut_store().append(&entries);
+    /// Puts a ready's hard state, snapshot and entries into the in-memory log. Returns the entries,
+    /// for writing to disk.
+    fn update_log(
+        &mut self,
+        ready: &mut Ready,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) -> Vec<LogEntry> {
+        let before = to_hard_state(self.node.store().hard_state());
+        if let Some(state) = ready.hs() {
+            assert!(state.term >= before.term, "the term never decreases");
+            assert!(state.commit >= before.commit, "the commit index never decreases");
+            let may_vote = state.term > before.term || before.vote == 0;
+            assert!(may_vote || state.vote == before.vote, "a member votes once in a term");
+            self.node.mut_store().set_hard_state(state.clone());
+        }
+        if !ready.snapshot().is_empty() {
+            assert!(self.accepted.is_none(), "the member installs each snapshot that raft accepts");
+            self.accepted = Some(self.stage_install(ready, now, out));
+        }
+        let mut entries = Vec::new();
+        if let Some(first) = ready.entries().first() {
+            assert!(first.index > before.commit, "a committed entry is never replaced");
+            entries = ready.take_entries().into_iter().map(into_log_entry).collect();
+            self.node.mut_store().append(&entries);
+        }
+        let log = self.node.store();
+        let held = log.base()..=log.last();
+        assert!(held.contains(&log.hard_state().commit), "the staged log holds what is committed");
         entries
     }
 
@@ -612,6 +647,11 @@ impl Consensus {
         now: Monotonic,
         out: &mut Outputs,
     ) {
+        assert!(!write.is_commit(), "only a write that gets a receipt is outstanding");
+        assert!(
+            self.outstanding.back().is_none_or(|last| last.ready <= ready),
+            "readies are written in order"
+        );
         self.commit_unsynced = None;
         let number = self.next_write();
         self.outstanding.push_back(Outstanding { number, ready, since: now });
@@ -682,7 +722,11 @@ impl Consensus {
 
     /// The next entry to apply.
     pub(super) fn next_to_apply(&mut self) -> Option<Entry> {
-        self.to_apply.pop_front()
+        let entry = self.to_apply.pop_front()?;
+        let log = &self.node.raft.raft_log;
+        assert!(entry.index <= log.committed, "only a committed entry is applied");
+        assert!(entry.index <= log.persisted, "only a locally durable entry is applied");
+        Some(entry)
     }
 
     /// Whether raft has something that `pump` would take.

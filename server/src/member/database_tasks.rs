@@ -66,15 +66,17 @@ impl Server {
         answer: DatabaseAnswer,
         out: &mut Outputs,
     ) {
-        let Some((task, waiter)) = self.waiting.tasks.waiting.remove(&id) else { return };
+        let (task, waiter) = self.waiting.tasks.waiting.remove(&id).expect("a task finishes once");
         let result = match answer {
             DatabaseAnswer::Defragmented(size) => {
+                assert_eq!(task, DatabaseTask::Defragment, "an answer is of its task's kind");
                 self.persistence.resized(size);
                 self.state.store.defragment();
                 self.log(Level::Info, "finished defragment", out);
                 Ok(Response::Defragment(pb::DefragmentResponse::default()))
             }
             DatabaseAnswer::Hash(hash) => {
+                assert_eq!(task, DatabaseTask::Hash, "an answer is of its task's kind");
                 let header = Some(self.header(self.state.store.revision()));
                 Ok(Response::Hash(pb::HashResponse { header, hash }))
             }

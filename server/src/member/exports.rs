@@ -65,13 +65,14 @@ impl Server {
     /// Starts reading a pinned database, if the pin belongs to an export.
     pub(super) fn export_held(&mut self, pin: PinId, out: &mut Outputs) {
         if let Some(export) = self.snapshots.exports.0.get_mut(&pin) {
+            assert!(!export.is_held, "a pin is reported once");
             export.is_held = true;
             self.read_next_chunk(pin, out);
         }
     }
 
     fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
-        let Some(export) = self.snapshots.exports.0.get_mut(&pin) else { return };
+        let export = self.snapshots.exports.0.get_mut(&pin).expect("only an open export is read");
         if export.is_held && !export.is_reading && export.room > 0 {
             export.is_reading = true;
             out.push(Output::Snapshot(SnapshotTask::Read(pin)));
@@ -86,6 +87,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(export) = self.snapshots.exports.0.get_mut(&pin) else { return };
+        assert!(export.is_reading, "each chunk was asked for, one at a time");
         export.is_reading = false;
         let stream = export.stream;
         let piece = match piece {

@@ -67,7 +67,8 @@ pub(super) struct DatabaseQueue {
     /// The index and term that a planted defect claims to have applied.
     ahead: (u64, u64),
     last_number: u64,
-    on_the_way: VecDeque<(DatabaseNumber, Load)>,
+    /// The writes without a receipt, each with its consistent index.
+    on_the_way: VecDeque<(DatabaseNumber, u64, Load)>,
     size: DatabaseSize,
 }
 
@@ -164,7 +165,7 @@ impl DatabaseQueue {
 
     fn backlog(&self) -> Load {
         let mut backlog = self.load;
-        self.on_the_way.iter().for_each(|(_, load)| backlog.add(*load));
+        self.on_the_way.iter().for_each(|(.., load)| backlog.add(*load));
         backlog
     }
 
@@ -193,7 +194,14 @@ impl DatabaseQueue {
 
     /// Handles a receipt for durable writes.
     pub(super) fn received(&mut self, receipt: DatabaseReceipt) {
-        while self.on_the_way.front().is_some_and(|(number, _)| *number <= receipt.up_to()) {
+        assert!(receipt.up_to().0 <= self.last_number, "only an issued write becomes durable");
+        while let Some(&(number, index, _)) = self.on_the_way.front()
+            && number <= receipt.up_to()
+        {
+            assert!(
+                number < receipt.up_to() || index == receipt.consistent_index(),
+                "a receipt confirms the consistent index that was written"
+            );
             self.on_the_way.pop_front();
         }
         self.durable = self.durable.max(receipt.consistent_index());
@@ -248,6 +256,9 @@ impl Server {
     /// `is_partial`: a planted defect withholds the last entry's changes.
     fn write_up_to(&mut self, is_partial: bool, out: &mut Outputs) {
         let conf_state = self.persistence.conf_changed.then(|| self.consensus.conf_state());
+        let defect = self.config.defect();
+        let may_fall = defect.is(Defect::SnapCiOverwrite) || defect.is(Defect::WalCiAhead);
+        let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
         let persistence = &mut self.persistence;
         let consistent = persistence.consistent.max(persistence.ahead);
         let is_behind = consistent.0 > persistence.written;
@@ -255,13 +266,19 @@ impl Server {
         if !persistence.keeps || is_complete {
             return;
         }
+        assert!(consistent.0 >= persistence.written || may_fall, "the consistent index only rises");
         persistence.since = None;
         persistence.is_urgent = false;
         persistence.conf_changed = false;
         persistence.written = consistent.0;
         persistence.last_number += 1;
         let number = DatabaseNumber(persistence.last_number);
-        persistence.on_the_way.push_back((number, std::mem::take(&mut persistence.load)));
+        let load = std::mem::take(&mut persistence.load);
+        assert!(
+            load.changes == persistence.collected.len() || withholds,
+            "the backlog counts every collected row"
+        );
+        persistence.on_the_way.push_back((number, consistent.0, load));
         let (index, term) = consistent;
         // The next write will be about as large.
         let room = Vec::with_capacity(persistence.collected.len() + 3);

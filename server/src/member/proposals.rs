@@ -65,10 +65,10 @@ impl<W> Proposals<W> {
 
     /// Holds a proposal back until there is a leader or its waiter is removed.
     pub(super) fn hold(&mut self, Unsent { id, kind, data }: Unsent) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
-            waiting.held = Some((kind, data));
-            self.unsent.push_back(id);
-        }
+        let waiting =
+            self.waiting.get_mut(&id).expect("a proposal is registered before it is held");
+        waiting.held = Some((kind, data));
+        self.unsent.push_back(id);
     }
 
     /// Takes the oldest held proposals until they total `enough_bytes`: at least one, if any.

@@ -66,7 +66,8 @@ impl RaftLog {
         self.base_index
     }
 
-    fn last(&self) -> u64 {
+    /// The index of the last entry, or the base if there is none.
+    pub(super) fn last(&self) -> u64 {
         self.base_index + self.entries.len() as u64
     }
 
@@ -77,6 +78,8 @@ impl RaftLog {
         assert!(first.index <= self.last() + 1, "no gap before {}", first.index);
         self.entries.truncate((first.index - self.base_index) as usize - 1);
         self.entries.extend(entries.iter().cloned());
+        let last = self.entries.back().map(|last| last.index);
+        assert_eq!(last, Some(self.last()), "appended entries are consecutive");
     }
 
     /// The entry at an index, if the log holds it.
@@ -94,6 +97,7 @@ impl RaftLog {
     pub(super) fn compact(&mut self, index: u64) -> bool {
         let index = index.min(self.last());
         let Some(entry) = self.get(index) else { return false };
+        assert_eq!(entry.index, index, "an entry's position follows from its index");
         self.base_term = entry.term;
         self.entries.drain(..(index - self.base_index) as usize);
         self.base_index = index;
@@ -102,6 +106,7 @@ impl RaftLog {
 
     /// Replaces all entries with a snapshot.
     pub(super) fn install(&mut self, index: u64, term: u64) {
+        assert!(index >= self.base_index, "a snapshot never precedes the log that it replaces");
         self.entries.clear();
         self.base_index = index;
         self.base_term = term;
@@ -140,7 +145,7 @@ impl Storage for RaftLog {
         if low <= self.base_index {
             return Err(Error::Store(StorageError::Compacted));
         }
-        assert!(high <= self.last() + 1);
+        assert!(low <= high && high <= self.last() + 1, "raft reads only entries that it has");
         let at = |index: u64| (index - self.base_index) as usize - 1;
         let slice = self.entries.range(at(low)..at(high));
         let Some(max_size) = max_size.into() else { return Ok(slice.map(to_raft_entry).collect()) };

@@ -157,6 +157,8 @@ impl Server {
         let conf_state = Some(self.consensus.conf_state());
         let mark =
             SnapshotMark { index: self.applied.index(), term: self.applied.term(), conf_state };
+        assert!(mark.index > self.snapshots.saved, "a snapshot is newer than the last one");
+        assert!(mark.index <= self.consensus.commit(), "a snapshot holds only committed entries");
         let members = Some(self.snapshots.members_at(&mark, &self.state.membership));
         self.snapshots.saving = Some(Saving { mark, members });
         if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
@@ -184,6 +186,10 @@ impl Server {
         if self.snapshots.saving.take_if(|saving| saving.mark == *mark).is_none() {
             return;
         }
+        let defect = self.config.defect();
+        let is_early = defect.is(Defect::SnapRecordBeforeDb) || defect.is(Defect::RaftOldSnapshot);
+        let is_covered = mark.index <= self.persistence.durable_index();
+        assert!(is_covered || is_early, "the database covers a saved snapshot");
         self.snapshots.saved = self.snapshots.saved.max(mark.index);
         let text = match self.config.compat {
             CompatVersion::V3_5 => "saved snapshot",
@@ -272,10 +278,9 @@ impl Server {
     }
 
     fn unpin(&mut self, id: PinId, out: &mut Outputs) {
-        if let Some(pin) = self.snapshots.pins.remove(&id) {
-            self.consensus.withdraw_snapshot(pin.to);
-            out.push(Output::Snapshot(SnapshotTask::Unpin(id)));
-        }
+        let pin = self.snapshots.pins.remove(&id).expect("a pin is released once");
+        self.consensus.withdraw_snapshot(pin.to);
+        out.push(Output::Snapshot(SnapshotTask::Unpin(id)));
     }
 
     /// Handles the outcome of sending a snapshot.
@@ -350,6 +355,8 @@ impl Server {
         }
         self.pump(now, out);
         if let Some(mark) = self.consensus.take_accepted() {
+            assert!(mark.index >= self.applied.index(), "an install undoes no applied entry");
+            assert!(state.mark.index >= mark.index, "a snapshot's database covers its index");
             self.install(&mark, state, now, out);
         } else if is_old && !is_void {
             self.install_old(&snapshot, state, now, out);

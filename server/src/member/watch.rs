@@ -246,7 +246,8 @@ impl WatchHub {
             self.remove(slot);
         }
         let stream = self.streams.remove(&id).expect("it was found");
-        self.tickers.remove(&(stream.ticker.next(), id));
+        assert!(stream.unsynced == 0 && stream.parked.is_empty(), "no watcher outlives its stream");
+        assert_eq!(stream.ticker.listeners, 0, "a stream ticks only for its watchers");
     }
 
     /// Takes the streams that the hub itself has ended since the last call. Their `StreamEnd`
@@ -366,6 +367,10 @@ impl WatchHub {
                     watcher.next = watcher.next.min(self.told + 1);
                 }
                 self.settle(slot, now.after(self.settings.sync_period));
+            } else if watcher.next > self.told {
+                // The new store is behind the old one, which had diverged: nothing is to be read.
+                self.detach(slot);
+                self.settle(slot, now);
             }
         }
     }
@@ -389,12 +394,14 @@ impl WatchHub {
         };
         let slot = self.watchers.insert(Watcher::new(stream_id, id, range, next, request));
         let stream = self.streams.get_mut(&stream_id).expect("an open stream");
-        stream.watchers.insert(id, slot);
+        let replaced = stream.watchers.insert(id, slot);
+        assert!(replaced.is_none(), "a stream's watchers have distinct IDs");
         if request.progress_notify {
             stream.ticker.listeners += 1;
             if stream.ticker.listeners == 1 {
                 stream.ticker.advance(now);
-                self.tickers.insert((stream.ticker.next(), stream_id));
+                let is_new = self.tickers.insert((stream.ticker.next(), stream_id));
+                assert!(is_new, "a stream without listeners has no tick");
             }
         }
         let created = WatchResponse {
@@ -496,7 +503,8 @@ impl WatchHub {
             SyncState::Synced => return self.synced.remove(&watcher.range, slot),
             SyncState::Waiting(turn) => self.waiting.remove(turn, watcher.next, slot),
             SyncState::Parked(turn) => {
-                stream.parked.remove(&(turn, slot));
+                let was_parked = stream.parked.remove(&(turn, slot));
+                assert!(was_parked, "a parked watcher is in its stream's queue");
             }
         }
         stream.unsynced -= 1;
@@ -507,12 +515,15 @@ impl WatchHub {
         self.detach(slot);
         let watcher = self.watchers.remove(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
-        stream.watchers.remove(&watcher.id);
+        let listed = stream.watchers.remove(&watcher.id);
+        assert_eq!(listed, Some(slot), "a stream lists each of its watchers");
+        assert!(stream.unsynced <= stream.watchers.len(), "a removed watcher is not counted");
         if watcher.progress_notify {
             stream.ticker.listeners -= 1;
             if stream.ticker.listeners == 0 {
                 stream.ticker.resume = None;
-                self.tickers.remove(&(stream.ticker.next(), watcher.stream));
+                let was_ticking = self.tickers.remove(&(stream.ticker.next(), watcher.stream));
+                assert!(was_ticking, "a stream with listeners has a tick");
             }
         }
         watcher

@@ -239,10 +239,12 @@ impl Membership {
                     .with("added-peer-id", member.id.to_string())
                     .with("added-peer-peer-urls", json::list(&member.peer_urls))
                     .with("added-peer-is-learner", member.is_learner.to_string());
+                assert!(!self.is_removed(member.id), "a removed ID never returns");
                 self.members.insert(member.id, member);
                 line
             }
             MemberChange::Promote(id) => {
+                // A repair promotes all of raft's voters, whether or not they are listed.
                 if let Some(member) = self.members.get_mut(&id) {
                     member.is_learner = false;
                 }
@@ -261,9 +263,7 @@ impl Membership {
                     .with("updated-remote-peer-id", id.to_string())
                     .with("updated-remote-peer-urls", json::list(&peer_urls))
                     .with("updated-remote-peer-is-learner", is_learner.to_string());
-                if let Some(member) = self.members.get_mut(&id) {
-                    member.peer_urls = peer_urls;
-                }
+                self.members.get_mut(&id).expect("only a member is updated").peer_urls = peer_urls;
                 line
             }
         };

@@ -235,15 +235,23 @@ impl Store {
             self.state.revision += 1;
             self.last.clear();
         }
+        assert_eq!(self.state.revision, execution.begin + 1, "a request makes one revision");
+        assert!(
+            self.state.revision > self.state.compact_revision
+                || self.state.defect.is(Defect::MvccRevFromRows),
+            "a new revision is not compacted"
+        );
         let revision = Revision::new(self.state.revision, self.last.len() as i64);
         let mut lease_before = 0;
         let change = self.append(key, |newest| {
             let previous = newest.filter(|newest| !newest.is_delete()).map(Change::pair);
+            assert!(put.is_some() || previous.is_some(), "only a live key is deleted");
             let mut pair = Pair { key, mod_revision: revision.main, ..Pair::default() };
             lease_before = previous.map_or(0, |previous| previous.lease);
             if let Some((value, lease)) = put {
                 pair.create_revision = previous.map_or(revision.main, |it| it.create_revision);
-                pair.version = previous.map_or(0, |previous| previous.version) + 1;
+                // A damaged database can hold any version. It wraps, as in etcd.
+                pair.version = previous.map_or(0, |previous| previous.version).wrapping_add(1);
                 (pair.value, pair.lease) = (value, lease);
             }
             let [digest] = digests_of([(pair, put.is_none())]);
@@ -283,6 +291,7 @@ impl Store {
             Some(history) => history.push(change.clone()),
             None => self.state.keys.insert(History::new(change.clone())),
         }
+        assert!(self.live_count <= self.state.keys.len() as u64, "every live key is indexed");
         self.live_digest = self.live_digest.wrapping_sub(replaced);
         if !change.is_delete() {
             self.live_digest = self.live_digest.wrapping_add(change.digest());
@@ -296,6 +305,8 @@ impl Store {
         if revision.main < self.finished_compact_revision {
             self.state.base.insert(revision, change.clone());
         } else {
+            let last = self.state.log.back().map(Change::revision);
+            assert!(last < Some(revision), "changes are appended in the order of their revisions");
             self.state.log.push_back(change.clone());
         }
         change

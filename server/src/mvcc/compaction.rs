@@ -95,7 +95,7 @@ impl Compaction {
             state.base.range(rest).take(slice).map(|(_, change)| change.clone()).collect();
         for change in &changes {
             if !self.visit(state, change, removed) {
-                state.base.remove(&change.revision());
+                state.base.remove(&change.revision()).expect("it was read from there");
             }
         }
         self.stage = match changes.last() {
@@ -113,7 +113,8 @@ impl Compaction {
         };
         state.log.pop_front();
         if self.visit(state, &change, removed) {
-            state.base.insert(change.revision(), change);
+            let replaced = state.base.insert(change.revision(), change);
+            assert!(replaced.is_none(), "a change is in `base` or in `log`, never in both");
         }
     }
 
@@ -125,6 +126,7 @@ impl Compaction {
         change: &Change,
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
+        assert!(change.revision().main < self.revision, "only earlier changes are removed");
         let key = change.key();
         let history = state.keys.get_mut(key).expect("a change stands under its key");
         assert_eq!(history.oldest().revision(), change.revision(), "the oldest is visited first");

@@ -49,7 +49,7 @@ impl History {
 
     /// Adds a change that is later than all others.
     pub(super) fn push(&mut self, change: Change) {
-        debug_assert!(self.newest.revision() < change.revision());
+        assert!(self.newest.revision() < change.revision(), "a key's revisions ascend");
         let before = std::mem::replace(&mut self.newest, change);
         Arc::make_mut(self.older.get_or_insert_default()).push_back(before);
     }
@@ -58,7 +58,7 @@ impl History {
     pub(super) fn remove_oldest(&mut self) -> bool {
         let Some(older) = &mut self.older else { return false };
         let changes = Arc::make_mut(older);
-        changes.pop_front();
+        changes.pop_front().expect("`older` is absent rather than empty");
         if changes.is_empty() {
             self.older = None;
         }

@@ -99,6 +99,8 @@ impl Index {
         {
             self.root = only.clone();
         }
+        let is_empty = matches!(&*self.root, Node::Leaf(leaf) if leaf.items.is_empty());
+        assert_eq!(self.len == 0, is_empty, "the index counts the keys in its leaves");
     }
 
     /// The histories from the key `start` up to `end`, ascending.
@@ -155,9 +157,11 @@ impl Node {
             Node::Branch { bounds, children } => {
                 let at = child_for(bounds, history.key());
                 let (bound, child) = Arc::make_mut(&mut children[at]).insert(history)?;
+                assert_eq!(children.len(), bounds.items.len() + 1, "bounds separate children");
                 children.insert(at + 1, Arc::new(child));
                 let mut upper = bounds.insert(bound)?;
                 let children = children.split_off(bounds.items.len() + 1);
+                assert_eq!(children.len(), upper.items.len(), "a split keeps a bound per child");
                 Some((upper.remove(0), Node::Branch { bounds: upper, children }))
             }
         }
@@ -178,6 +182,11 @@ impl Node {
                         bounds.remove(at.saturating_sub(1));
                     }
                 }
+                assert_eq!(
+                    children.len().max(1),
+                    bounds.items.len() + 1,
+                    "bounds separate children"
+                );
                 children.is_empty()
             }
         }
@@ -250,6 +259,7 @@ impl<T: Keyed> Sorted<T> {
 
     /// Adds an item. If that fills the node, it keeps the lower half and returns the upper.
     fn insert(&mut self, item: T) -> Option<Sorted<T>> {
+        assert!(self.items.len() < FANOUT, "a full node was split");
         let key = item.key();
         let at = self.search(key).expect_err("the key is new");
         let has_prefix = self.prefix().is_some_and(|prefix| key.starts_with(prefix));
@@ -258,6 +268,10 @@ impl<T: Keyed> Sorted<T> {
         }
         self.heads.copy_within(at..FANOUT - 1, at + 1);
         self.heads[at] = head(key, self.prefix_len);
+        assert!(
+            !has_prefix || self.heads[at.saturating_sub(1)..(at + 2).min(FANOUT)].is_sorted(),
+            "heads are in the order of their keys"
+        );
         self.items.insert(at, item);
         let upper = (self.items.len() == FANOUT).then(|| self.items.split_off(FANOUT / 2));
         if upper.is_some() || !has_prefix {

@@ -33,6 +33,9 @@ pub enum RestoreError {
         /// The one before it.
         last: Revision,
     },
+    /// A revision above `Revision::LOADED_MAX`.
+    #[error("key bucket has revision {0:?}, which leaves no room for later ones")]
+    TooHigh(Revision),
     /// A value that is not a key-value pair.
     #[error("key bucket has a value at revision {0:?} that is not a key-value pair")]
     Value(Revision),
@@ -64,6 +67,7 @@ impl Restore {
     /// Starts restoring into an empty store. `finished` and `scheduled` are the `meta` bucket's
     /// `finishedCompactRev` and `scheduledCompactRev`. An unfinished compaction is resumed.
     pub fn new(mut store: Store, finished: Option<i64>, scheduled: Option<i64>) -> Restore {
+        assert_eq!(store.key_count(), 0, "only an empty store is restored into");
         let is_forgotten = store.defect().is(Defect::CompactForgotten);
         let [finished, scheduled] = [finished, scheduled].map(|it| it.filter(|_| !is_forgotten));
         let finished = finished.unwrap_or(-1);
@@ -85,6 +89,9 @@ impl Restore {
             Revision::from_bucket_key(key).ok_or(RestoreError::Key(key.len()))?;
         if revision <= self.last {
             return Err(RestoreError::Order { found: revision, last: self.last });
+        }
+        if revision.main > Revision::LOADED_MAX {
+            return Err(RestoreError::TooHigh(revision));
         }
         self.last = revision;
         let mut kv = KeyValue::decode(value).map_err(|_| RestoreError::Value(revision))?;
@@ -143,6 +150,9 @@ impl Restore {
         if scheduled > finished {
             store.begin_compaction(Compaction::resumed(finished, scheduled));
         }
+        let state = &store.state;
+        let later = state.log.len() - state.log_position(state.compact_revision + 1);
+        assert_eq!(store.trail.len(), later + 1, "the digest covers the uncompacted changes");
         if store.defect().is(Defect::LeaseRestoreKeyless) {
             leased.clear();
         }

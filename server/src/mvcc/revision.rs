@@ -13,6 +13,14 @@ impl Revision {
     /// Length of a put's key in the `key` bucket; a tombstone's is one longer.
     pub const BUCKET_KEY_LEN: usize = 17;
 
+    /// The highest main revision that is accepted from a database. It leaves room for more writes
+    /// than a cluster ever makes, so that revisions cannot overflow.
+    pub const LOADED_MAX: i64 = i64::MAX - (1 << 48);
+
+    /// The highest main revision that a restore bumps to. As many writes later, the database is
+    /// still accepted.
+    pub const BUMPED_MAX: i64 = Revision::LOADED_MAX - (1 << 48);
+
     /// Builds a revision from its two parts.
     pub const fn new(main: i64, sub: i64) -> Revision {
         Revision { main, sub }

@@ -117,7 +117,8 @@ impl State {
             return self.log.len();
         };
         // This guess is exact if each later request made one change, as most do.
-        let distance = usize::try_from(last.revision().main - revision).unwrap_or(usize::MAX);
+        let distance = last.revision().main.abs_diff(revision);
+        let distance = usize::try_from(distance).unwrap_or(usize::MAX);
         let guess = (self.log.len() - 1).saturating_sub(distance);
         let is_before = |position: usize| self.log[position].revision().main < revision;
         if !is_before(guess) && (guess == 0 || is_before(guess - 1)) {

@@ -19,7 +19,7 @@ use super::view::View;
 use super::written::{Written, WrittenLog};
 use crate::api::ApiError;
 use crate::digest::Digest;
-use crate::planted::Planted;
+use crate::planted::{Defect, Planted};
 use crate::proto::etcdserverpb as pb;
 
 /// All keys with their uncompacted history.
@@ -139,7 +139,13 @@ impl Store {
 
     pub(super) fn begin_compaction(&mut self, compaction: Compaction) {
         let revision = compaction.revision();
+        assert!(revision > self.state.compact_revision, "the compacted revision only rises");
+        assert!(
+            revision <= self.state.revision || self.defect().is(Defect::MvccRevFromRows),
+            "only a revision that was reached is compacted"
+        );
         let later = self.state.log.len() - self.state.log_position(revision + 1);
+        assert!(later < self.trail.len(), "the digest covers the uncompacted changes");
         self.trail.drain(..self.trail.len() - 1 - later);
         self.state.compact_revision = revision;
         self.compactions.push_back(compaction);
@@ -162,6 +168,7 @@ impl Store {
                 written.add(|| Written::Removed(change.revision(), change.is_delete()));
             };
             let (visited, is_done) = compaction.advance(&mut self.state, left, defect, &mut forget);
+            assert!(visited <= left, "a slice of compaction keeps to its budget");
             spent += visited;
             if is_done {
                 let (revision, hash) = (compaction.revision(), compaction.hash());
@@ -169,10 +176,18 @@ impl Store {
                 self.finish_compaction(revision, hash);
             }
         }
+        let (finished, scheduled) = (self.finished_compact_revision, self.state.compact_revision);
+        assert_eq!(finished, scheduled, "every scheduled compaction is queued until it finishes");
         (spent, true)
     }
 
     fn finish_compaction(&mut self, revision: i64, hash: Option<CompactionHash>) {
+        assert!(revision > self.finished_compact_revision, "compactions finish in order");
+        assert!(
+            self.state.log.front().is_none_or(|first| first.revision().main >= revision)
+                || self.defect().is(Defect::MvccRevFromRows),
+            "a finished compaction has visited all earlier changes"
+        );
         self.finished_compact_revision = revision;
         self.written.add(|| Written::Finished(revision));
         let Some(hash) = hash else { return };

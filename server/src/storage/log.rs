@@ -167,6 +167,11 @@ impl Staged {
         write: LogWrite,
         held: Vec<(MemberId, RaftMessage)>,
     ) -> Staged {
+        assert!(held.is_empty() || !write.is_commit(), "messages wait only for an awaited write");
+        if let ([first, between @ .., last], _) = write.content() {
+            let span = between.len() as u64 + 1;
+            assert_eq!(last.index, first.index + span, "a write's entries are consecutive");
+        }
         Staged { number, write, held }
     }
 

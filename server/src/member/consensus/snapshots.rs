@@ -46,6 +46,7 @@ impl Consensus {
         now: Monotonic,
         out: &mut Outputs,
     ) -> SnapshotMark {
+        assert!(self.installing.is_none(), "one snapshot is installed at a time");
         let mark = RaftMessage::mark_of(ready.snapshot());
         self.node.mut_store().install(mark.index, mark.term);
         self.to_apply.clear();
@@ -72,6 +73,7 @@ impl Consensus {
     /// Discards applied entries up to `index`. Returns the last discarded index.
     pub(in crate::member) fn compact_log(&mut self, index: u64) -> Option<u64> {
         let index = index.min(self.node.raft.raft_log.applied);
+        assert!(index <= self.node.store().hard_state().commit, "applied entries are committed");
         self.node.mut_store().compact(index).then(|| self.node.store().base())
     }
 

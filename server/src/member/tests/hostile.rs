@@ -1,18 +1,23 @@
 //! Requests with extreme or nonsensical values: each is answered, and the member keeps serving.
+//! Malformed raft messages are dropped.
 
 use bytes::Bytes;
+use raft::eraftpb::{Entry, Message, MessageType};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
 use super::cluster::Cluster;
 use super::{get, put, value};
 use crate::api::Request;
-use crate::id::StreamId;
+use crate::id::{ClusterId, MemberId, StreamId};
+use crate::member::bootstrap::encode_metadata;
 use crate::member::io::{Input, StreamKind, StreamMessage};
+use crate::message::RaftMessage;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::TargetUnion;
 use crate::proto::etcdserverpb::request_op::Request as Op;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::storage::log::LogImage;
 
 struct Draws(ChaCha8Rng);
 
@@ -185,4 +190,79 @@ fn every_hostile_request_is_answered() {
         cluster.ask(0, put("k", "v")).expect("it serves");
         assert_eq!(cluster.ask(0, get("k")).map(value), Ok(Some("v".to_owned())));
     }
+}
+
+/// A cluster, a follower, and an empty append from the leader that continues the follower's log.
+fn with_append() -> (Cluster, usize, Message) {
+    let cluster = Cluster::ready(3);
+    let leader = cluster.leader().expect("elected");
+    let follower = (leader + 1) % 3;
+    let view = cluster.host(follower).member.raft_view().unwrap();
+    let append = Message {
+        msg_type: MessageType::MsgAppend,
+        from: view.leader.0,
+        to: cluster.host(follower).member.id().unwrap().0,
+        term: view.term,
+        log_term: view.term,
+        index: view.last_index,
+        ..Message::default()
+    };
+    (cluster, follower, append)
+}
+
+fn deliver(cluster: &mut Cluster, message: Message) {
+    let to = cluster.place_of(MemberId(message.to)).expect("a member");
+    let (from, message) = (MemberId(message.from), RaftMessage(Box::new(message)));
+    cluster.input(to, Input::Raft { from, message });
+}
+
+#[test]
+fn malformed_raft_messages_are_dropped() {
+    let (mut cluster, follower, append) = with_append();
+    let (term, last) = (append.term, append.index);
+    let with = |entries: &[(u64, u64)]| {
+        let entry = |&(term, index): &(u64, u64)| Entry { term, index, ..Entry::default() };
+        Message { entries: entries.iter().map(entry).collect(), ..append.clone() }
+    };
+    let to_leader = Message { from: append.to, to: append.from, ..Message::default() };
+    let before = cluster.host(follower).member.raft_view();
+    for message in [
+        with(&[(term, last + 2)]),
+        with(&[(term, last + 1), (term, last + 3)]),
+        with(&[(0, last + 1), (term, last + 2)]),
+        Message { index: last + 5, log_term: 0, ..with(&[(term, last + 6)]) },
+        Message { term: u64::MAX, ..with(&[]) },
+        Message { msg_type: MessageType::MsgPropose, ..with(&[(0, 0)]) },
+        Message { msg_type: MessageType::MsgReadIndex, ..with(&[(0, 0)]) },
+        Message { msg_type: MessageType::MsgTransferLeader, ..with(&[]) },
+        Message { msg_type: MessageType::MsgRequestPreVote, term: 0, ..with(&[]) },
+        Message { msg_type: MessageType::MsgPropose, ..to_leader.clone() },
+        Message { msg_type: MessageType::MsgReadIndex, ..to_leader },
+    ] {
+        deliver(&mut cluster, message);
+        assert_eq!(cluster.host(follower).member.raft_view(), before);
+    }
+    cluster.ask(follower, put("k", "v")).expect("it serves");
+}
+
+#[test]
+fn an_append_that_commits_beyond_the_log_stops_the_member_as_it_does_etcd() {
+    let (mut cluster, follower, append) = with_append();
+    deliver(&mut cluster, Message { index: 99, commit: 99, log_term: 0, ..append });
+    let stop = cluster.host(follower).stop.as_ref().expect("it stops");
+    assert!(stop.reason.starts_with("tocommit(99) is out of range"), "{stop:?}");
+}
+
+#[test]
+fn a_log_that_raft_cannot_start_from_stops_the_member() {
+    let refusal = |change: fn(&mut LogImage)| {
+        let mut cluster = Cluster::ready(1);
+        cluster.kill(0);
+        change(cluster.host_mut(0).log.as_mut().expect("kept"));
+        cluster.start(0);
+        cluster.host(0).stop.clone().expect("it stops").reason
+    };
+    let nameless = refusal(|log| log.metadata = encode_metadata(MemberId(0), ClusterId(1)));
+    assert_eq!(nameless, "cannot use none as id");
+    assert!(refusal(|log| log.hard_state.term = u64::MAX).ends_with("is too large"));
 }

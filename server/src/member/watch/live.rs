@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use super::watcher::Slot;
+use super::watcher::{Slot, SyncState};
 use super::{History, WatchHub};
 use crate::member::io::Outputs;
 use crate::mvcc::Change;
@@ -18,7 +18,8 @@ impl WatchHub {
     /// Notifies watchers of an applied revision. Call it after each one, before any other method.
     pub fn notify(&mut self, history: &impl History, now: Monotonic, out: &mut Outputs) {
         let revision = history.revision();
-        if revision <= self.told {
+        assert!(revision >= self.told, "only a snapshot can take the store's revision back");
+        if revision == self.told {
             return;
         }
         if self.told + 1 < history.compact_revision() {
@@ -53,6 +54,9 @@ impl WatchHub {
         now: Monotonic,
         out: &mut Outputs,
     ) {
+        assert!(revision > self.told, "each revision is sent once, in order");
+        let last = changes.last().map(|change| change.revision().main);
+        assert_eq!(last, Some(revision), "a response has the changes of its revision");
         self.told = revision;
         let mut touched: Vec<(Slot, usize)> = Vec::new();
         for (at, change) in changes.iter().enumerate() {
@@ -103,6 +107,7 @@ impl WatchHub {
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
             let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
+            assert_eq!(watcher.place, SyncState::Synced, "only synced watchers get live events");
             if !stream.has_room() && !self.settings.defect.is(Defect::WatchNoRoom) {
                 self.fall_behind(slot, revision, now);
                 continue;

@@ -42,6 +42,7 @@ impl WatchHub {
             spent += self.tick_stream(id, budget - spent, out);
             let ticker = &mut self.streams.get_mut(&id).expect("an open stream").ticker;
             if ticker.resume.is_none() {
+                assert_eq!(ticker.next(), at, "a stream is queued at its next tick");
                 self.tickers.remove(&(at, id));
                 ticker.advance(now);
                 self.tickers.insert((ticker.next(), id));

@@ -107,6 +107,7 @@ impl Stream {
         out: &mut Outputs,
     ) -> Result<(), Overflow> {
         if self.has_room() {
+            assert!(self.control.is_empty(), "responses are queued only while the window is shut");
             sender.send(self, response, out);
             return Ok(());
         }
@@ -213,7 +214,7 @@ impl Sender {
     }
 
     fn complete(&self, response: &mut WatchResponse) {
-        let revision = response.header.map_or(0, |header| header.revision);
+        let revision = response.header.expect("every response names its revision").revision;
         response.header = Some(ResponseHeader { revision, ..self.header });
     }
 }

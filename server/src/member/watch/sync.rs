@@ -34,14 +34,14 @@ pub struct Waiting {
 impl Waiting {
     /// Adds a watcher with its turn and its next revision.
     pub fn insert(&mut self, turn: u64, next: i64, slot: Slot) {
-        self.by_turn.insert((turn, slot));
-        self.by_next.insert((next, slot));
+        let is_new = self.by_turn.insert((turn, slot)) && self.by_next.insert((next, slot));
+        assert!(is_new, "a watcher waits once");
     }
 
     /// Removes a watcher.
     pub fn remove(&mut self, turn: u64, next: i64, slot: Slot) {
-        self.by_turn.remove(&(turn, slot));
-        self.by_next.remove(&(next, slot));
+        let was_waiting = self.by_turn.remove(&(turn, slot)) && self.by_next.remove(&(next, slot));
+        assert!(was_waiting, "a watcher's turn and revision stay the same while it waits");
     }
 
     /// The watcher at the front of the queue.
@@ -216,6 +216,8 @@ impl WatchHub {
         out: &mut Outputs,
     ) -> (u64, usize) {
         let from = self.watchers.get(head).next;
+        assert!(from <= self.told, "only a watcher that is behind waits for a turn");
+        assert!(from >= history.compact_revision(), "a turn reads no compacted history");
         let mut turn = Turn::new(self.matcher_seed);
         let first = (from, head);
         let others = self.waiting.from(from, self.settings.sync_watchers_max);
@@ -239,6 +241,7 @@ impl WatchHub {
                 break revision;
             }
         };
+        assert!(up_to <= self.told, "history is read no further than synced watchers are");
         let (units, readers) = (turn.units, turn.readers.len());
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
@@ -304,6 +307,7 @@ impl WatchHub {
             return;
         }
         let revision = change.revision().main;
+        assert!(revision >= turn.readers[at].last, "a watcher's events are in order");
         if turn.readers[at].last != revision {
             if turn.readers[at].revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);
@@ -355,6 +359,7 @@ impl WatchHub {
     fn send_events(&mut self, slot: Slot, events: Vec<Event>, out: &mut Outputs) {
         let watcher = self.watchers.get_mut(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
+        assert_eq!(stream.queued_answers(), 0, "no event overtakes a control response");
         let response = WatchResponse {
             header: revision_header(self.told),
             watch_id: watcher.id,

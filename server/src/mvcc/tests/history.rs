@@ -1,9 +1,11 @@
 //! The history as watchers read it, and restoring a store from the `key` bucket.
 
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::language::{World, lessor, show_kv};
 use crate::mvcc::{Restore, RestoreError, Revision, Store};
+use crate::proto::mvccpb::KeyValue;
 use crate::time::Monotonic;
 
 /// The pairs of the `key` bucket.
@@ -133,4 +135,18 @@ fn corrupt_buckets_are_rejected() {
     pair(&mut restore, &at(4).bucket_key(), b"\x0a\x01a").unwrap();
     let order = RestoreError::Order { found: at(4), last: at(4) };
     assert_eq!(pair(&mut restore, &at(4).bucket_key(), b"\x0a\x01a"), Err(order));
+}
+
+#[test]
+fn extreme_numbers_in_a_database_do_not_overflow() {
+    let last = Revision::new(i64::MAX, 0);
+    let added = Restore::new(Store::new(), None, None).pair(&last.bucket_key(), Bytes::new());
+    assert_eq!(added, Err(RestoreError::TooHigh(last)));
+
+    let mut restore = Restore::new(Store::new(), Some(i64::MIN), Some(i64::MIN + 1));
+    let row = KeyValue { key: "a".into(), version: i64::MAX, ..KeyValue::default() };
+    restore.pair(&Revision::new(3, 0).bucket_key(), row.encode_to_vec().into()).unwrap();
+    let mut world = World { store: restore.finish(&mut lessor()), lessor: lessor() };
+    assert!(world.store.compact_slice(u64::MAX).1);
+    world.check("put a 2", "rev 4");
 }

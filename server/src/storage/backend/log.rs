@@ -50,16 +50,22 @@ impl LogStore {
         staged: &[Staged],
         arrived: Option<&Membership>,
     ) -> Result<LogReceipt, Failure> {
+        let last = staged.last().expect("a batch has a write").number();
         let mut installed = None;
         for staged in staged {
             if let LogWrite::Snapshot(mark) = staged.write() {
+                assert!(mark.index >= self.recorded, "recorded snapshots never go back");
                 let members =
                     arrived.expect("a snapshot's database arrives before it is installed");
                 self.write_snapshot(mark, &MembersImage::at(mark, members))?;
                 installed = Some(mark.index);
             }
+            if let Some(wal) = self.writer.wal() {
+                wal.assert_continued_by(staged.write());
+            }
             self.writer.append(staged.number(), staged.write())?;
         }
+        assert_eq!(installed.is_some(), arrived.is_some(), "an install has a snapshot record");
         if let Some(index) = installed
             && self.defect.is(Defect::WalReleaseBeforeSync)
         {
@@ -67,6 +73,7 @@ impl LogStore {
             self.purge()?;
         }
         let receipt = self.writer.commit()?;
+        assert_eq!(receipt.up_to(), last, "the receipt covers exactly the batch");
         if let Some(index) = installed {
             self.recorded = index;
             self.release(index)?;
@@ -77,6 +84,7 @@ impl LogStore {
     /// Saves a snapshot at a mark that the database covers: writes the `.snap` file, then the log
     /// record, then releases the segments that are no longer needed.
     pub fn save(&mut self, mark: &SnapshotMark, members: &MembersImage) -> Result<(), Failure> {
+        assert!(mark.index >= self.recorded, "recorded snapshots never go back");
         let is_late = self.defect.is(Defect::SnapOrder);
         if !is_late {
             self.write_snapshot(mark, members)?;
@@ -105,7 +113,11 @@ impl LogStore {
 
     /// Releases the segments older than the snapshot at `index`, whose record must be durable.
     fn release(&mut self, index: u64) -> Result<(), Failure> {
-        let Some(wal) = self.writer.wal() else { return Ok(()) };
+        assert!(
+            index <= self.recorded || self.defect.is(Defect::WalReleaseBeforeSync),
+            "segments are released only below a durable snapshot record"
+        );
+        let wal = self.writer.wal().expect("a snapshot was recorded in the log");
         wal.release_to(index).map_err(Failure::panic::<WalError>("failed to release WAL"))
     }
 

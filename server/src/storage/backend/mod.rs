@@ -31,7 +31,8 @@ pub use start::{Opened, open};
 
 use super::bolt::ReadTx;
 use super::database::{
-    BucketChange, DatabaseAnswer, DatabaseReceipt, DatabaseSize, DatabaseTask, DatabaseWrite, PinId,
+    BucketChange, DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseTask,
+    DatabaseWrite, PinId,
 };
 use super::disk::{Disk, Path, join};
 use super::schema::{DatabaseImage, HashScope};
@@ -77,6 +78,8 @@ pub struct Backend {
     arrived: BTreeSet<u64>,
     /// Counter for naming temporary files.
     building: u64,
+    /// The last write that was committed.
+    committed: DatabaseNumber,
     defect: Planted,
     /// For a planted defect: a defragmented copy that has not replaced the database yet.
     copied: Option<String>,
@@ -88,6 +91,9 @@ impl Backend {
     pub fn commit(&mut self, mut writes: Vec<DatabaseWrite>) -> Result<DatabaseReceipt, Failure> {
         self.settle_copy()?;
         let mut last = writes.pop().expect("there is something to commit");
+        let first = writes.first().unwrap_or(&last).number;
+        assert!(self.committed < first && first <= last.number, "writes are committed in order");
+        self.committed = last.number;
         let mut changes = std::mem::take(&mut last.changes);
         if !writes.is_empty() {
             changes = writes.into_iter().flat_map(|write| write.changes).chain(changes).collect();
@@ -101,11 +107,13 @@ impl Backend {
 
     /// Commits rows that no entry wrote, before the member starts.
     pub fn repair(&mut self, rows: Vec<BucketChange>) -> Result<(), Failure> {
+        assert_eq!(self.committed.0, 0, "a repair precedes the member's writes");
         self.database.commit(rows).map(drop).map_err(Failure::fatal("failed to commit tx"))
     }
 
     /// Like `repair`, for the database received for `index`, before it is installed.
     pub fn repair_received(&mut self, index: u64, rows: Vec<BucketChange>) -> Result<(), Cause> {
+        assert!(self.arrived.contains(&index), "a database is repaired after it has arrived");
         self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?;
         Ok(())
     }
@@ -120,7 +128,8 @@ impl Backend {
         let pinned = self.database.pin().map_err(Failure::fatal("failed to begin tx"))?;
         let meta = pinned.meta().map_err(Failure::fatal("failed to begin tx"))?;
         let mark = meta.mark().map_err(Failure::fatal("failed to begin tx"))?;
-        self.pins.insert(pin, pinned);
+        let replaced = self.pins.insert(pin, pinned);
+        assert!(replaced.is_none(), "a pin is taken once");
         Ok(mark)
     }
 

@@ -106,7 +106,9 @@ impl Pinned for PinnedPages {
     fn piece(&self, offset: u64) -> Result<Piece, DatabaseError> {
         let left = self.state.size_bytes().saturating_sub(offset);
         let mut bytes = vec![0; left.min(self.piece_bytes as u64) as usize];
-        self.state.read_body(offset, &mut bytes)?;
+        let read = self.state.read_body(offset, &mut bytes)?;
+        assert_eq!(read, bytes.len(), "a chunk is read whole");
+        assert!(read > 0 || left == 0, "every chunk advances the transfer");
         Ok(Piece { is_last: bytes.len() as u64 == left, bytes: bytes.into() })
     }
 

@@ -12,6 +12,7 @@ use crate::config::CompatVersion;
 use crate::membership::Membership;
 use crate::planted::{Defect, Planted};
 use crate::report::{Level, LogLine};
+use crate::storage::database::DatabaseNumber;
 use crate::storage::disk::{Disk, Path, join};
 use crate::storage::log::{EntryKind, LogImage};
 use crate::storage::schema::DatabaseImage;
@@ -91,6 +92,7 @@ fn begin(
     let (writer, mut log, notes) = LogWriter::open_at(Arc::clone(disk), wal_dir, settings, &mark)?;
     if let Some(log) = &mut log {
         log.snapshot.conf_state.clone_from(&mark.conf_state);
+        assert_eq!(log.snapshot.index, mark.index, "the log follows the chosen snapshot");
     }
     // Without a log, the member either gets its state from peers or refuses to bootstrap again.
     let last = log.as_ref().map(LogImage::last_index);
@@ -111,6 +113,7 @@ fn begin(
         arriving: Default::default(),
         arrived: Default::default(),
         building: 0,
+        committed: DatabaseNumber(0),
         defect,
         copied: None,
         lines: Vec::new(),

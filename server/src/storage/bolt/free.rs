@@ -33,8 +33,10 @@ impl Freelist {
         free.chain(pending.flat_map(|extent| extent.id..extent.id + extent.pages)).collect()
     }
 
-    /// Makes pages available immediately.
+    /// Makes pages available immediately. None of them may be free.
     pub(super) fn add(&mut self, extent: Extent) {
+        assert!(extent.id >= 2 && extent.pages > 0, "the meta pages are never free");
+        assert!(!self.overlaps(extent), "a page is free once");
         self.count += extent.pages;
         let (mut from, mut pages) = (extent.id, extent.pages);
         if let Some((&before, &size)) = self.free.range(..from).next_back()
@@ -50,6 +52,11 @@ impl Freelist {
         self.free.insert(from, pages);
     }
 
+    /// Whether any of these pages is free.
+    fn overlaps(&self, extent: Extent) -> bool {
+        let last = self.free.range(..extent.id + extent.pages).next_back();
+        last.is_some_and(|(from, pages)| from + pages > extent.id)
+    }
     /// Allocates the lowest run of `pages` contiguous pages.
     pub(super) fn take(&mut self, pages: u64) -> Option<u64> {
         let (&from, &size) = self.free.iter().find(|&(_, &size)| size >= pages)?;
@@ -58,23 +65,32 @@ impl Freelist {
             self.free.insert(from + pages, size - pages);
         }
         self.count -= pages;
+        assert_eq!(self.count == 0, self.free.is_empty(), "the count is that of the runs");
         Some(from)
     }
 
     /// Marks pages as pending: they are unreachable as of `txid`.
     pub(super) fn free_pending(&mut self, txid: u64, extents: Vec<Extent>) {
-        self.pending.entry(txid).or_default().extend(extents);
+        assert!(self.pending.keys().next_back() < Some(&txid), "transactions commit in order");
+        self.pending.insert(txid, extents);
     }
 
     /// Frees the pending pages of transactions up to `txid`. No reader may be older than that.
-    pub(super) fn release(&mut self, txid: u64) {
+    ///
+    /// Fails with a page that was freed twice, because the file changed after it was opened. The
+    /// list must not be used then.
+    pub(super) fn release(&mut self, txid: u64) -> Result<(), u64> {
         while let Some(entry) = self.pending.first_entry()
             && *entry.key() <= txid
         {
             for extent in entry.remove() {
+                if self.overlaps(extent) {
+                    return Err(extent.id);
+                }
                 self.add(extent);
             }
         }
+        Ok(())
     }
 }
 
@@ -97,9 +113,9 @@ mod tests {
         let mut list = Freelist::default();
         list.free_pending(4, vec![Extent { id: 3, pages: 2 }]);
         list.free_pending(6, vec![Extent { id: 8, pages: 1 }]);
-        list.release(3);
+        list.release(3).unwrap();
         assert_eq!((list.take(1), list.count()), (None, 0));
-        list.release(5);
+        list.release(5).unwrap();
         assert_eq!((list.count(), list.take(2), list.take(1)), (2, Some(3), None));
     }
 }

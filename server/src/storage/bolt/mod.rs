@@ -258,6 +258,7 @@ impl Bolt {
 
 impl Shared {
     fn in_use_bytes(&self) -> u64 {
+        assert!(self.free.count() + 2 <= self.meta.high_water, "only allocated pages are free");
         (self.meta.high_water - self.free.count()) * u64::from(self.meta.page_bytes)
     }
 
@@ -271,7 +272,11 @@ impl Shared {
         }
         self.opened.clear();
         let oldest = self.readers.first_key_value().map_or(self.meta.txid, |(txid, _)| *txid);
-        self.free.release(oldest);
+        assert!(oldest <= self.meta.txid, "readers see only committed states");
+        if let Err(page) = self.free.release(oldest) {
+            self.has_failed = true;
+            return Err(self.pager.fault(page, PageFault::MultipleReferences));
+        }
         let mut transaction = Transaction::begin(&mut self.pager, &mut self.free, self.meta);
         gather(&mut transaction)?;
         let made = match transaction.finish() {
@@ -294,6 +299,13 @@ impl Shared {
 
     fn write(&mut self, options: &BoltOptions, made: &PendingCommit) -> Result<(), BoltError> {
         let meta = made.meta;
+        assert_eq!(meta.txid, self.meta.txid + 1, "a commit spares the durable meta page");
+        assert!(meta.high_water >= self.meta.high_water, "the high water mark never falls");
+        assert!((2..meta.high_water).contains(&meta.root), "the root is an allocated page");
+        if let Some((id, bytes)) = made.pages.last() {
+            let end = id * u64::from(meta.page_bytes) + bytes.len() as u64;
+            assert!(end <= meta.size_bytes(), "pages are written below the high water mark");
+        }
         if meta.high_water > self.meta.high_water {
             self.grow((meta.high_water + 1) * u64::from(meta.page_bytes), options)?;
         }
@@ -317,6 +329,7 @@ impl Shared {
             true => self.map_bytes,
             false => wanted + options.growth_bytes,
         };
+        assert!(len >= wanted, "the file grows to hold all pages");
         self.pager.set_len(len)?;
         self.file_bytes = len;
         Ok(())

@@ -163,8 +163,9 @@ impl Node {
         match &self.elements {
             Elements::EditedLeaf(edit) => edit.encode(&mut value, place),
             Elements::Leaf(rows) => encode_leaf(&mut value, place, rows),
-            _ => return None,
+            _ => unreachable!("only a leaf is inlined"),
         }
+        assert_eq!(value.len(), BUCKET_HEAD + self.size(), "a bucket is encoded in its size");
         Some(value.freeze())
     }
 }
@@ -217,6 +218,7 @@ pub(super) fn split(
             }
             size += element;
         }
+        assert!((KEYS_MIN..=len - KEYS_MIN).contains(&taken), "a split leaves no page too small");
         parts.push(taken);
         sizes.nth(taken - 1);
     }

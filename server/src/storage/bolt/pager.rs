@@ -302,6 +302,10 @@ impl Pager {
         for (place, (id, bytes)) in pages.iter().enumerate() {
             let at = id * self.page_bytes as u64;
             let next = pages.get(place + 1).map(|(id, _)| id * self.page_bytes as u64);
+            assert!(*id >= 2, "only `write_meta` writes the meta pages");
+            assert_eq!(u64_at(bytes, 0), *id, "a page is written where its header says");
+            assert!(bytes.len().is_multiple_of(self.page_bytes), "pages are written whole");
+            assert!(next.is_none_or(|next| at + bytes.len() as u64 <= next), "pages are disjoint");
             let is_joined = next == Some(at + bytes.len() as u64);
             if run.is_empty() && (!is_joined || bytes.len() > RUN_BYTES_MAX) {
                 self.write_at(at, bytes)?;
@@ -316,12 +320,14 @@ impl Pager {
                 run.clear();
             }
         }
+        assert!(run.is_empty(), "every page is written before the sync");
         self.run = run;
         Ok(())
     }
 
     /// Writes a meta page, alternating between pages 0 and 1.
     pub(super) fn write_meta(&mut self, meta: &Meta) -> Result<(), BoltError> {
+        assert_eq!(meta.page_bytes as usize, self.page_bytes, "a file keeps its page size");
         let place = meta.txid % 2;
         let mut page = self.buffer(1);
         meta.encode_to(place, &mut page);
@@ -388,19 +394,15 @@ impl Cache {
             None => self.round.push_back(id),
         }
         while self.held > self.limit {
-            let Some(id) = self.round.pop_front() else { break };
-            match self.pages.get_mut(&id) {
-                Some(slot) if slot.is_used => {
-                    slot.is_used = false;
-                    self.round.push_back(id);
-                }
-                _ => {
-                    if let Some(slot) = self.pages.remove(&id) {
-                        self.gone(slot);
-                    }
-                }
+            let id = self.round.pop_front().expect("the bytes held are those of cached pages");
+            let slot = self.pages.get_mut(&id).expect("only cached pages await eviction");
+            if std::mem::take(&mut slot.is_used) {
+                self.round.push_back(id);
+            } else if let Some(slot) = self.pages.remove(&id) {
+                self.gone(slot);
             }
         }
+        assert_eq!(self.round.len(), self.pages.len(), "each cached page awaits eviction once");
     }
 
     /// Accounts for a removed page, and recycles its buffer unless it is shared or has overflow.

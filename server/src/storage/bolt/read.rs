@@ -189,11 +189,10 @@ impl Clone for ReadTx {
 impl Drop for ReadTx {
     fn drop(&mut self) {
         let mut shared = self.shared.borrow_mut();
-        if let Some(count) = shared.readers.get_mut(&self.meta.txid) {
-            *count -= 1;
-            if *count == 0 {
-                shared.readers.remove(&self.meta.txid);
-            }
+        let count = shared.readers.get_mut(&self.meta.txid).expect("a live reader is counted");
+        *count -= 1;
+        if *count == 0 {
+            shared.readers.remove(&self.meta.txid);
         }
     }
 }

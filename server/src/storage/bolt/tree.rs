@@ -349,6 +349,7 @@ impl Work<'_> {
             written.push((these[0].key.clone(), self.write_leaf(these)));
             rows = rest;
         }
+        assert!(rows.is_empty(), "a split loses no row");
         written
     }
 
@@ -375,6 +376,7 @@ impl Work<'_> {
             written.push((these[0].0.clone(), id));
             below = rest;
         }
+        assert!(below.is_empty(), "a split loses no child");
         written
     }
 
@@ -383,6 +385,7 @@ impl Work<'_> {
         let id = self.allocate(pages as u64);
         let mut bytes = self.pager.buffer(pages);
         encode(&mut bytes, PageLocation { id, overflow: (pages - 1) as u32 });
+        assert_eq!(bytes.len(), size, "a page is encoded in the size that was allocated");
         bytes.resize(pages * self.pager.page_bytes(), 0);
         self.pages.push((id, bytes.freeze()));
         id
@@ -390,6 +393,7 @@ impl Work<'_> {
 
     fn allocate(&mut self, pages: u64) -> u64 {
         if let Some(id) = self.free.take(pages) {
+            assert!(id + pages <= self.base, "free pages lie below the high water mark");
             self.allocated.push(Extent { id, pages });
             return id;
         }

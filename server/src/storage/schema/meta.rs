@@ -148,6 +148,9 @@ impl DatabaseImage {
         }
         let (revision, _) =
             Revision::from_bucket_key(value).ok_or_else(|| wrong(key, Problem::Revision))?;
+        if revision.main > Revision::LOADED_MAX {
+            return Err(wrong(key, Problem::Revision));
+        }
         Ok(Some(revision.main))
     }
 }

@@ -148,9 +148,21 @@ impl Wal {
         Ok(())
     }
 
+    /// Asserts that the log can still be read after a write: a reader refuses gaps, and terms that
+    /// decrease. `append` takes any write, so that tests can build the logs that it refuses.
+    pub(super) fn assert_continued_by(&self, write: &LogWrite) {
+        let (entries, hard_state) = write.content();
+        if let Some(first) = entries.first() {
+            assert!(first.index - 1 <= self.last_index, "entries leave no gap in the log");
+        }
+        if let Some(state) = hard_state {
+            assert!(state.term >= self.state.term, "the log's term never decreases");
+        }
+    }
     /// Makes everything appended durable with one sync, unless no write requires it.
     pub fn commit(&mut self) -> Result<LogReceipt, WalError> {
         self.guarded(Wal::sync)?;
+        assert!(!self.needs_sync, "a receipt follows the sync that its writes need");
         Ok(LogReceipt::new(self.appended))
     }
 
@@ -184,6 +196,7 @@ impl Wal {
         let later = self.held.iter().skip(1).map(|(name, _)| name).chain([&self.tail_name]);
         let below = later.take_while(|name| name.first_index <= index).count();
         self.held.drain(..below.min(self.held.len()));
+        assert!(self.held.last().is_none_or(|it| it.0 < self.tail_name), "the tail is newest");
         Ok(())
     }
 
@@ -278,11 +291,10 @@ impl Wal {
 
     /// Finishes the tail segment and starts a new one. Both are durable on return.
     fn cut(&mut self) -> Result<(), WalError> {
+        let sequence = self.tail_name.sequence.checked_add(1);
+        let sequence = sequence.ok_or(WalError::Sequence { from: self.held.len() })?;
         self.tail.finish()?;
-        let name = SegmentName {
-            sequence: self.tail_name.sequence + 1,
-            first_index: self.last_index.saturating_add(1),
-        };
+        let name = SegmentName { sequence, first_index: self.last_index.saturating_add(1) };
         let building = join(&self.dir, &format!("{}.tmp", name.sequence % 2));
         self.disk.remove_if_exists(&building).map_err(WalError::io("remove", &building))?;
         let (bytes, chain) = (self.settings.segment_bytes, self.tail.chain());

@@ -115,6 +115,8 @@ impl Wal {
         image: &LogImage,
         end: &End,
     ) -> Result<Wal, WalError> {
+        assert_eq!(names.len(), sources.len(), "every segment that was read stays locked");
+        assert!(image.last_index() <= end.last_index, "appending resumes after all entries");
         let mut held: Vec<_> =
             names.iter().copied().zip(sources.into_iter().map(|source| source.file)).collect();
         let (tail_name, mut file) = held.pop().expect("a log that was read has a segment");
@@ -153,7 +155,8 @@ fn following(names: &[SegmentName], index: u64) -> Result<&[SegmentName], WalErr
     let from = names.iter().rposition(|name| name.first_index <= index);
     let from = from.ok_or(WalError::NoSegment { index })?;
     let chosen = &names[from..];
-    let is_continuous = chosen.windows(2).all(|two| two[0].sequence + 1 == two[1].sequence);
+    let follows = |two: &[SegmentName]| two[0].sequence.checked_add(1) == Some(two[1].sequence);
+    let is_continuous = chosen.windows(2).all(follows);
     if is_continuous { Ok(chosen) } else { Err(WalError::Sequence { from }) }
 }
 

@@ -101,6 +101,7 @@ impl<'a> Reader<'a> {
         let Some((frame, parsed, kind)) = self.advance()? else { return Ok(None) };
         let position = self.offset;
         self.offset += HEADER + frame.body();
+        assert!(self.offset <= self.length, "a record that was read lies within its segment");
         let source = &self.sources[self.current];
         let from = (position + HEADER - self.window_start) as usize;
         let data =

@@ -217,6 +217,7 @@ pub(super) fn put_frame(buffer: &mut Vec<u8>, kind: Kind, crc: u32, data: Option
     let field = size.map_or(0, |size| 1 + varint_len(size) + size);
     let frame = Frame::of(2 + 1 + varint_len(u64::from(crc)) + field);
     buffer.reserve((HEADER + frame.body()) as usize);
+    let end = buffer.len() + (HEADER + frame.body()) as usize;
     buffer.extend_from_slice(&frame.encode().to_le_bytes());
     buffer.extend_from_slice(&[0x08, kind.number(), 0x10]);
     put_varint(buffer, u64::from(crc));
@@ -227,6 +228,7 @@ pub(super) fn put_frame(buffer: &mut Vec<u8>, kind: Kind, crc: u32, data: Option
         buffer.extend_from_slice(parts[1]);
     }
     buffer.extend_from_slice(&[0; 7][..frame.padding as usize]);
+    assert_eq!(buffer.len(), end, "a record is as long as its frame says");
 }
 
 /// Encodes records and maintains the checksum chain.

@@ -192,6 +192,8 @@ impl Replay {
         if self.entries.last().is_some_and(|last| last.term > entry.term) {
             return Err(damaged(record, "an entry of an older term than the one before"));
         }
+        let before = self.entries.last().map_or(start.index, |last| last.index);
+        assert_eq!(entry.index - 1, before, "replayed entries are consecutive");
         self.entries.push(with_payload((entry, data)));
         Ok(())
     }

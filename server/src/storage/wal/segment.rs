@@ -4,7 +4,7 @@
 //! a power loss every 512-byte sector holds a prefix of its intended content.
 
 use super::error::WalError;
-use super::record::Encoder;
+use super::record::{Encoder, HEADER};
 use crate::storage::disk::{Disk, File, Path};
 
 const PAGE: u64 = 4096;
@@ -78,6 +78,7 @@ pub(super) struct Tail {
 impl Tail {
     /// Appends to `file` at `offset`. The rest of the file must be zeros.
     pub(super) fn new(file: Box<dyn File>, path: String, offset: u64, chain: u32) -> Tail {
+        assert!(offset.is_multiple_of(HEADER), "no frame straddles two sectors");
         let buffer = Vec::new();
         Tail { file, path, written: offset, buffer, encoder: Encoder::new(chain) }
     }
@@ -115,7 +116,9 @@ impl Tail {
             return Ok(());
         }
         let partial = self.offset() % PAGE;
-        self.write(self.buffer.len().saturating_sub(partial as usize))
+        self.write(self.buffer.len() - partial as usize)?;
+        assert!(self.written.is_multiple_of(PAGE), "a flush before a sync ends on a page");
+        Ok(())
     }
 
     fn write(&mut self, length: usize) -> Result<(), WalError> {
@@ -136,6 +139,7 @@ impl Tail {
     /// Makes everything durable.
     pub(super) fn sync(&mut self) -> Result<(), WalError> {
         self.write(self.buffer.len())?;
+        assert!(self.written.is_multiple_of(HEADER), "a sync ends after a whole record");
         self.buffer.shrink_to(BUFFER_KEPT);
         self.file.sync_data().map_err(WalError::io("fdatasync", &self.path))
     }
@@ -150,6 +154,7 @@ impl Tail {
 
     /// The open file, which keeps its lock.
     pub(super) fn into_file(self) -> Box<dyn File> {
+        assert!(self.buffer.is_empty(), "a finished segment has no unwritten records");
         self.file
     }
 

@@ -490,3 +490,20 @@ fn random_records_with_valid_checksums_cause_no_panic() {
     }
     assert!((1_000..19_000).contains(&accepted), "{accepted}");
 }
+
+#[test]
+fn the_highest_sequence_number_has_no_successor() {
+    let disk = log(&[]);
+    let segment = disk.read(FIRST).unwrap();
+    disk.remove(FIRST).unwrap();
+    let last = |index: u64| format!("{DIR}/ffffffffffffffff-{index:016x}.wal");
+    disk.put(&last(0), segment.clone());
+    let (mut wal, ..) = open(&disk).unwrap();
+    let cut = wal.append(LogNumber(1), &save(vec![entry(1, 1, &[1; 9000])], None));
+    assert!(matches!(cut, Err(WalError::Sequence { .. })));
+    drop(wal);
+
+    disk.put(&last(1), segment);
+    let opened = Wal::open_at(Arc::new(disk), DIR, SMALL, &SnapshotMark::default());
+    assert!(opened.unwrap_err().to_string().ends_with("do not increase continuously"));
+}

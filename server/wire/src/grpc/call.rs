@@ -119,6 +119,7 @@ impl Call {
     }
 
     fn opened(&mut self, id: StreamId, kind: StreamKind) -> Input {
+        assert!(!self.is_dispatched, "a stream is opened once");
         self.is_dispatched = true;
         let options = std::mem::take(&mut self.options);
         Input::StreamOpen { id, kind, options, window_bytes: STREAM_WINDOW }

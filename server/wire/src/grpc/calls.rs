@@ -29,15 +29,18 @@ impl Calls {
     pub fn insert(&mut self, stream: u32, call: Box<Call>) {
         self.unfinished += call.unfinished();
         self.deadlines.extend(call.deadline_ns.map(|at_ns| (at_ns, stream)));
-        self.calls.insert(stream, call);
+        let replaced = self.calls.insert(stream, call);
+        assert!(replaced.is_none(), "a stream carries one call");
     }
 
     pub fn remove(&mut self, stream: u32) -> Option<Box<Call>> {
         let call = self.calls.remove(&stream)?;
         self.unfinished -= call.unfinished();
         if let Some(at_ns) = call.deadline_ns {
-            self.deadlines.remove(&(at_ns, stream));
+            let was_indexed = self.deadlines.remove(&(at_ns, stream));
+            assert!(was_indexed, "a call keeps its deadline");
         }
+        assert!(self.unfinished == 0 || !self.is_empty(), "buffered bytes have a call");
         Some(call)
     }
 
@@ -61,6 +64,6 @@ impl Calls {
     /// Removes a call whose deadline has passed.
     pub fn pop_late(&mut self, now_ns: u64) -> Option<(u32, Box<Call>)> {
         let &(_, stream) = self.deadlines.first().filter(|(at_ns, _)| *at_ns <= now_ns)?;
-        self.remove(stream).map(|call| (stream, call))
+        Some((stream, self.remove(stream).expect("only an open call has a deadline")))
     }
 }

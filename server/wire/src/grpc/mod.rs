@@ -372,7 +372,7 @@ impl GrpcConnection {
                 }
             }
             Err(status) => {
-                let Some(call) = self.calls.remove(stream) else { return };
+                let call = self.calls.remove(stream).expect("the call has just taken data");
                 self.tally.of(call.method.path()).unreadable += 1;
                 inputs.extend(cancellation(id, &call));
                 self.end(stream, &call, status);
@@ -388,7 +388,7 @@ impl GrpcConnection {
     }
 
     fn send_health(&mut self, stream: u32) {
-        let Some(call) = self.calls.get_mut(stream) else { return };
+        let call = self.calls.get_mut(stream).expect("only an open call is told the health");
         self.tally.of(call.method.path()).sent += 1;
         let (fields, response) = (call.begin_answer(), self.health.response(call.compresses));
         self.send(stream, fields, response.into());
@@ -401,7 +401,7 @@ impl GrpcConnection {
     /// Ends a half-closed, fully answered stream with status OK.
     fn finish_stream(&mut self, stream: u32, inputs: &mut Vec<Input>) {
         let id = self.id(stream);
-        let Some(call) = self.calls.remove(stream) else { return };
+        let call = self.calls.remove(stream).expect("a call is finished once");
         inputs.extend(cancellation(id, &call));
         self.end(stream, &call, Status::OK);
     }

@@ -251,7 +251,7 @@ impl Caller {
     }
 
     fn fields(&mut self, answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        let Some((stream, is_last, block)) = self.block.take() else { return Ok(()) };
+        let (stream, is_last, block) = self.block.take().expect("a header block has just ended");
         let mut fields = Vec::new();
         let read = self.decoder.decode(&block, usize::MAX, &mut fields);
         read.map_err(|_| "header fields cannot be read")?;
@@ -297,6 +297,7 @@ impl Caller {
                 let part = asked.unsent.split_to(room.min(asked.unsent.len()));
                 (asked.window, self.window) =
                     (asked.window - part.len() as i64, self.window - part.len() as i64);
+                assert!(asked.window >= 0 && self.window >= 0, "data fits both windows");
                 let ends = asked.is_whole && asked.unsent.is_empty();
                 let flags = if ends { flag::END_STREAM } else { 0 };
                 write(&mut self.output, Kind::Data, flags, *id, &part);

@@ -1,4 +1,6 @@
 //! An HTTP/2 server connection: turns received frames into events and reply frames.
+//!
+//! Long because it is one state machine, with a handler for each kind of frame.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -160,6 +162,11 @@ impl Connection {
             input.clear();
             return false;
         }
+        assert!((0..=WINDOW_MAX).contains(&self.send_window), "the send window is within bounds");
+        assert!(
+            (CONNECTION_WINDOW / 2..=CONNECTION_WINDOW).contains(&self.receive_window),
+            "the receive window is refilled when half of it is used"
+        );
         let taken = self.frame(input, events).or_else(|wrong| match wrong {
             Violation::Stream(stream, code) => {
                 if self.streams.contains_key(&stream) {
@@ -287,6 +294,10 @@ impl Connection {
         if !stream.is_open {
             return Err(Violation::Stream(id, ErrorCode::StreamClosed));
         }
+        assert!(
+            (STREAM_WINDOW / 2..=STREAM_WINDOW).contains(&stream.receive_window),
+            "an open stream's receive window is refilled when half of it is used"
+        );
         stream.receive_window -= taken;
         if stream.receive_window < 0 {
             return Err(Violation::Stream(id, ErrorCode::FlowControlError));
@@ -306,7 +317,11 @@ impl Connection {
 
     /// If `is_last`, half-closes the stream and checks the body against `content-length`.
     fn end_body(&mut self, id: u32, is_last: bool) -> Checked {
-        let Some(stream) = self.streams.get_mut(&id).filter(|_| is_last) else { return Ok(()) };
+        if !is_last {
+            return Ok(());
+        }
+        let stream = self.streams.get_mut(&id).expect("only an open stream has a body");
+        assert!(stream.is_open, "a request ends once");
         stream.is_open = false;
         match stream.left {
             Some(1..) => Err(Violation::Stream(id, ErrorCode::ProtocolError)),
@@ -315,6 +330,7 @@ impl Connection {
     }
 
     fn headers(&mut self, head: FrameHead, payload: Bytes, events: &mut Vec<Event>) -> Checked {
+        assert!(self.block.is_none(), "header blocks are not interleaved");
         let mut block = unpad(head, payload)?;
         if head.has(flag::PRIORITY) {
             let parent = block.first_chunk::<5>().ok_or(PROTOCOL)?;
@@ -343,6 +359,7 @@ impl Connection {
         events: &mut Vec<Event>,
     ) -> Checked {
         let mut block = self.block.take().expect("it was looked for");
+        assert_eq!(block.stream, head.stream, "a header block stays on its stream");
         if payload.is_empty() {
             self.charge_flood_budget()?;
         }
@@ -394,6 +411,7 @@ impl Connection {
         block: Bytes,
         events: &mut Vec<Event>,
     ) -> Checked {
+        assert!(id > self.newest && id % 2 == 1, "a client's streams are odd, and ascend");
         self.newest = id;
         let head = self.head(id, block)?;
         if self.is_closing || self.streams.len() >= self.limits.streams as usize {

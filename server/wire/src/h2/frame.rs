@@ -112,6 +112,8 @@ pub(super) fn write_head(out: &mut Vec<u8>, length: usize, kind: Kind, flags: u8
 
 /// Patches the length and flags into a frame header that is already written.
 pub(super) fn complete_head(frame: &mut [u8], length: usize, flags: u8) {
+    assert!(length <= PAYLOAD_MAX, "no frame exceeds the size that every client accepts");
+    assert_eq!(frame.len(), HEAD_BYTES + length, "a frame is as long as its header says");
     let [_, size @ ..] = (length as u32).to_be_bytes();
     frame[..3].copy_from_slice(&size);
     frame[4] = flags;

@@ -149,6 +149,7 @@ impl Decoder {
         {
             self.size -= field.size();
         }
+        assert_eq!(self.size == 0, self.table.is_empty(), "the size is that of the entries");
     }
 }
 
@@ -262,6 +263,7 @@ impl Encoder {
                 self.evict(entry_size(entry));
                 self.size += entry_size(entry);
                 self.table.push_front(entry);
+                assert!(self.size <= self.capacity, "the table fits the peer's limit");
                 integer(out, 0x40, 6, named);
             }
             _ => integer(out, 0, 4, named),

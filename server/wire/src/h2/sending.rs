@@ -21,6 +21,7 @@ impl Connection {
     /// Sends response headers.
     pub fn respond(&mut self, stream: u32, fields: &Fields) {
         if self.streams.contains_key(&stream) {
+            assert!(!self.has_unsent(stream), "headers precede the body");
             self.write_block(stream, fields, false);
         }
     }
@@ -28,6 +29,7 @@ impl Connection {
     /// Sends a headers-only response.
     pub fn refuse(&mut self, stream: u32, fields: &Fields) {
         if self.streams.contains_key(&stream) {
+            assert!(!self.has_unsent(stream), "a response of headers alone has no body");
             self.write_block(stream, fields, true);
             self.finish(stream);
         }
@@ -77,6 +79,8 @@ impl Connection {
     fn queue(&mut self, id: u32, pieces: impl IntoIterator<Item = Piece>, events: &mut Vec<Event>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         for piece in pieces {
+            let is_ended = matches!(stream.queue.back(), Some(Piece::Trailers(_) | Piece::End));
+            assert!(!is_ended, "nothing follows the end of a response");
             self.unsent_bytes += piece.size();
             stream.queue.push_back(piece);
         }
@@ -114,6 +118,7 @@ impl Connection {
                 self.waiting.pop_front();
                 continue;
             };
+            assert!(stream.is_waiting, "a stream knows that it waits for its turn");
             match stream.queue.front_mut() {
                 Some(Piece::Data(data)) => {
                     let window = stream.send_window.min(self.send_window).max(0);
@@ -133,6 +138,8 @@ impl Connection {
                     self.unsent_bytes -= size;
                     stream.send_window -= size as i64;
                     self.send_window -= size as i64;
+                    assert!(self.send_window >= 0, "data fits the connection's window");
+                    assert!(size == 0 || stream.send_window >= 0, "data fits its stream's window");
                     let ends = matches!(stream.queue.front(), Some(Piece::End));
                     let flags = if ends { flag::END_STREAM } else { 0 };
                     complete_head(&mut self.output[start..], size, flags);
@@ -152,9 +159,12 @@ impl Connection {
                     write(&mut self.output, Kind::Data, flag::END_STREAM, id, &[]);
                     self.finish(id);
                 }
-                None => {}
+                None => unreachable!("a stream waits only with something to send"),
             }
-            self.waiting.pop_front();
+            // Closing the stream may have taken it out of the queue already.
+            if self.waiting.front() == Some(&id) {
+                self.waiting.pop_front();
+            }
             if let Some(stream) = self.streams.get_mut(&id) {
                 stream.is_waiting = false;
                 self.wait(id);
@@ -187,7 +197,7 @@ impl Connection {
     /// Closes a stream after its response. Resets it with NO_ERROR if the client is still sending.
     fn finish(&mut self, id: u32) {
         self.refill_flood_budget();
-        if self.streams.get(&id).is_some_and(|stream| stream.is_open) {
+        if self.streams.get(&id).expect("a stream is finished once").is_open {
             return self.reset(id, ErrorCode::NoError);
         }
         self.close(id, Ending::Done);
@@ -197,6 +207,7 @@ impl Connection {
         if let Some(stream) = self.streams.remove(&id) {
             self.unsent_bytes -= stream.queue.iter().map(Piece::size).sum::<usize>();
         }
+        assert!(self.unsent_bytes == 0 || !self.streams.is_empty(), "unsent bytes have a stream");
         // A stalled client must not be able to fill the queue with closed streams.
         if self.waiting.len() > 2 * self.streams.len() + ENDED_MAX {
             self.waiting.retain(|id| self.streams.contains_key(id));

@@ -311,3 +311,24 @@ fn an_oversized_header_block_causes_goaway() {
     client.frame(Kind::Continuation, 0, 1, &[0; 999]);
     assert_eq!(client.gone(), Some(ErrorCode::EnhanceYourCalm));
 }
+
+#[test]
+fn a_stream_keeps_its_turn_when_closed_ones_are_swept_from_the_queue() {
+    let mut client = client();
+    client.frame(Kind::Settings, 0, 0, &[0, 4, 0, 16, 0, 0]);
+    let answer = |client: &mut Client, stream, bytes| {
+        client.frame(Kind::Headers, flag::END_HEADERS | flag::END_STREAM, stream, REQUEST);
+        client.server.send(stream, [Bytes::from(vec![0; bytes])], &mut client.events);
+        client.server.end(stream, Vec::new(), &mut client.events);
+    };
+    // The first response exhausts the connection's window, so that all others wait.
+    answer(&mut client, 1, 65_536);
+    answer(&mut client, 3, 2);
+    for stream in (5..).step_by(2).take(66) {
+        answer(&mut client, stream, 3);
+        client.frame(Kind::ResetStream, 0, stream, &[0; 4]);
+    }
+    client.data();
+    client.frame(Kind::WindowUpdate, 0, 0, &100_u32.to_be_bytes());
+    assert_eq!(client.data(), [1, 2]);
+}

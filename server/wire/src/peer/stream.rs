@@ -121,7 +121,9 @@ impl StreamReader {
             let Some(end) = self.end(input)? else { return Ok(None) };
             self.seen = (0, 0);
             let whole = input.split_to(end);
-            let Some(message) = self.message(&mut &whole[..])? else { return Ok(None) };
+            let mut left = &whole[..];
+            let message = self.message(&mut left)?.expect("a message is read once it is complete");
+            assert!(left.is_empty(), "a message ends where its scan did");
             if message.to.is_some_and(|to| to != 0) {
                 if self.kind == Stream::Append {
                     self.place = LogPosition::behind(&message);

@@ -87,6 +87,7 @@ impl Talk {
             "compact" => self.tape.compact(rest[0].parse().expect("a revision")),
             // The store advances without notifying the hub, as with a snapshot.
             "unseen" => self.tape.write(&writes(&rest)),
+            "forget" => self.tape = Tape::blank(),
             "install" => self.hub.on_snapshot_installed(&self.tape, self.now),
             "advance" => self.advance(rest[0].parse().expect("milliseconds")),
             "fragments" => self.hub.sender.fragment_bytes = rest[0].parse().expect("bytes"),

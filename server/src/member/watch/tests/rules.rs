@@ -1,4 +1,6 @@
 //! The rules of contract-api.md, section 3, in its order.
+//!
+//! Long because each rule is a conversation of its own.
 
 use super::conversation::check;
 
@@ -454,6 +456,21 @@ fn an_installed_snapshot_leaves_no_gap_and_repeats_nothing() {
     );
 }
 
+#[test]
+fn a_watcher_that_is_catching_up_waits_for_a_snapshot_that_is_behind_it() {
+    check(
+        "many 3 a=1
+         open 1
+         create 1 key=a start=3
+         < 1 id=0 rev=4 created
+         forget
+         install
+         advance 100
+         write a=1
+         write a=2
+         < 1 id=0 rev=3 a=2@3/2/2",
+    );
+}
 #[test]
 fn a_snapshot_compacted_past_a_watcher_cancels_it() {
     check(

@@ -459,3 +459,18 @@ fn truncating_an_open_file_causes_no_panic() {
     assert!(tx.body(100).last().unwrap().is_err());
     assert!(bolt.commit([put("key", b"a", b"b")]).is_err());
 }
+
+#[test]
+fn a_page_that_gains_a_second_reference_while_the_file_is_open_fails_a_commit() {
+    let (image, disk) = (Image::new(), MemoryDisk::new());
+    disk.put(PATH, image.bytes.clone());
+    let mut bolt = Bolt::open(Arc::new(disk.clone()), PATH, SMALL).unwrap();
+    let at = image.element(image.branch, 0) + 8;
+    disk.open(PATH).unwrap().write_at(at as u64, &(image.leaf as u64).to_le_bytes()).unwrap();
+    let key = |index| &image.bytes[image.key(image.branch, index)..][..4];
+    bolt.commit([put("key", key(0), b"x"), put("key", key(1), b"y")]).unwrap();
+
+    let error = bolt.commit([put("meta", b"a", b"3")]).unwrap_err();
+    assert!(matches!(error, BoltError::Page { fault: PageFault::MultipleReferences, .. }));
+    assert!(matches!(bolt.commit([put("meta", b"a", b"4")]), Err(BoltError::Failed)));
+}

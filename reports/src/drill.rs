@@ -7,9 +7,9 @@ use std::fmt::{self, Write};
 use maud::{Markup, html};
 
 use crate::cells;
-use crate::html::{address, document, figures};
 use crate::record::Imported;
-use crate::table::{Column, Table};
+use crate::render::html::{address, document, figures};
+use crate::render::table::{Column, Table};
 use crate::words::counted;
 
 /// How many prefixes the page lists.

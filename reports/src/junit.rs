@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::html::seconds;
 use crate::outline::Outline;
 use crate::record::Verdict;
+use crate::render::html::seconds;
 
 /// All runs as one document. Times are CPU time.
 pub fn xml(runs: &[Outline]) -> String {

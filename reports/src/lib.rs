@@ -8,23 +8,22 @@
 pub mod command;
 pub mod diagnosis;
 pub mod drill;
-mod html;
 pub mod junit;
 pub mod names;
 pub mod nights;
 pub mod obligations;
 pub mod outline;
 pub mod page;
-mod plot;
 pub mod record;
+mod render;
 pub mod servers;
 pub mod sizing;
 pub mod story;
 pub mod summary;
 pub mod sweep;
-pub mod table;
 #[cfg(test)]
 mod tests;
 pub mod words;
 
 pub use maud::Markup;
+pub use render::table;

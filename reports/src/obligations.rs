@@ -9,9 +9,9 @@ use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
 use crate::cells;
-use crate::html::grouped;
 use crate::record::{Obligations, RunRecord};
-use crate::table::{Cell, Column, Table};
+use crate::render::html::grouped;
+use crate::render::table::{Cell, Column, Table};
 
 /// A run's counts in little memory: `checker/rule` with those checked, and `checker/rule exemption`
 /// with those exempted.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use crate::cells;
-use crate::html::document;
-use crate::plot::{Line, Plot, Point, Scale};
-use crate::table::{Cell, Column, Table};
+use crate::render::html::document;
+use crate::render::plot::{Line, Plot, Point, Scale};
+use crate::render::table::{Cell, Column, Table};
 
-const STYLE: &str = concat!(include_str!("page.css"), include_str!("measured.css"));
+const STYLE: &str = concat!(include_str!("render/page.css"), include_str!("render/measured.css"));
 
 /// Bins of a histogram.
 const BINS: usize = 60;

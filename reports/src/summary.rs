@@ -6,10 +6,10 @@ use std::fmt::Write;
 
 use crate::cells;
 use crate::diagnosis;
-use crate::html::seconds;
 use crate::outline::Outline;
 use crate::record::Verdict;
-use crate::table::{Cell, Column, Table};
+use crate::render::html::seconds;
+use crate::render::table::{Cell, Column, Table};
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

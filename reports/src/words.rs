@@ -2,12 +2,12 @@
 
 use std::fmt::Display;
 
-use crate::html::seconds;
 use crate::record::{
     Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, Incident,
     KeyValue, Mark, Operation, Operator, Outcome, Range, RangeReply, Reply, RunRecord, Target,
     Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
+use crate::render::html::seconds;
 
 /// Maximum number of characters shown of a key or value.
 const BLOB_CHARS_MAX: usize = 60;

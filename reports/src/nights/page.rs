@@ -5,10 +5,10 @@ use maud::{Markup, html};
 use super::changes::changes;
 use super::{FailureHistory, Night, Report, failure_histories, verdict};
 use crate::cells;
-use crate::html::{address, document, seconds};
-use crate::plot::{Line, Plot, Point};
 use crate::record::Verdict;
-use crate::table::{Column, Table};
+use crate::render::html::{address, document, seconds};
+use crate::render::plot::{Line, Plot, Point};
+use crate::render::table::{Column, Table};
 
 /// Maximum number of failures with a line of their own in the plot.
 const LINES_MAX: usize = 5;

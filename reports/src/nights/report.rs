@@ -6,11 +6,11 @@ use std::fmt::Write;
 use super::changes::changes;
 use super::{FailureHistory, GENERATED, Night, State, failure_histories, verdict};
 use crate::cells;
-use crate::html::seconds;
 use crate::junit::{self, Case};
 use crate::record::Verdict;
+use crate::render::html::seconds;
+use crate::render::table::{Cell, Column, Table, markdown_text};
 use crate::sweep::swarm::CoverageGoal;
-use crate::table::{Cell, Column, Table, markdown_text};
 use crate::words::counted;
 
 /// How many nights a trend shows.

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use super::sections::event;
 use crate::cells;
-use crate::html::seconds;
-use crate::plot::{Line, Plot, Point};
 use crate::record::{Certainty, RunRecord};
+use crate::render::html::seconds;
+use crate::render::plot::{Line, Plot, Point};
+use crate::render::table::{Column, Table};
 use crate::story::{Story, certainty};
-use crate::table::{Column, Table};
 
 /// The HTML section; empty if the analysis was not run.
 pub fn section(run: &RunRecord, story: &Story) -> Markup {

@@ -9,9 +9,9 @@ use std::fmt::Write;
 use maud::{Markup, html};
 use serde::Serialize;
 
-use crate::html::{address, embedded, grouped};
 use crate::names::Names;
 use crate::record::{LogEvent, LogLevel, MemberLog, RunRecord, Time, file_stem};
+use crate::render::html::{address, embedded, grouped};
 use crate::words;
 
 /// The budget of all members' lines together, which they share equally.

@@ -21,8 +21,8 @@ use std::collections::BTreeSet;
 use maud::{PreEscaped, html};
 
 use crate::command;
-use crate::html::{document, embedded, script};
 use crate::record::{OpId, RunRecord};
+use crate::render::html::{document, embedded, script};
 use crate::story::Story;
 
 pub use sections::plan_of;
@@ -39,7 +39,7 @@ const SCRIPTS: [&str; 8] = [
     include_str!("logs.js"),
 ];
 const STYLE: &str =
-    concat!(include_str!("../page.css"), include_str!("run.css"), include_str!("logs.css"));
+    concat!(include_str!("../render/page.css"), include_str!("run.css"), include_str!("logs.css"));
 
 /// The page of a run.
 pub fn page(run: &RunRecord) -> String {

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 
 use super::sections::{link, operation_table};
-use crate::html::grouped;
 use crate::names::Names;
 use crate::record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
+use crate::render::html::grouped;
 use crate::words;
 
 /// The most operations drawn of the order, and of those that are pending at its end.

@@ -6,11 +6,11 @@ use std::fmt::Write;
 use maud::{Markup, html};
 
 use crate::diagnosis::Diagnosis;
-use crate::html::{self, grouped, seconds, unescape};
 use crate::names::Names;
 use crate::record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
+use crate::render::html::{self, grouped, seconds, unescape};
+use crate::render::table::{Cell, Column, Table};
 use crate::story::{Band, Event, Rule, State, Story, rules};
-use crate::table::{Cell, Column, Table};
 use crate::{cells, obligations, words};
 
 /// Decimal places for times in seconds.

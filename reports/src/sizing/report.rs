@@ -9,11 +9,12 @@ use maud::{Markup, html};
 
 use super::{Measurements, Percentiles};
 use crate::cells;
-use crate::html::{document, seconds};
-use crate::plot::{Line, Plot, Point, Scale};
-use crate::table::{Cell, Column, Table};
+use crate::render::html::{document, seconds};
+use crate::render::plot::{Line, Plot, Point, Scale};
+use crate::render::table::{Cell, Column, Table};
 
-const STYLE: &str = concat!(include_str!("../page.css"), include_str!("../measured.css"));
+const STYLE: &str =
+    concat!(include_str!("../render/page.css"), include_str!("../render/measured.css"));
 
 /// Points of a curve.
 const POINTS: usize = 100;

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use super::{Event, Story};
-use crate::html::seconds;
 use crate::record::{BranchOutcomes, Certainty, RunRecord};
+use crate::render::html::seconds;
 
 /// What each source of randomness controls.
 const KINDS: [(&str, &str); 5] = [

@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use super::moments::moments;
 use super::{Event, Story};
-use crate::html::{grouped, seconds};
 use crate::record::RunRecord;
+use crate::render::html::{grouped, seconds};
 use crate::words;
 
 /// Maximum numbers of rows shown from the first difference, and of later story events.

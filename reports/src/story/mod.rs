@@ -20,9 +20,9 @@ mod timelines;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::html::seconds;
 use crate::names::Names;
 use crate::record::{Finding, RunRecord, Severity};
+use crate::render::html::seconds;
 use crate::words;
 
 pub use bands::{Band, bands};

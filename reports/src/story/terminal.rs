@@ -4,9 +4,9 @@ use std::fmt::Write;
 
 use super::{Story, rules};
 use crate::diagnosis::{self, Diagnosis};
-use crate::html::seconds;
 use crate::names::Names;
 use crate::record::{Clock, Finding, Operation, RunRecord};
+use crate::render::html::seconds;
 use crate::words;
 
 /// How much a report says.

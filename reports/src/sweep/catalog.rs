@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use super::STYLE;
-use crate::html::{address, document};
+use crate::render::html::{address, document};
 
 /// The file name of the page of texts, beside the index.
 pub const FILE: &str = "scenarios.html";

@@ -8,8 +8,8 @@ use maud::{Markup, html};
 
 use super::swarm::SeedResult;
 use crate::cells;
-use crate::html::grouped;
-use crate::table::{Cell, Column, Table};
+use crate::render::html::grouped;
+use crate::render::table::{Cell, Column, Table};
 use crate::words::counted;
 
 /// Maximum number of features reported per failure.

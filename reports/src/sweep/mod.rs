@@ -12,13 +12,14 @@ use maud::{Markup, html};
 
 use self::catalog::Catalog;
 use crate::cells;
-use crate::html::{self, address, document, grouped, script, seconds};
 use crate::outline::Outline;
 use crate::record::Verdict;
+use crate::render::html::{self, address, document, grouped, script, seconds};
+use crate::render::table::{Cell, Column, Table};
 use crate::summary::{Group, clock, groups, verdicts};
-use crate::table::{Cell, Column, Table};
 
-pub(crate) const STYLE: &str = concat!(include_str!("../page.css"), include_str!("sweep.css"));
+pub(crate) const STYLE: &str =
+    concat!(include_str!("../render/page.css"), include_str!("sweep.css"));
 const SCRIPT: &str = include_str!("sweep.js");
 
 /// A scenario with more runs than this gets a proportional bar instead of one cell per run.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 
 use crate::outline::Outline;
-use crate::table::{self, Cell, Column};
+use crate::render::table::{self, Cell, Column};
 
 /// The table's rows and columns.
 #[derive(Clone, Debug, Default)]

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::requests::{self, RequestCoverage};
 use super::{body, correlation, counts};
 use crate::cells;
-use crate::html::{document, grouped, seconds};
 use crate::obligations::{Counts, Totals};
 use crate::outline::Outline;
 use crate::record::Verdict;
-use crate::table::{Cell, Column, Table};
+use crate::render::html::{document, grouped, seconds};
+use crate::render::table::{Cell, Column, Table};
 use crate::words::counted;
 
 /// A name that many runs share. A night keeps some eighty for each of its seeds.

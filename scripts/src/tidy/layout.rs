@@ -1,8 +1,11 @@
 //! Rules about file names, sizes and locations.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{Finding, Tree};
 
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
+const ENTRIES_MAX: usize = 22;
 const LINES_LONG: usize = 600;
 const LINES_MAX: usize = 1500;
 
@@ -39,6 +42,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             push(findings, path, "blob", message);
         }
     }
+    crowded(tree, findings);
     for (path, source) in tree.ending(".rs") {
         let lines = source.text.lines().count();
         let header: String =
@@ -56,6 +60,25 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
 
 fn push(findings: &mut Vec<Finding>, path: &str, rule: &'static str, message: String) {
     findings.push(Finding { path: path.to_owned(), line: 0, rule, message });
+}
+
+/// Reports folders with Rust sources that have too many files and subfolders.
+fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
+    let mut folders: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for path in tree.sizes.keys() {
+        for (at, _) in path.match_indices('/') {
+            let entry = path[at + 1..].split('/').next().unwrap_or_default();
+            folders.entry(&path[..at]).or_default().insert(entry);
+        }
+    }
+    for (folder, entries) in folders {
+        let count = entries.len();
+        if count > ENTRIES_MAX && entries.iter().any(|entry| entry.ends_with(".rs")) {
+            let message =
+                format!("{count} entries, {ENTRIES_MAX} are allowed: make folders by subject");
+            push(findings, folder, "folder-size", message);
+        }
+    }
 }
 
 fn place(path: &str, findings: &mut Vec<Finding>) {

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::*;
 
 /// Parses a fixture into a tree: `=== path` starts a file, and `repeat N text` expands to N lines.
+/// A path may list several files as `a/{b,c}`.
 fn tree(fixture: &str) -> Tree {
     let mut tree = Tree::default();
     for file in fixture.split("=== ").skip(1) {
@@ -19,7 +20,10 @@ fn tree(fixture: &str) -> Tree {
                 None => content.push_str(&format!("{}\n", line.replace('·', " "))),
             }
         }
-        tree.add(path, content.into_bytes());
+        let (folder, names) = path.split_once('{').unwrap_or(("", path));
+        for name in names.trim_end_matches('}').split(',') {
+            tree.add(&format!("{folder}{name}"), content.clone().into_bytes());
+        }
     }
     tree
 }

@@ -4,38 +4,27 @@
 //! run slow work. This crate has no etcd logic: `detcd::driver` decides how a member's outputs are
 //! carried out, and `detcd_wire` implements the protocols.
 
-mod admission;
 mod arguments;
 mod clock;
-mod collector;
 mod discovery;
-mod event_sources;
 mod files;
-mod log;
-mod metered;
-mod metrics;
+mod net;
 mod notify;
 mod process;
-mod profile;
-mod resolver;
-mod rotation;
-mod self_signed;
-mod signatures;
-mod socket;
-mod sockets;
-mod srv;
-mod tls;
+mod security;
+mod telemetry;
 pub mod utility;
 mod workers;
-mod yaml;
 
 use std::process::ExitCode;
 
 use detcd::config::flags::{Command, parse_arguments, warnings};
 use detcd::report::{Level, LogLine};
 
-use self::log::{Log, LogFormat};
+use self::net::socket;
 use self::process::Process;
+use self::security::signatures;
+use self::telemetry::log::{Log, LogFormat};
 
 /// Makes a panic in any thread terminate the process, as in etcd. Otherwise a member whose disk
 /// thread has died would keep running as if healthy.

@@ -19,16 +19,16 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
-use crate::admission::Caller;
 use crate::clock::Clock;
-use crate::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
 use crate::files;
-use crate::log::Log;
+use crate::net::event_sources::{CONNECTIONS, EventSources, LISTENERS, WAKER, served_client_urls};
+use crate::net::resolver::{self, Call, Resolver};
+use crate::net::socket::{Security, Stream, resolve_all};
+use crate::net::sockets::Sockets;
 use crate::notify;
-use crate::resolver::{self, Call, Resolver};
-use crate::self_signed::Side;
-use crate::socket::{Security, Stream, resolve_all};
-use crate::sockets::Sockets;
+use crate::security::admission::Caller;
+use crate::security::self_signed::Side;
+use crate::telemetry::log::Log;
 use crate::workers::{self, Message};
 
 /// File descriptors reserved for files: a member that cannot open a file has to stop.

@@ -26,14 +26,14 @@ use detcd::version::Version;
 use detcd_tls::Lookup;
 use mio::Waker;
 
-use crate::admission;
 use crate::clock::Clock;
-use crate::collector::Collector;
 use crate::discovery;
+use crate::discovery::srv;
 use crate::files::{self, locate};
-use crate::metered;
-use crate::profile;
-use crate::srv;
+use crate::security::admission;
+use crate::telemetry::collector::Collector;
+use crate::telemetry::metered;
+use crate::telemetry::profile;
 
 /// The number of threads for slow work.
 const HELPERS: usize = 2;

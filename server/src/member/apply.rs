@@ -9,8 +9,8 @@ use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Server;
-use super::consensus::into_log_entry;
 use super::io::{Note, Output, Outputs};
+use super::raft::consensus::into_log_entry;
 use super::server::ProposalWaiter;
 use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};

@@ -11,57 +11,28 @@
 //! ```
 
 mod apply;
+mod auth;
 pub mod bootstrap;
-mod callers;
-mod calls;
-mod compactor;
-mod concurrency;
-mod consensus;
-mod corruption;
-mod database_tasks;
-pub mod dial;
-mod downgrade;
-mod exports;
+mod clients;
+mod cluster;
 pub mod identity;
 pub mod io;
-mod leadership;
-mod lease_expiry;
-mod leases;
-mod linger;
-mod logins;
 mod maintenance;
 mod metrics;
-mod observers;
-mod peer_table;
-mod peers;
-mod pending_requests;
 mod persistence;
-mod promotions;
-mod proposals;
-mod publish;
-mod quota;
-mod raftlog;
-mod range_streams;
-mod reads;
-mod reconfigure;
-mod removal;
-mod request;
+mod raft;
 mod server;
+mod services;
 mod shutdown;
-mod snapshots;
 mod stats;
-mod storage_version;
-mod streams;
-mod token_waiters;
-mod transfer;
-mod versions;
 pub mod watch;
 pub mod work;
 
 #[cfg(test)]
 mod tests;
 
-pub use consensus::{RaftProgress, RaftStatus, RaftView};
+pub use cluster::dial;
+pub use raft::consensus::{RaftProgress, RaftStatus, RaftView};
 pub use stats::MemberStats;
 
 use crate::api::ApiError;
@@ -80,10 +51,15 @@ use crate::storage::database::DatabaseSize;
 use crate::storage::log::{HardState, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now};
+use auth::logins;
 use bootstrap::{Action, Bootstrap, Decision, Event};
-use corruption::{InitialCheck, Progress};
+use clients::{pending_requests, quota, streams};
+use cluster::{calls, peer_table, publish};
 use io::{Input, Output, Outputs, PeerAnswer, PeerCallError};
+use maintenance::corruption::{InitialCheck, Progress};
+use raft::{consensus, leadership, snapshots};
 use server::{Database, Start};
+use services::concurrency;
 
 /// What a member finds on its disk when it starts.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -12,24 +12,24 @@ use rand_chacha::rand_core::SeedableRng;
 
 use super::Server;
 use super::apply::AppliedPosition;
-use super::calls::Calls;
-use super::concurrency::{ContenderStep, Contenders};
-use super::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
+use super::auth::logins::{Login, Logins};
+use super::clients::pending_requests::{WaitReason, Waiting};
+use super::clients::streams::Streams;
+use super::cluster::calls::Calls;
+use super::cluster::peer_table::PeerTable;
+use super::cluster::publish::Publish;
 use super::identity::RequestIds;
 use super::io::{Credentials, Input, Note, Output, Outputs, PeerChange};
-use super::leadership::Leadership;
-use super::logins::{Login, Logins};
 use super::maintenance::Maintenance;
 use super::metrics::LeaseCounts;
-use super::peer_table::PeerTable;
-use super::pending_requests::{WaitReason, Waiting};
 use super::persistence::DatabaseQueue;
-use super::proposals::Unsent;
-use super::publish::Publish;
-use super::reads::ReadAction;
+use super::raft::consensus::{Consensus, Fatal, MAX_SIZE_PER_MESSAGE, Origin};
+use super::raft::leadership::Leadership;
+use super::raft::proposals::Unsent;
+use super::raft::reads::ReadAction;
+use super::raft::snapshots::Snapshots;
+use super::services::concurrency::{ContenderStep, Contenders};
 use super::shutdown::Shutdown;
-use super::snapshots::Snapshots;
-use super::streams::Streams;
 use crate::api::{ApiError, AuthRequest, Request};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
@@ -59,7 +59,7 @@ pub(super) enum ProposalWaiter {
     /// An automatic compaction.
     Compactor,
     /// The start or cancellation of a downgrade.
-    Downgrade(super::downgrade::PendingDowngrade),
+    Downgrade(super::cluster::downgrade::PendingDowngrade),
     Login(Box<Login>),
     /// A step of a lock or an election.
     ContenderStep(ContenderStep),
@@ -82,7 +82,7 @@ pub(super) enum ReadWaiter {
     /// `GET /downgrade/enabled` of a peer.
     DowngradeEnabled(CallId),
     /// A downgrade request.
-    Downgrade(super::downgrade::PendingDowngrade),
+    Downgrade(super::cluster::downgrade::PendingDowngrade),
     /// A lease task of a leader that must confirm its leadership.
     LeaseTask(u64),
     LeaseScan,

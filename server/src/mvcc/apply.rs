@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::change::{Change, PACKED_VALUE_MAX};
-use super::history::History;
+use super::index::history::History;
 use super::keys::KeyRange;
 use super::pair::{Pair, digests_of};
 use super::range;

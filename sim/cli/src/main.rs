@@ -7,38 +7,20 @@
 //! nondeterminism, 6 undecided, 7 unmet expectation, 8 unusable backup, 130 interrupted without
 //! findings. With many runs, the worst `Verdict` decides.
 
-mod bench;
 mod binary;
 mod campaign;
-mod certainty;
-mod check;
-mod completions;
+mod commands;
 mod demonstrations;
 mod determinism;
-mod diff;
-mod drill;
-mod enumerate;
 mod evidence;
-mod explain;
 mod folder;
 mod interrupt;
 mod library;
-mod load;
-mod merge;
-mod nightly;
 mod output;
-mod planted;
-mod planted_sweep;
 mod pool;
 mod progress;
-mod query;
-mod run;
 mod seeds;
 mod shard;
-mod shrink;
-mod size;
-mod sweep;
-mod words;
 mod worlds;
 
 use std::path::{Path, PathBuf};
@@ -48,6 +30,10 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 
 use campaign::Job;
+use commands::{
+    bench, check, completions, diff, drill, enumerate, explain, list, merge, nightly, planted,
+    planted_sweep, query, run, shrink, size, sweep,
+};
 use detsim_reports::outline::json_line;
 use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::story;
@@ -255,7 +241,7 @@ struct Explain {
 struct List {
     /// What to list.
     #[arg(value_enum, default_value = "scenarios")]
-    what: words::ListTopic,
+    what: list::ListTopic,
     /// One JSON object per line.
     #[arg(long)]
     json: bool,
@@ -307,9 +293,9 @@ fn main() -> ExitCode {
             Ok(0)
         }
         Some(Command::Bench(command)) => bench::bench(&command),
-        Some(Command::Show { scenario }) => words::show(&scenario),
-        Some(Command::List(command)) => words::list(command.what, command.json),
-        Some(Command::Fmt(command)) => words::format(&command.files, command.check),
+        Some(Command::Show { scenario }) => list::show(&scenario),
+        Some(Command::List(command)) => list::list(command.what, command.json),
+        Some(Command::Fmt(command)) => list::format(&command.files, command.check),
     };
     match done {
         Ok(code) => ExitCode::from(code),

@@ -20,8 +20,8 @@ use super::folder::{Folder, write_junit};
 use super::interrupt::Interrupt;
 use super::library::{Loaded, shown};
 use super::progress::Progress;
-use super::shrink::AutoShrinkArgs;
 use super::worlds::Choice;
+use crate::commands::shrink::AutoShrinkArgs;
 use detsim::swarm::requests;
 
 /// Maximum number of scenarios that get a row each by default.
@@ -315,7 +315,7 @@ pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> S
     let program = program();
     let mut words = vec![program.as_str(), "replay", &loaded.name];
     // A generated scenario contains its seed, but `--seed` is needed to generate it again.
-    let is_drawn = loaded.name == super::sweep::NAME;
+    let is_drawn = loaded.name == crate::commands::sweep::NAME;
     if is_drawn || detsim::run::planned_seed(&loaded.script) != Some(record.seed) {
         words.extend(["--seed", &seed]);
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Call, ExitCause, ProcessExit, Severity};
 
-use super::active_faults::ActiveFault;
+use super::faults::active_faults::ActiveFault;
 use super::member::Role;
 use super::runner::{Runner, Stop};
 use crate::check::{Exemption, bounds, exits};

@@ -3,7 +3,7 @@
 
 use detsim_reports::record::{ExitCause, Time};
 
-use super::active_faults::{ActiveFault, ActiveFaults};
+use super::faults::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{DiskFault, Trap};
 use crate::language::ast::Flag;
 use crate::language::flags::OWN_NAME;

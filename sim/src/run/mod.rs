@@ -4,30 +4,17 @@
 //! A run is a function of (world, script, seed): all randomness comes from the seed's named
 //! streams, and the runner reads only the world's clock.
 
-mod actions;
-mod active_faults;
 mod branches;
-pub mod budgets;
-mod calls;
 mod converge;
-mod damage;
-mod detached;
 mod exits;
-mod expectations;
-mod hints;
-mod immediate;
+mod faults;
 mod member;
 mod memory;
-mod names;
-mod nemesis;
-mod offline;
-mod omissions;
 mod options;
 mod plan;
 mod restores;
 mod runner;
-mod scripted;
-mod targets;
+mod script;
 mod traffic;
 
 use detcd::planted::Planted;
@@ -44,10 +31,12 @@ use crate::workload;
 use crate::world::loop_world::{self, DatabaseKind, LoopWorld};
 use crate::world::{Bypass, World};
 
+use faults::nemesis;
 pub use options::{OPTIONS, Options};
 use plan::Head;
 pub use plan::stopped_at;
 use runner::{Runner, Stop};
+pub use script::budgets;
 
 /// The worlds that scripts can name.
 pub const WORLDS: &[&str] = &["loop", "process"];

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use detsim_reports::record::{Call, OpId, Outcome, Restored, Severity};
 
-use super::active_faults::ActiveFault;
+use super::faults::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
-use super::offline::unmet;
 use super::runner::{Runner, Stop};
+use super::script::offline::unmet;
 use crate::fault::Subject;
 use crate::language::ast;
 use crate::language::value::Value;

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use detsim_reports::record::{Finding, History, MemberName, OpId, Severity, Time};
 
-use super::actions::Faults;
-use super::active_faults::ActiveFaults;
-use super::detached::PendingRequest;
+use super::faults::actions::Faults;
+use super::faults::active_faults::ActiveFaults;
+use super::faults::detached::PendingRequest;
+use super::faults::nemesis::Schedule;
 use super::member::{Member, Role};
 use super::memory::{KEPT_MAX_GB, MemoryUsage};
-use super::nemesis::Schedule;
-use super::omissions::Omissions;
 use super::options::Options;
 use super::plan::Plan;
 use super::restores::{Origin, ToolExit};
+use super::script::omissions::Omissions;
 use super::traffic::{ClientContext, Traffic};
 use crate::language::ast::{Branch, Flag, Named, Statement, Target};
 use crate::language::value::{Entry, Kind, Settings, Value};

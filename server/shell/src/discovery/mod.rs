@@ -5,6 +5,7 @@
 //! are missing, so there is no connection to keep alive.
 #![allow(clippy::disallowed_methods, reason = "it waits for others, before there is a member")]
 
+pub(super) mod srv;
 mod v2;
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -22,8 +23,8 @@ use detcd::report::{Level, LogLine};
 use detcd_wire::h1;
 use serde_json::{Value, json};
 
-use crate::socket::resolve;
-use crate::tls::{BlockingStream, Tls};
+use crate::net::socket::resolve;
+use crate::security::tls::{BlockingStream, Tls};
 
 /// The polling interval while waiting for other members.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -18,8 +18,8 @@ use detcd::report::LogLine;
 
 use self::usage::Failure;
 use crate::files::{disk, place};
-use crate::log::{Log, LogFormat};
-use crate::resolver;
+use crate::net::resolver;
+use crate::telemetry::log::{Log, LogFormat};
 
 const MAP_BYTES: u64 = 10 << 30;
 

@@ -28,9 +28,9 @@ use regex::Regex;
 use scripts::peers;
 use serde_json::Value;
 
-use super::ctl::printed;
-use super::grpc::Client;
-use super::member::{Cluster, Member, Scratch, detcd, free_port, send};
+use crate::support::ctl::printed;
+use crate::support::grpc::Client;
+use crate::support::member::{Cluster, Member, Scratch, detcd, free_port, send};
 
 /// Output that varies between processes or machines, and its placeholders.
 const VARYING: &[(&str, &str)] = &[

@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read, Write, read_to_string};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use super::member::{Cluster, Member, Scratch, detcd, free_port, send};
+use crate::support::member::{Cluster, Member, Scratch, detcd, free_port, send};
 
 const METRICS: &str = "GET /metrics HTTP/1.0\r\n\r\n";
 

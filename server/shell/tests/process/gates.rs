@@ -4,9 +4,9 @@ use std::net::{IpAddr, TcpListener};
 
 use scripts::peers;
 
-use super::grpc::Client;
-use super::member::{Cluster, Scratch, both_servers};
-use super::namespace;
+use crate::support::grpc::Client;
+use crate::support::member::{Cluster, Scratch, both_servers};
+use crate::support::namespace;
 
 /// Health responses, in base64.
 const SERVING: &str = "CAE=";

@@ -2,28 +2,18 @@
 //! and swapping them with real etcd in both directions.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "processes take real time")]
 
-mod certificates;
-mod chains;
+mod cluster;
 mod conformance;
 mod connections;
-mod ctl;
-mod discovery;
 mod gates;
-mod grpc;
-mod member;
-mod membership;
 mod metrics;
 mod migrate;
-mod names;
-mod namespace;
-mod peer_port;
-mod ports;
 mod proxies;
 mod recovery;
-mod replacement;
+mod security;
 mod settings;
 mod startup;
-mod tokens;
+mod support;
 mod traces;
 mod utility;
 
@@ -32,7 +22,7 @@ use std::process::{Command, Output};
 
 use scripts::peers;
 
-use self::member::{Certificates, Cluster, Member, Scratch, command, detcd, detcdutl};
+use self::support::member::{Certificates, Cluster, Member, Scratch, command, detcd, detcdutl};
 
 /// Runs a tool, which must succeed; returns what it printed.
 fn ask(tool: &Path, arguments: &[&str]) -> String {

@@ -10,9 +10,9 @@ use prost::Message as _;
 use regex::Regex;
 use scripts::peers;
 
-use super::grpc::Client;
-use super::member::{Cluster, Member, Scratch, both_servers, detcd, send};
-use super::peer_port::{answer, cluster_id, introduction};
+use crate::cluster::peer_port::{answer, cluster_id, introduction};
+use crate::support::grpc::Client;
+use crate::support::member::{Cluster, Member, Scratch, both_servers, detcd, send};
 
 /// The metrics that etcd's dashboards and alerts use (contract-api.md, section 8.5).
 const ASKED_FOR: &[&str] = &[

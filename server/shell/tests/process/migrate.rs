@@ -5,7 +5,7 @@ use std::process::Command;
 
 use scripts::peers;
 
-use super::member::{Cluster, Scratch, command, detcd, detcdutl};
+use crate::support::member::{Cluster, Scratch, command, detcd, detcdutl};
 
 /// A tool's exit code and output, without timestamps and source locations.
 fn run(tool: &Path, arguments: &[&str]) -> String {

@@ -7,7 +7,7 @@ use std::process::Command;
 use scripts::peers;
 
 use super::ask;
-use super::member::{Cluster, Member, Scratch, Watch, detcd, free_port};
+use crate::support::member::{Cluster, Member, Scratch, Watch, detcd, free_port};
 
 /// Starts `etcd grpc-proxy` or `etcd gateway` for these members.
 fn start_proxy(etcd: &Path, kind: &str, scratch: &Scratch, members: &[Member]) -> Member {

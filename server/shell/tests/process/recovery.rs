@@ -5,7 +5,7 @@ use std::process::Command;
 
 use scripts::peers;
 
-use super::member::{Cluster, Scratch, detcd};
+use crate::support::member::{Cluster, Scratch, detcd};
 
 const PUT: &str = r#"{"key":"YQ==","value":"Yg=="}"#;
 

@@ -10,7 +10,9 @@ use detcd::config::flags::TABLE;
 use regex::Regex;
 use scripts::peers;
 
-use super::member::{Cluster, Member, Scratch, TIMEOUT, both_servers, detcd, exchange, free_port};
+use crate::support::member::{
+    Cluster, Member, Scratch, TIMEOUT, both_servers, detcd, exchange, free_port,
+};
 
 fn start(scratch: &Scratch, flags: &[&str]) -> Member {
     let mut cluster = Cluster::new(scratch, &["n1"]);

@@ -10,8 +10,8 @@ use tokio::net::TcpListener;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
-use super::grpc::Client;
-use super::member::{Cluster, Scratch, detcd};
+use crate::support::grpc::Client;
+use crate::support::member::{Cluster, Scratch, detcd};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

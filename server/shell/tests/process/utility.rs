@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use scripts::peers;
 
 use super::ask;
-use super::member::{Cluster, Scratch, command, detcd, detcdutl};
+use crate::support::member::{Cluster, Scratch, command, detcd, detcdutl};
 
 #[test]
 fn a_defragmented_database_is_smaller_and_has_the_same_hash() {

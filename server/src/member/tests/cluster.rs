@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raft::eraftpb::MessageType;
 
-use super::database::{self, Database};
+use super::storage::database::{self, Database};
 use crate::api::{ApiError, Request, Response};
 use crate::config::{ClusterState, Config};
 use crate::id::{CallId, MemberId, RequestId, StreamId};

@@ -258,7 +258,7 @@ fn a_member_that_reaches_no_peer_starts() {
 #[test]
 fn the_corrupt_alarm_refuses_changes_until_it_is_disarmed_and_outlives_restarts() {
     use pb::alarm_request::AlarmAction::{Activate, Deactivate};
-    let mut cluster = super::persistence::ready(3);
+    let mut cluster = super::storage::persistence::ready(3);
     cluster.ask(0, put("k", "v")).expect("put");
     let wrong = id(&cluster, 1).0;
     cluster.ask(0, alarm(Activate, wrong)).expect("raised");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use detsim_reports::record::{Call, Command, ConcurrencyCall, History, Internals, Settings};
 
-use super::steps::each_attempt;
+use super::support::steps::each_attempt;
 
 /// How long a graceful stop may take.
 pub const STOP: Duration = Duration::from_secs(30);
@@ -207,7 +207,7 @@ impl Bounds {
 
     /// Whether the encoded request may be larger than `--max-request-bytes`.
     pub fn may_be_too_large(&self, call: &Call) -> bool {
-        let parts = super::steps::payloads(call);
+        let parts = super::support::steps::payloads(call);
         let bytes = parts.iter().map(|bytes| *bytes as u64 + ENCODING_OVERHEAD).sum::<u64>();
         bytes + ENCODING_OVERHEAD > self.settings.max_request_bytes
     }

@@ -9,63 +9,46 @@
 //! A checker states obligations. It takes deadlines from `bounds`, asks `health` whether an
 //! exemption is in force, and counts both the checked and the exempted in its report.
 
-mod agreement;
-mod anomalies;
-mod answers;
-mod ascending;
-pub mod availability;
 pub mod bounds;
-mod concurrency;
-mod contests;
-mod contrast;
-mod describe;
-mod eras;
 mod exemptions;
-pub mod exits;
-mod fate;
-mod headers;
 mod health;
-mod informers;
-mod leases;
-mod linearizability;
-mod membership;
+mod liveness;
 #[cfg(test)]
 mod mutants;
-mod raft;
-mod reads;
-mod recovery;
-mod replay;
-mod replicas;
 mod report;
-mod resources;
-mod restores;
-mod rights;
 mod rules;
+mod safety;
 #[cfg(test)]
 mod script;
 mod selection;
-mod set_full;
-mod steps;
-mod uninterrupted;
-mod unrecorded;
-mod watch;
+mod support;
+mod white_box;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use detsim_reports::record::{CheckReport, History, Internals};
 
-use self::concurrency::Expanded;
-use self::eras::Era;
+use self::liveness::{answers, recovery};
 use self::report::Report;
+use self::safety::{
+    anomalies, contests, headers, informers, leases, linearizability, reads, restores, rights,
+    set_full, watch,
+};
+use self::support::concurrency::Expanded;
+use self::support::eras;
+use self::support::eras::Era;
+use self::white_box::{membership, raft, replicas, resources};
 
 pub use exemptions::{Definition, Exemption};
-pub use fate::is_no_space_error;
 pub use health::Health;
-pub use linearizability::longest_order;
+pub use liveness::availability;
+pub use liveness::exits;
+pub use safety::linearizability::longest_order;
+pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
-pub use uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
-pub(crate) use unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
+pub use support::fate::is_no_space_error;
+pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`.
 pub fn all(

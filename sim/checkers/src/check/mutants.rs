@@ -6,9 +6,9 @@ use detsim_reports::record::{
     TxnOp, TxnOpReply,
 };
 
-use super::fate::{Fate, fate, is_linearizable_read};
-use super::steps::{Step, list, taken};
-use super::{anomalies, headers, set_full};
+use super::safety::{anomalies, headers, set_full};
+use super::support::fate::{Fate, fate, is_linearizable_read};
+use super::support::steps::{Step, list, taken};
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
 

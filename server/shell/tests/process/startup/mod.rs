@@ -17,8 +17,8 @@ use scripts::peers;
 
 use self::cases::{Case, FILE, Setting, Source};
 use self::outcome::{Outcome, start};
-use super::member::{Certificates, Scratch, detcd};
-use super::namespace;
+use crate::support::member::{Certificates, Scratch, detcd};
+use crate::support::namespace;
 
 /// Two servers, and where they have disagreed.
 struct Comparison {

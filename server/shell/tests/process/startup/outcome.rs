@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 use super::cases::{Case, FILE};
-use crate::member::{Scratch, TIMEOUT, command};
+use crate::support::member::{Scratch, TIMEOUT, command};
 
 /// What the line `starting an etcd server` has besides settings, or does not keep up to date.
 const NO_SETTINGS: [&str; 14] = [

@@ -1,0 +1,342 @@
+//! One table, rendered as HTML (it is a `maud::Render`), aligned text, Markdown or CSV.
+//!
+//! A cell is plain text, which each renderer escapes in its own way. Links, classes and tooltips
+//! appear only in HTML, colours only in text.
+
+use std::borrow::Cow;
+
+use maud::{Markup, Render, html};
+
+use crate::render::html::{address, grouped};
+
+/// Columns with headings, and rows with one cell for each column.
+#[derive(Clone, Debug)]
+pub struct Table {
+    columns: Vec<Column>,
+    rows: Vec<Row>,
+}
+
+/// A column's heading and alignment.
+#[derive(Clone, Debug)]
+pub struct Column {
+    heading: String,
+    align: Align,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Align {
+    Left,
+    Right,
+}
+
+#[derive(Clone, Debug)]
+enum Row {
+    Cells { cells: Vec<Cell>, class: Option<&'static str> },
+    Heading(String),
+    Note(String),
+}
+
+/// One value. Make it from a string, or from a `u64`, whose digits are grouped in HTML only.
+#[derive(Clone, Debug, Default)]
+pub struct Cell {
+    text: String,
+    markup: Option<Markup>,
+    class: Option<&'static str>,
+    tooltip: Option<String>,
+    colour: Option<u8>,
+}
+
+/// The cells of a row, from values of different types: `cells!["put", 3_u64]`.
+#[macro_export]
+macro_rules! cells {
+    ($($value:expr),* $(,)?) => { [$($crate::table::Cell::from($value)),*] };
+}
+
+impl Column {
+    /// A left-aligned column.
+    pub fn text(heading: impl Into<String>) -> Column {
+        Column { heading: heading.into(), align: Align::Left }
+    }
+
+    /// A right-aligned column, whose cells never wrap.
+    pub fn number(heading: impl Into<String>) -> Column {
+        Column { heading: heading.into(), align: Align::Right }
+    }
+
+    fn class(&self) -> Option<&'static str> {
+        (self.align == Align::Right).then_some("n")
+    }
+}
+
+impl Table {
+    /// A table without rows.
+    pub fn new(columns: impl IntoIterator<Item = Column>) -> Table {
+        Table { columns: columns.into_iter().collect(), rows: Vec::new() }
+    }
+
+    /// Adds a row. Panics unless it has one cell for each column.
+    pub fn row(&mut self, cells: impl IntoIterator<Item = Cell>) {
+        self.row_with_class(None, cells);
+    }
+
+    /// Like `row`, with a CSS class for the row.
+    pub fn row_with_class(
+        &mut self,
+        class: Option<&'static str>,
+        cells: impl IntoIterator<Item = Cell>,
+    ) {
+        let cells: Vec<Cell> = cells.into_iter().collect();
+        assert_eq!(cells.len(), self.columns.len(), "a row has one cell for each column");
+        self.rows.push(Row::Cells { cells, class });
+    }
+
+    /// Adds a heading, across all columns, for the rows that follow. CSV omits it.
+    pub fn heading(&mut self, text: impl Into<String>) {
+        self.rows.push(Row::Heading(text.into()));
+    }
+
+    /// Adds a remark, across all columns, on the row before. CSV omits it.
+    pub fn note(&mut self, text: impl Into<String>) {
+        self.rows.push(Row::Note(text.into()));
+    }
+
+    /// Whether it has no rows.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// For a terminal: columns two spaces apart, a line for each row.
+    pub fn text(&self) -> String {
+        let headings = self.headings();
+        let mut widths = vec![0; self.columns.len()];
+        for cells in self.cells().chain([headings.as_slice()]) {
+            for (width, cell) in widths.iter_mut().zip(cells) {
+                *width = cell.text.chars().count().max(*width);
+            }
+        }
+        let line = |cells: &[Cell]| {
+            let cells = cells.iter().zip(&self.columns).zip(&widths);
+            let padded = cells.map(|((cell, column), width)| cell.padded(column.align, *width));
+            format!("{}\n", padded.collect::<Vec<_>>().join("  ").trim_end())
+        };
+        let rows = self.rows.iter().map(|row| match row {
+            Row::Cells { cells, .. } => line(cells),
+            Row::Heading(text) => format!("{text}\n"),
+            Row::Note(text) => format!("  {text}\n"),
+        });
+        line(&headings) + &rows.collect::<String>()
+    }
+
+    /// A table of GitHub Flavored Markdown.
+    pub fn markdown(&self) -> String {
+        let line = |cells: &[Cell]| {
+            let cells: Vec<String> = cells.iter().map(|it| markdown_text(&it.text)).collect();
+            format!("| {} |\n", cells.join(" | "))
+        };
+        let rule = self.columns.iter().map(|column| match column.align {
+            Align::Left => "---|",
+            Align::Right => "--:|",
+        });
+        let rows = self.rows.iter().map(|row| match row {
+            Row::Cells { cells, .. } => line(cells),
+            Row::Heading(text) => format!("| **{}** |\n", markdown_text(text)),
+            Row::Note(text) => format!("| {} |\n", markdown_text(text)),
+        });
+        let (rule, rows): (String, String) = (rule.collect(), rows.collect());
+        format!("{}|{rule}\n{rows}", line(&self.headings()))
+    }
+
+    /// CSV, quoted as in RFC 4180: the headings, then the rows.
+    pub fn csv(&self) -> String {
+        csv_line(&self.headings()) + &self.csv_rows()
+    }
+
+    /// CSV without the headings, for a file that is written in parts.
+    pub fn csv_rows(&self) -> String {
+        self.cells().map(csv_line).collect()
+    }
+
+    fn headings(&self) -> Vec<Cell> {
+        self.columns.iter().map(|column| Cell::from(&column.heading)).collect()
+    }
+
+    fn cells(&self) -> impl Iterator<Item = &[Cell]> {
+        self.rows.iter().filter_map(|row| match row {
+            Row::Cells { cells, .. } => Some(cells.as_slice()),
+            Row::Heading(_) | Row::Note(_) => None,
+        })
+    }
+}
+
+/// A table that is wider than the page scrolls sideways, so that no word has to break.
+impl Render for Table {
+    fn render(&self) -> Markup {
+        let span = self.columns.len();
+        html! {
+            div.scrolls { table {
+                thead { tr { @for it in &self.columns { th class=[it.class()] { (it.heading) } } } }
+                tbody { @for row in &self.rows {
+                    @match row {
+                        Row::Cells { cells, class } => tr class=[class] {
+                            @for (cell, column) in cells.iter().zip(&self.columns) {
+                                (cell.html(column))
+                            }
+                        }
+                        Row::Heading(text) => tr.heading { th colspan=(span) { (text) } }
+                        Row::Note(text) => tr.note { td colspan=(span) { (text) } }
+                    }
+                    "\n"
+                } }
+            } }
+        }
+    }
+}
+
+impl Cell {
+    /// Shows `markup` in HTML, in place of the text.
+    #[must_use]
+    pub fn markup(self, markup: Markup) -> Cell {
+        Cell { markup: Some(markup), ..self }
+    }
+
+    /// Links the cell to a file, if there is one. `path` is relative to the page.
+    #[must_use]
+    pub fn link(self, path: Option<&str>) -> Cell {
+        let Some(path) = path else { return self };
+        let link = html! { a href=(address(path)) { (self.content()) } };
+        self.markup(link)
+    }
+
+    /// Sets the CSS classes. `name` never wraps; `v` is monospaced.
+    #[must_use]
+    pub fn class(self, class: &'static str) -> Cell {
+        Cell { class: Some(class), ..self }
+    }
+
+    /// Sets the tooltip.
+    #[must_use]
+    pub fn tooltip(self, tooltip: String) -> Cell {
+        Cell { tooltip: Some(tooltip), ..self }
+    }
+
+    /// Sets the colour in a terminal, as an ANSI SGR parameter.
+    #[must_use]
+    pub fn colour(self, colour: Option<u8>) -> Cell {
+        Cell { colour, ..self }
+    }
+
+    fn content(&self) -> Markup {
+        self.markup.clone().unwrap_or_else(|| self.text.render())
+    }
+
+    fn html(&self, column: &Column) -> Markup {
+        let classes: Vec<&str> = column.class().into_iter().chain(self.class).collect();
+        let class = (!classes.is_empty()).then(|| classes.join(" "));
+        html! { td class=[class] title=[&self.tooltip] { (self.content()) } }
+    }
+
+    fn padded(&self, align: Align, width: usize) -> String {
+        let padded = match align {
+            Align::Left => format!("{:width$}", self.text),
+            Align::Right => format!("{:>width$}", self.text),
+        };
+        match self.colour {
+            Some(colour) => format!("\u{1b}[{colour}m{padded}\u{1b}[0m"),
+            None => padded,
+        }
+    }
+}
+
+impl From<String> for Cell {
+    fn from(text: String) -> Cell {
+        Cell { text, ..Cell::default() }
+    }
+}
+
+impl From<&String> for Cell {
+    fn from(text: &String) -> Cell {
+        Cell::from(text.clone())
+    }
+}
+
+impl From<&str> for Cell {
+    fn from(text: &str) -> Cell {
+        Cell::from(text.to_owned())
+    }
+}
+
+impl From<u64> for Cell {
+    fn from(count: u64) -> Cell {
+        Cell::from(count.to_string()).markup(grouped(count).render())
+    }
+}
+
+/// Text that stays in its cell and is not read as markup.
+pub(crate) fn markdown_text(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for it in text.chars() {
+        if "\\|<*_`[&~".contains(it) {
+            escaped.push('\\');
+        }
+        escaped.push(if it.is_control() { ' ' } else { it });
+    }
+    escaped
+}
+
+fn csv_line(cells: &[Cell]) -> String {
+    let fields: Vec<Cow<'_, str>> = cells.iter().map(|cell| csv_field(&cell.text)).collect();
+    fields.join(",") + "\n"
+}
+
+fn csv_field(text: &str) -> Cow<'_, str> {
+    if text.contains([',', '"', '\n', '\r']) {
+        return Cow::Owned(format!("\"{}\"", text.replace('"', "\"\"")));
+    }
+    Cow::Borrowed(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn table() -> Table {
+        let mut table = Table::new([Column::text("call"), Column::number("count")]);
+        table.heading("writes");
+        table.row(cells![Cell::from("<a|b>, \"c\"").link(Some("x y.html")), 12_345_u64]);
+        table.note("µs & more");
+        table.row_with_class(Some("never"), cells!["µ", Cell::from("-").class("rest")]);
+        table
+    }
+
+    #[test]
+    fn text_is_aligned_by_characters() {
+        let expected =
+            "call        count\nwrites\n<a|b>, \"c\"  12345\n  µs & more\nµ               -\n";
+        assert_eq!(table().text(), expected);
+    }
+
+    #[test]
+    fn markdown_keeps_a_cell_in_its_column() {
+        let expected = "| call | count |\n|---|--:|\n| **writes** |\n\
+                        | \\<a\\|b>, \"c\" | 12345 |\n| µs \\& more |\n| µ | - |\n";
+        assert_eq!(table().markdown(), expected);
+    }
+
+    #[test]
+    fn csv_has_only_the_cells_and_quotes_what_needs_it() {
+        assert_eq!(table().csv(), "call,count\n\"<a|b>, \"\"c\"\"\",12345\nµ,-\n");
+    }
+
+    #[test]
+    fn html_escapes_text_and_links() {
+        let html = table().render().into_string();
+        for expected in [
+            "<td><a href=\"./x%20y.html\">&lt;a|b&gt;, &quot;c&quot;</a></td>",
+            "<td class=\"n\">12\u{2009}345</td>",
+            "<tr class=\"note\"><td colspan=\"2\">µs &amp; more</td></tr>",
+            "<tr class=\"never\"><td>µ</td><td class=\"n rest\">-</td></tr>",
+        ] {
+            assert!(html.contains(expected), "no {expected} in {html}");
+        }
+    }
+}

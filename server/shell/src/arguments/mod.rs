@@ -1,0 +1,148 @@
+//! Command-line handling: help, version and the configuration file.
+
+mod yaml;
+
+use std::fmt::Write;
+use std::path::Path;
+
+use detcd::config::flags::{ConfigError, TABLE, parse_file};
+use detcd::config::{CompatVersion, Config};
+use detcd::report::{Level, LogLine};
+use detcd::storage::disk::go_error_text;
+use detcd_tls::lacks_ciphers;
+
+use crate::net::socket::default_host;
+use crate::security::self_signed::Side;
+
+/// The usage text, also shown for invalid arguments.
+pub const USAGE: &str = "\
+Usage:
+
+  detcd [OPTIONS]
+    Start an etcd server.
+
+  detcd --version
+    Show the version.
+
+  detcd --help
+    Show all options.
+";
+
+/// A line `name: description` for each flag that has an effect.
+const DESCRIPTIONS: &str = include_str!("flags.txt");
+const NO_EFFECT: &str = "Accepted for compatibility; has no effect.";
+
+fn description(flag: &str) -> &'static str {
+    let found = DESCRIPTIONS.lines().find_map(|line| line.strip_prefix(flag)?.strip_prefix(": "));
+    found.unwrap_or(NO_EFFECT)
+}
+
+/// What `--help` prints.
+pub fn help() -> String {
+    let compat = CompatVersion::NEWEST;
+    let mut text = format!("{USAGE}\nOptions, with their defaults:\n\n");
+    // Go's `test.*` flags are accepted, as in etcd, but are not worth listing.
+    let is_told = |name: &str| name != "compat-version" && !name.starts_with("test.");
+    for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_told(flag.name)) {
+        writeln!(text, "  --{} '{}'", flag.name, flag.default).expect("a string grows");
+        writeln!(text, "    {}", description(flag.name)).expect("a string grows");
+    }
+    writeln!(text, "\n  --compat-version '{}'", compat.name()).expect("a string grows");
+    text + "    Which etcd this server behaves like: 3.5, 3.6 or 3.7.\n"
+}
+
+/// For an unknown flag, a hint that names the etcd version that has it, if any.
+pub fn hint(error: &str) -> String {
+    let name = error.strip_prefix("flag provided but not defined: -").unwrap_or_default();
+    let has_it =
+        |compat: &CompatVersion| TABLE.iter().any(|flag| flag.name == name && flag.is_in(*compat));
+    let others = [CompatVersion::V3_7, CompatVersion::V3_6, CompatVersion::V3_5];
+    others.iter().find(|compat| has_it(compat)).map_or_else(String::new, |compat| {
+        format!(
+            "\netcd {0} has this flag, and so has `detcd --compat-version {0}`.\n",
+            compat.name()
+        )
+    })
+}
+
+/// The answer to the subcommands that make etcd's binary a proxy, which needs no server code.
+pub fn proxy_refusal(arguments: &[String]) -> Option<String> {
+    let command = arguments.first()?.as_str();
+    matches!(command, "grpc-proxy" | "gateway").then(|| {
+        format!(
+            "detcd has no {command}: run etcd's own `etcd {command}`, which works in front of detcd"
+        )
+    })
+}
+
+/// What `--version` prints, in etcd's form.
+pub fn version(compat: CompatVersion) -> String {
+    format!(
+        "etcd Version: {}\nGit SHA: detcd-{}\nGo Version: none\nGo OS/Arch: {}/{}\n",
+        compat.server_version(),
+        env!("CARGO_PKG_VERSION"),
+        std::env::consts::OS,
+        std::env::consts::ARCH,
+    )
+}
+
+/// Loads the configuration file.
+pub fn from_file(
+    path: &str,
+    compat: CompatVersion,
+    told: &mut Vec<LogLine>,
+) -> Result<Config, ConfigError> {
+    let unreadable = |text| ConfigError::unreadable(path, text);
+    let bytes = std::fs::read(path)
+        .map_err(|error| unreadable(format!("open {path}: {}", go_error_text(&error))))?;
+    let file = yaml::to_json(&bytes)
+        .map_err(|error| unreadable(format!("error converting YAML to JSON: yaml: {error}")))?;
+    let config = parse_file(path, &file, compat, default_host, told)?;
+    let loaded = "loaded server configuration, other configuration command line flags and \
+                  environment variables will be ignored if provided";
+    told.push(LogLine::new(Level::Info, loaded).with("path", path));
+    Ok(config)
+}
+
+/// Refuses to start if the configuration requests an unsupported feature, and would use it.
+pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
+    let refuse = |part, given: &str| {
+        let line = LogLine::new(Level::Fatal, "this etcd feature is not supported");
+        Err(line.with("part", part).with("given", given))
+    };
+    // As in etcd, what a data directory has been decides before the flag does.
+    let has = |name| Path::new(&config.data_dir).join(name).is_dir();
+    if has("proxy") {
+        return refuse("the v2 proxy", &format!("{}/proxy", config.data_dir));
+    }
+    if config.wants_v2_proxy() && !has("member") {
+        return refuse("the v2 proxy", "--proxy");
+    }
+    let uses_tls = [Side::Client, Side::Peer].into_iter().any(|side| side.uses_tls(config));
+    if uses_tls && lacks_ciphers(&config.flags) {
+        return refuse("any of these ciphers", &config.flags.list("cipher-suites").join(","));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd::config::flags::parse;
+
+    use super::*;
+
+    #[test]
+    fn help_describes_exactly_the_flags_that_have_an_effect() {
+        let (help, compat) = (help(), CompatVersion::NEWEST);
+        for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
+            let Some((_, rest)) = help.split_once(&format!("--{} '", flag.name)) else { continue };
+            let given = [("compat-version", compat.name()), (flag.name, flag.default)];
+            let config = parse(&given.map(|(name, value)| (name.into(), value.into())));
+            let is_idle = config.is_ok_and(|config| config.ignored_flags().next().is_some());
+            assert_eq!(rest.lines().nth(1).unwrap().trim() == NO_EFFECT, is_idle, "{}", flag.name);
+        }
+        for line in DESCRIPTIONS.lines() {
+            assert!(help.contains(line.split_once(": ").unwrap().1), "{line}");
+        }
+    }
+}

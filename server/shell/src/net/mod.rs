@@ -1,0 +1,6 @@
+//! The process's network: listeners, sockets, their readiness, and host names.
+
+pub(super) mod event_sources;
+pub(super) mod resolver;
+pub(super) mod socket;
+pub(super) mod sockets;

@@ -1,0 +1,275 @@
+//! The sockets of the process, keyed by the node's connection numbers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+use detcd::report::LogLine;
+use detcd::time::Now;
+use detcd_tls::{Lookup, Session};
+use detcd_wire::client::MetricsRequest;
+use detcd_wire::node::{EOF, Node};
+use mio::event::Event;
+use mio::{Registry, Token};
+
+use crate::net::event_sources::CONNECTIONS;
+use crate::net::resolver::Dials;
+use crate::net::socket::{READ_BYTES, Security, Socket, Stream, TURN_BYTES};
+use crate::security::admission::Caller;
+use crate::telemetry::metrics::process_metrics;
+
+/// How long a TLS handshake may take, as in etcd.
+const HANDSHAKE_NS: u64 = 10_000_000_000;
+
+/// How long the other end has to close, once all is written.
+const LINGER_NS: u64 = 1_000_000_000;
+
+/// The event that a deadline waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Awaited {
+    Handshake,
+    Close,
+}
+
+/// All connections.
+#[derive(Debug)]
+pub struct Sockets {
+    registry: Registry,
+    sockets: BTreeMap<u32, Socket>,
+    /// Connections that may be readable.
+    readable: BTreeSet<u32>,
+    /// Connections that may be writable.
+    writable: BTreeSet<u32>,
+    /// Deadline, connection and awaited event. Entries that were met stay until they are due.
+    deadlines: BTreeSet<(u64, u32, Awaited)>,
+    buffer: Vec<u8>,
+    /// Which addresses of peers are reachable.
+    pub dials: Dials,
+    /// Pending profile requests: connection and duration.
+    pub profiles: Vec<(u32, Duration)>,
+    /// Pending DNS checks. Their results go to `looked_up`.
+    pub lookups: Vec<(u32, Lookup)>,
+    /// Connections that have turned out to use TLS. They go to `secure` before the next read.
+    pub upgrades: Vec<(u32, Caller)>,
+    /// Log lines for rejected connections.
+    pub rejections: Vec<LogLine>,
+}
+
+/// Passes received bytes to the node, once the connection is admitted.
+fn deliver_input(node: &mut Node, number: u32, socket: &mut Socket, now: Now) {
+    if socket.is_lingering {
+        return socket.input.clear();
+    }
+    if socket.caller.is_some() {
+        return;
+    }
+    if !socket.input.is_empty()
+        && node.needs_common_name(number)
+        && let Some(name) = socket.certified_name()
+    {
+        node.certified(number, name);
+    }
+    node.receive(number, &mut socket.input, now);
+}
+
+impl Sockets {
+    /// Creates an empty set.
+    pub fn new(registry: Registry) -> Sockets {
+        Sockets {
+            registry,
+            sockets: BTreeMap::new(),
+            readable: BTreeSet::new(),
+            writable: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            buffer: vec![0; READ_BYTES],
+            dials: Dials::default(),
+            profiles: Vec::new(),
+            lookups: Vec::new(),
+            upgrades: Vec::new(),
+            rejections: Vec::new(),
+        }
+    }
+
+    /// Registers a connection. `undecided` is set if its first byte decides whether it uses TLS.
+    pub fn add(
+        &mut self,
+        number: u32,
+        stream: Stream,
+        tls: Option<Session>,
+        undecided: Option<Caller>,
+        now_ns: u64,
+    ) -> io::Result<()> {
+        let token = Token(CONNECTIONS + number as usize);
+        let mut socket = Socket::new(stream, tls, &self.registry, token)?;
+        socket.undecided = undecided.map(Box::new);
+        if socket.is_handshaking() {
+            self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+        }
+        self.sockets.insert(number, socket);
+        self.writable.insert(number);
+        Ok(())
+    }
+
+    /// Begins TLS on an inbound connection, which is admitted after its handshake.
+    pub fn secure(&mut self, number: u32, tls: Session, caller: Caller, now_ns: u64) {
+        let Some(socket) = self.sockets.get_mut(&number) else { return };
+        socket.secure(tls, caller);
+        self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+        self.readable.insert(number);
+    }
+
+    /// Records a readiness event.
+    pub fn wake(&mut self, number: u32, event: &Event) {
+        if let Some(socket) = self.sockets.get_mut(&number) {
+            socket.wake(event);
+            self.readable.insert(number);
+            self.writable.insert(number);
+        }
+    }
+
+    /// Closes a connection if it is still open.
+    pub fn close(&mut self, number: u32) {
+        self.sockets.remove(&number);
+    }
+
+    /// Whether reads or writes are left over for the next turn.
+    pub fn has_more(&self) -> bool {
+        !self.readable.is_empty() || !self.writable.is_empty()
+    }
+
+    /// The number of open connections.
+    pub fn count(&self) -> usize {
+        self.sockets.len()
+    }
+
+    /// When `expire` is due.
+    pub fn next_deadline_ns(&self) -> u64 {
+        self.deadlines.first().map_or(u64::MAX, |(at_ns, ..)| *at_ns)
+    }
+
+    /// Closes connections whose handshake or linger deadline has passed.
+    fn expire(&mut self, node: &mut Node, now: Now) {
+        while self.next_deadline_ns() <= now.monotonic.as_nanos()
+            && let Some((_, number, awaited)) = self.deadlines.pop_first()
+        {
+            let is_late = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
+            if self.sockets.get(&number).is_some_and(is_late) {
+                self.lost(node, number, "i/o timeout", now);
+            }
+        }
+    }
+
+    /// Reads a bounded amount from each readable socket.
+    pub fn read(&mut self, node: &mut Node, now: Now) {
+        for number in std::mem::take(&mut self.readable) {
+            let Some(socket) = self.sockets.get_mut(&number) else { continue };
+            if !node.wants_read(number) && !socket.is_lingering {
+                // Reading resumes only after a write, which may never happen.
+                if socket.is_broken {
+                    self.lost(node, number, "connection reset by peer", now);
+                }
+                continue;
+            }
+            if let Some(caller) = socket.undecided.take() {
+                match socket.detect() {
+                    Security::Plain => {}
+                    Security::Tls => {
+                        self.upgrades.push((number, *caller));
+                        continue;
+                    }
+                    Security::Either => {
+                        socket.undecided = Some(caller);
+                        continue;
+                    }
+                }
+            }
+            let read = socket.read(&mut self.buffer).and_then(|()| socket.admit());
+            let read =
+                read.map(|lookup| self.lookups.extend(lookup.map(|lookup| (number, lookup))));
+            deliver_input(node, number, socket, now);
+            if socket.wants_write() {
+                self.writable.insert(number);
+            }
+            match read {
+                Err(error) => self.lost(node, number, &error.to_string(), now),
+                Ok(()) if socket.is_finished => self.lost(node, number, EOF, now),
+                Ok(()) if socket.may_read() => drop(self.readable.insert(number)),
+                Ok(()) => {}
+            }
+        }
+        self.expire(node, now);
+    }
+
+    /// Admits or rejects a connection after its DNS check.
+    pub fn looked_up(&mut self, node: &mut Node, number: u32, found: Result<(), String>, now: Now) {
+        let Some(socket) = self.sockets.get_mut(&number) else { return };
+        match found {
+            Ok(()) => {
+                socket.caller = None;
+                self.readable.insert(number);
+            }
+            Err(why) => self.lost(node, number, &why, now),
+        }
+    }
+
+    fn lost(&mut self, node: &mut Node, number: u32, why: &str, now: Now) {
+        node.closed(number, why, now);
+        let caller = self.sockets.remove(&number).and_then(|socket| socket.caller);
+        self.rejections.extend(caller.map(|caller| caller.rejection(why)));
+    }
+
+    /// Writes a bounded amount to each socket that has output.
+    pub fn write(&mut self, node: &mut Node, now: Now) {
+        let mut writable = node.take_touched();
+        writable.append(&mut self.writable);
+        // Large responses share the turn's budget, or peers would wait for all of them.
+        let share = (4 * TURN_BYTES / writable.len().max(4)).max(READ_BYTES);
+        for number in writable {
+            let Some(socket) = self.sockets.get_mut(&number) else { continue };
+            if socket.is_lingering {
+                continue;
+            }
+            let mut total = 0;
+            let end = loop {
+                // Process input that was buffered while a response was pending.
+                deliver_input(node, number, socket, now);
+                match node.take_wanted(number) {
+                    Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
+                    Some(wanted) => {
+                        node.provide_metrics(number, wanted, &process_metrics(wanted), now)
+                    }
+                    None => {}
+                }
+                let Some(output) = node.output(number, now) else { break Some("closed".into()) };
+                match socket.write(output) {
+                    Ok(0) if output.is_empty() && !socket.has_unsent() && node.is_over(number) => {
+                        break socket.linger().err().map(|error| error.to_string());
+                    }
+                    Ok(0) => break None,
+                    Ok(written) => {
+                        node.wrote(number, written, now);
+                        self.dials.succeeded(number);
+                        total += written;
+                        if total > share {
+                            self.writable.insert(number);
+                            break None;
+                        }
+                    }
+                    Err(error) => break Some(error.to_string()),
+                }
+            };
+            match end {
+                Some(why) => self.lost(node, number, &why, now),
+                None if socket.is_lingering => {
+                    let until_ns = now.monotonic.as_nanos() + LINGER_NS;
+                    self.deadlines.insert((until_ns, number, Awaited::Close));
+                    self.readable.insert(number);
+                }
+                None if socket.may_read() && node.wants_read(number) => {
+                    self.readable.insert(number);
+                }
+                None => {}
+            }
+        }
+    }
+}

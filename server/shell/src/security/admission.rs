@@ -1,0 +1,55 @@
+//! Admission of inbound TLS connections. A peer must connect from an address that its certificate
+//! covers, so a certificate issued for another host is useless.
+
+use std::net::SocketAddr;
+
+use detcd::config::flags::Settings;
+use detcd::report::{Level, LogLine};
+use detcd_tls::{Lookup, Session, checks_address};
+use detcd_wire::node::Port;
+use dns_lookup::{lookup_addr, lookup_host};
+
+use crate::security::self_signed::Side;
+
+/// An inbound connection that is not admitted yet.
+#[derive(Debug)]
+pub struct Caller {
+    /// The port that it came to.
+    pub port: Port,
+    /// `None` for a Unix socket.
+    address: Option<SocketAddr>,
+    checks_address: bool,
+    /// A DNS lookup is in progress.
+    pub is_waiting: bool,
+}
+
+impl Caller {
+    /// Starts admission for a connection from `address`.
+    pub fn new(flags: &Settings, port: Port, address: Option<SocketAddr>) -> Caller {
+        let checks_address = checks_address(flags, port);
+        Caller { port, address, checks_address, is_waiting: false }
+    }
+
+    /// After the handshake, returns the DNS lookup still needed, or the reason for rejection.
+    pub fn verify(&self, session: &Session) -> Result<Option<Lookup>, String> {
+        let address = self.address.filter(|_| self.checks_address);
+        address.map_or(Ok(None), |address| session.check_address(address.ip()))
+    }
+
+    /// The log line for a rejected connection.
+    pub fn rejection(&self, why: &str) -> LogLine {
+        // Load balancers constantly probe whether the port is open.
+        let level = if why == "EOF" { Level::Debug } else { Level::Warn };
+        let address = self.address.map(|address| address.to_string()).unwrap_or_default();
+        let side = Side::of(self.port).name();
+        LogLine::new(level, format!("rejected connection on {side} endpoint"))
+            .with("remote-addr", address)
+            .with("error", why)
+    }
+}
+
+/// Runs the DNS check for a connection. May block for a long time.
+pub fn look_up(lookup: &Lookup) -> Result<(), String> {
+    let forward = |name: &str| lookup_host(name).into_iter().flatten().collect();
+    lookup.decide(|address| lookup_addr(&address).ok(), forward)
+}

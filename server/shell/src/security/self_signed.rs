@@ -1,0 +1,164 @@
+//! Self-signed certificates (`--auto-tls`, `--peer-auto-tls`). They provide encryption but no
+//! authentication.
+
+use std::fs::{DirBuilder, OpenOptions, rename};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use detcd::config::Config;
+use detcd::config::url::Url;
+use detcd::report::{Level, LogLine};
+use detcd_wire::node::Port;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use time::{Duration, OffsetDateTime};
+
+use crate::clock;
+use crate::telemetry::log::Log;
+
+/// Which set of TLS flags applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// The client ports.
+    Client,
+    /// The peer ports.
+    Peer,
+}
+
+impl Side {
+    /// The side that a port belongs to.
+    pub fn of(port: Port) -> Side {
+        if port == Port::Peers { Side::Peer } else { Side::Client }
+    }
+
+    /// The name used in directories and logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Side::Client => "client",
+            Side::Peer => "peer",
+        }
+    }
+
+    /// The prefix of the flags for the server certificate.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Side::Client => "",
+            Side::Peer => "peer-",
+        }
+    }
+
+    /// The prefix of the flags for client certificates.
+    pub fn callers(self) -> &'static str {
+        match self {
+            Side::Client => "client-",
+            Side::Peer => "peer-client-",
+        }
+    }
+
+    /// Whether any port of this side has TLS.
+    pub fn uses_tls(self, config: &Config) -> bool {
+        let metrics =
+            config.flags.list("listen-metrics-urls").iter().filter(|_| self == Side::Client);
+        let mut urls = self.urls(config).into_iter().chain(metrics);
+        urls.any(|url| url.starts_with("https:") || url.starts_with("unixs:"))
+    }
+
+    fn urls(self, config: &Config) -> Vec<&String> {
+        match self {
+            Side::Client => {
+                let pages = config.flags.list("listen-client-http-urls");
+                config.listen_client_urls.iter().chain(pages).collect()
+            }
+            Side::Peer => config.listen_peer_urls.iter().collect(),
+        }
+    }
+}
+
+/// The paths of the generated certificate and key, if auto TLS applies. Explicitly configured files
+/// take precedence.
+pub fn files(config: &Config, port: Side) -> Option<(String, String)> {
+    let flag = |name: &str| format!("{}{name}", port.prefix());
+    let is_named =
+        ["cert-file", "key-file"].iter().any(|name| !config.flags.text(&flag(name)).is_empty());
+    let path = |file: &str| format!("{}/fixtures/{}/{file}", config.data_dir, port.name());
+    (config.flags.is_on(&flag("auto-tls")) && !is_named)
+        .then(|| (path("cert.pem"), path("key.pem")))
+}
+
+/// Generates missing certificates. Runs before the listeners are bound.
+pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
+    for port in [Side::Client, Side::Peer] {
+        let made = files(config, port);
+        let (prefix, callers) = (port.prefix(), port.callers());
+        let checks = config.flags.is_on(&format!("{callers}cert-auth"))
+            || !config.flags.text(&format!("{prefix}trusted-ca-file")).is_empty();
+        if made.is_some() && checks && port.uses_tls(config) {
+            // etcd would start and silently skip client verification.
+            return Err(io::Error::other(format!(
+                "--{prefix}auto-tls generates certificates that cannot be verified: omit \
+                 --{callers}cert-auth and --{prefix}trusted-ca-file, or provide certificates"
+            )));
+        }
+        match made {
+            Some((certificate, key))
+                if ![&certificate, &key].iter().all(|it| Path::new(it).exists()) =>
+            {
+                make(config, port, &certificate, &key, log)?;
+            }
+            None if config.flags.is_on(&format!("{}auto-tls", port.prefix())) => {
+                let text = format!("ignoring {} auto TLS since certs given", port.name());
+                log.write(&LogLine::new(Level::Warn, text));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn make(
+    config: &Config,
+    port: Side,
+    certificate: &str,
+    key: &str,
+    log: &mut Log,
+) -> io::Result<()> {
+    let hosts = port.urls(config).into_iter().filter_map(|url| {
+        let url = Url::parse(url).ok()?;
+        let (host, _) = url.host_port()?;
+        Some(host.trim_start_matches('[').trim_end_matches(']').to_owned())
+    });
+    let mut params = CertificateParams::new(hosts.collect::<Vec<_>>()).map_err(io::Error::other)?;
+    let now = i128::from(clock::wall().unix_nanos());
+    params.not_before = OffsetDateTime::from_unix_timestamp_nanos(now).map_err(io::Error::other)?;
+    let years = config.flags.uint("self-signed-cert-validity");
+    if years == 0 {
+        let text = "selfSignedCertValidity is invalid,it should be greater than 0";
+        return Err(io::Error::other(text));
+    }
+    let days = i64::try_from(years.saturating_mul(365)).unwrap_or(i64::MAX);
+    let end = params.not_before.checked_add(Duration::seconds(days.saturating_mul(86_400)));
+    params.not_after =
+        end.ok_or_else(|| io::Error::other("--self-signed-cert-validity is too long"))?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let line = LogLine::new(Level::Warn, "automatically generate certificates");
+    log.write(&line.with("certificate-validity-bound-not-after", params.not_after.to_string()));
+    let pair = KeyPair::generate().map_err(io::Error::other)?;
+    let signed = params.self_signed(&pair).map_err(io::Error::other)?;
+    if let Some(folder) = Path::new(certificate).parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    }
+    for (what, path, text) in
+        [("cert", certificate, signed.pem()), ("key", key, pair.serialize_pem())]
+    {
+        // Half of a pair is kept: clients may already trust the certificate.
+        if Path::new(path).exists() {
+            rename(path, format!("{path}.old"))?;
+        }
+        let mut options = OpenOptions::new();
+        let mut file = options.write(true).create_new(true).mode(0o600).open(path)?;
+        file.write_all(text.as_bytes())?;
+        let text = format!("created {what} file");
+        log.write(&LogLine::new(Level::Info, text).with("path", path));
+    }
+    Ok(())
+}

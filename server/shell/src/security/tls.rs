@@ -1,0 +1,228 @@
+//! Loads the TLS files that etcd's flags name. As in etcd, certificates, keys and revocation lists
+//! are reread for each connection, so rotating them needs no restart; trusted CAs are read once.
+
+use std::cell::{OnceCell, RefCell};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::{Arc, LazyLock};
+
+use bytes::{Buf, BytesMut};
+use detcd::config::Config;
+use detcd::storage::disk::go_error_text;
+use detcd_tls::{CipherPolicy, File, Identity, Names, Revoked, Roots, Session, Trust};
+use detcd_wire::node::Port;
+
+use crate::clock;
+use crate::security::self_signed::{self, Side};
+
+/// The system's root certificates. There are many, so they are loaded only if they are needed.
+static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
+    LazyLock::new(|| Arc::new(Roots::of_system(&rustls_native_certs::load_native_certs().certs)));
+
+/// The paths of a certificate and of its key; empty if there is none.
+struct IdentityFiles {
+    certificate: String,
+    key: String,
+    /// Validating a key costs more than reading it, so that is done only when the files change.
+    last: RefCell<Option<([File; 2], Identity)>>,
+}
+
+impl IdentityFiles {
+    fn new((certificate, key): (String, String)) -> IdentityFiles {
+        IdentityFiles { certificate, key, last: RefCell::new(None) }
+    }
+
+    /// What the files hold now.
+    fn load(&self) -> io::Result<Identity> {
+        let files = [read(&self.certificate)?, read(&self.key)?];
+        if let Some((_, identity)) = self.last.borrow().as_ref().filter(|last| last.0 == files) {
+            return Ok(identity.clone());
+        }
+        let identity = Identity::parse(&files[0], &files[1]).map_err(io::Error::other)?;
+        self.last.replace(Some((files, identity.clone())));
+        Ok(identity)
+    }
+
+    fn load_if_named(&self) -> io::Result<Option<Identity>> {
+        (!self.certificate.is_empty()).then(|| self.load()).transpose()
+    }
+}
+
+/// The TLS configuration of the client side or the peer side.
+pub struct Tls {
+    /// The certificate and key for inbound connections.
+    served: IdentityFiles,
+    /// The certificate and key for outbound connections.
+    own: IdentityFiles,
+    /// The path of the trusted certificates; empty for the system's.
+    trusted: String,
+    roots: OnceCell<Arc<Roots>>,
+    /// Servers are not verified, typically because members generate their own certificates.
+    skips_verification: bool,
+    /// Inbound connections must present a certificate.
+    asks_callers: bool,
+    /// The names allowed in remote certificates.
+    names: Names,
+    /// The path of the certificate revocation list; empty for none.
+    revoked: String,
+    policy: CipherPolicy,
+}
+
+impl Tls {
+    /// Reads the server's flags.
+    pub fn of(config: &Config, port: Side) -> Tls {
+        let (flags, prefix, callers) = (&config.flags, port.prefix(), port.callers());
+        let text = |name: &str| flags.text(name).to_owned();
+        let made = self_signed::files(config, port);
+        let skips_verification = made.is_some();
+        let named = || (text(&format!("{prefix}cert-file")), text(&format!("{prefix}key-file")));
+        let served = made.unwrap_or_else(named);
+        let own = (text(&format!("{callers}cert-file")), text(&format!("{callers}key-file")));
+        let trusted = text(&format!("{prefix}trusted-ca-file"));
+        let asks = flags.is_on(&format!("{callers}cert-auth"));
+        let own = if own.0.is_empty() { served.clone() } else { own };
+        // A trusted CA file alone makes client certificates mandatory.
+        let asks_callers = asks || !trusted.is_empty();
+        let (names, revoked) = match prefix {
+            "" => (Names::of(flags, "client-"), text("client-crl-file")),
+            _ => (Names::of(flags, prefix), text(&format!("{prefix}crl-file"))),
+        };
+        Tls {
+            served: IdentityFiles::new(served),
+            own: IdentityFiles::new(own),
+            trusted,
+            roots: OnceCell::new(),
+            skips_verification,
+            asks_callers,
+            names,
+            revoked,
+            policy: CipherPolicy::of(flags),
+        }
+    }
+
+    /// The configuration for connections to the discovery registry.
+    pub fn of_registry(config: &Config) -> Tls {
+        let text = |name: &str| config.flags.text(name).to_owned();
+        Tls {
+            own: IdentityFiles::new((text("discovery-cert"), text("discovery-key"))),
+            trusted: text("discovery-cacert"),
+            skips_verification: config.flags.is_on("discovery-insecure-skip-tls-verify"),
+            names: Names::default(),
+            ..Tls::of(config, Side::Client)
+        }
+    }
+
+    /// Loads the files for outbound connections, so that a wrong path fails at startup.
+    pub fn check_for_calls(&self) -> io::Result<()> {
+        self.own.load_if_named()?;
+        if !self.trusted.is_empty() {
+            self.roots()?;
+        }
+        Ok(())
+    }
+
+    /// Like `check_for_calls`, but also checks what a listening port needs.
+    pub fn check_for_port(&self, address: &str) -> io::Result<()> {
+        if self.served.certificate.is_empty() || self.served.key.is_empty() {
+            return Err(io::Error::other(format!(
+                "cannot listen on TLS for {address}: KeyFile and CertFile are not presented"
+            )));
+        }
+        self.names.validate().map_err(io::Error::other)?;
+        self.served.load()?;
+        self.check_for_calls()
+    }
+
+    /// The revoked certificates. While this fails, no client certificate is accepted.
+    pub fn revoked(&self) -> io::Result<Revoked> {
+        if self.revoked.is_empty() || !self.asks_callers {
+            return Ok(Revoked::default());
+        }
+        let list = read(&self.revoked).map_err(|error| {
+            io::Error::other(format!("{error}; write the revocation list, or omit its flag"))
+        })?;
+        Revoked::parse(&list).map_err(io::Error::other)
+    }
+
+    /// Creates the server session for an accepted connection.
+    pub fn accept(&self, port: Port) -> io::Result<Session> {
+        let trust = self.asks_callers.then(|| self.trust(self.revoked()?)).transpose()?;
+        Session::accept(port, self.served.load()?, trust, &self.policy, clock::wall())
+    }
+
+    /// Creates a client session to `host`.
+    pub fn connect(&self, host: &str) -> io::Result<Session> {
+        let trust =
+            (!self.skips_verification).then(|| self.trust(Revoked::default())).transpose()?;
+        Session::connect(host, self.own.load_if_named()?, trust, &self.policy, clock::wall())
+    }
+
+    fn trust(&self, revoked: Revoked) -> io::Result<Trust> {
+        Ok(Trust { roots: self.roots()?, names: self.names.clone(), revoked })
+    }
+
+    fn roots(&self) -> io::Result<Arc<Roots>> {
+        if self.trusted.is_empty() {
+            return Ok(Arc::clone(&SYSTEM_ROOTS));
+        }
+        if let Some(roots) = self.roots.get() {
+            return Ok(Arc::clone(roots));
+        }
+        let roots = Roots::parse(&read(&self.trusted)?).map_err(io::Error::other)?;
+        Ok(Arc::clone(self.roots.get_or_init(|| Arc::new(roots))))
+    }
+}
+
+fn read(path: &str) -> io::Result<File> {
+    let content = std::fs::read(path)
+        .map_err(|error| io::Error::other(format!("open {path}: {}", go_error_text(&error))))?;
+    Ok(File { path: path.to_owned(), content })
+}
+
+/// A TLS session on a blocking socket.
+pub struct BlockingStream {
+    session: Session,
+    socket: TcpStream,
+    input: BytesMut,
+}
+
+impl BlockingStream {
+    /// Completes the handshake.
+    pub fn open(session: Session, socket: TcpStream) -> io::Result<BlockingStream> {
+        let mut stream = BlockingStream { session, socket, input: BytesMut::new() };
+        while stream.session.is_handshaking() {
+            stream.flush()?;
+            if !stream.receive()? {
+                return Err(ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(stream)
+    }
+
+    /// Reads and decrypts once. Returns false at EOF.
+    fn receive(&mut self) -> io::Result<bool> {
+        let mut buffer = [0; 4096];
+        let size = self.socket.read(&mut buffer)?;
+        self.session.decrypt(&buffer[..size], &mut self.input)?;
+        Ok(size > 0)
+    }
+}
+
+impl Read for BlockingStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.input.is_empty() && self.receive()? {}
+        (&mut self.input).reader().read(buffer)
+    }
+}
+
+impl Write for BlockingStream {
+    fn write(&mut self, plaintext: &[u8]) -> io::Result<usize> {
+        let mut ciphertext = Vec::new();
+        let taken = self.session.encrypt(plaintext, &mut ciphertext)?;
+        self.socket.write_all(&ciphertext).map(|()| taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.write(&[]).map(drop)
+    }
+}

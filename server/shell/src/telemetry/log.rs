@@ -1,0 +1,180 @@
+//! The process's log: lines of JSON as etcd writes them (contract-cluster.md, section 9.4).
+
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+
+use detcd::config::flags::Settings;
+use detcd::config::quote::quote;
+use detcd::config::rotation::Rotation;
+use detcd::report::{Level, LogLine};
+use detcd::storage::disk::go_error_text;
+use serde_json::Value;
+
+use crate::clock;
+use crate::telemetry::rotation::RotatedFile;
+
+/// A log destination.
+#[derive(Debug)]
+enum Output {
+    Stderr,
+    Stdout,
+    File(File),
+    Rotated(Box<RotatedFile>),
+}
+
+impl Output {
+    fn file(path: &str, rotation: Option<Rotation>) -> io::Result<Output> {
+        Ok(match rotation {
+            Some(rotation) => {
+                Output::Rotated(Box::new(RotatedFile::open(path.as_ref(), rotation)?))
+            }
+            None => Output::File(OpenOptions::new().create(true).append(true).open(path)?),
+        })
+    }
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// One JSON object per line.
+    Json,
+    /// Human-readable columns.
+    Console,
+}
+
+/// The log.
+#[derive(Debug)]
+pub struct Log {
+    form: LogFormat,
+    outputs: Vec<Output>,
+    least: Level,
+}
+
+impl Log {
+    /// A log on standard error.
+    pub fn new(form: LogFormat) -> Log {
+        Log { form, outputs: vec![Output::Stderr], least: Level::Info }
+    }
+
+    /// Opens the log that the flags configure. Error messages match etcd's.
+    pub fn of(flags: &Settings) -> Result<Log, String> {
+        let rotation = match flags.is_on("enable-log-rotation") {
+            true => Some(Rotation::parse(flags.text("log-rotation-config-json"))?),
+            false => None,
+        };
+        let open = |name: &String| match name.as_str() {
+            "stdout" => Ok(Output::Stdout),
+            "default" | "stderr" | "systemd/journal" => Ok(Output::Stderr),
+            sink => {
+                let url = sink.strip_prefix("file://localhost").or(sink.strip_prefix("file://"));
+                let path = url.unwrap_or(sink);
+                Output::file(path, rotation).map_err(|error| {
+                    format!("open sink {}: open {path}: {}", quote(sink), go_error_text(&error))
+                })
+            }
+        };
+        let least = match &*flags.text("log-level").to_ascii_lowercase() {
+            "debug" => Level::Debug,
+            "warn" | "warning" => Level::Warn,
+            "error" => Level::Error,
+            "fatal" | "panic" | "dpanic" => Level::Fatal,
+            _ => Level::Info,
+        };
+        let is_console = flags.text("log-format") == "console";
+        let form = if is_console { LogFormat::Console } else { LogFormat::Json };
+        let sinks: BTreeSet<&String> = flags.list("log-outputs").iter().collect();
+        let outputs = sinks.into_iter().map(open).collect::<Result<_, _>>()?;
+        Ok(Log { form, outputs, least })
+    }
+
+    /// Writes a line.
+    pub fn write(&mut self, line: &LogLine) {
+        if line.level < self.least {
+            return;
+        }
+        let text = match self.form {
+            LogFormat::Json => json(line, &clock::timestamp()),
+            LogFormat::Console => console(line, &clock::timestamp()),
+        };
+        for output in &mut self.outputs {
+            // There is nowhere to report a logging failure.
+            let _ = match output {
+                Output::Stderr => io::stderr().write_all(text.as_bytes()),
+                Output::Stdout => io::stdout().write_all(text.as_bytes()),
+                Output::File(file) => file.write_all(text.as_bytes()),
+                Output::Rotated(file) => file.write(text.as_bytes()),
+            };
+        }
+    }
+}
+
+fn level(line: &LogLine) -> &'static str {
+    match line.level {
+        Level::Debug => "debug",
+        Level::Info => "info",
+        Level::Warn => "warn",
+        Level::Error => "error",
+        Level::Fatal => "fatal",
+    }
+}
+
+fn json(line: &LogLine, timestamp: &str) -> String {
+    let (level, message) = (level(line), Value::from(line.message.as_str()));
+    let fields = fields(line);
+    let comma = if fields.is_empty() { "" } else { "," };
+    format!(r#"{{"level":"{level}","ts":"{timestamp}","msg":{message}{comma}{fields}}}"#) + "\n"
+}
+
+/// Tab-separated columns, with the fields last.
+fn console(line: &LogLine, timestamp: &str) -> String {
+    let text = format!("{timestamp}\t{}\t{}", level(line), line.message);
+    match fields(line) {
+        fields if fields.is_empty() => text + "\n",
+        fields => format!("{text}\t{{{fields}}}\n"),
+    }
+}
+
+fn fields(line: &LogLine) -> String {
+    let field =
+        |(name, value): &(&str, String)| format!("{}:{}", Value::from(*name), typed(name, value));
+    line.fields.iter().map(field).collect::<Vec<_>>().join(",")
+}
+
+/// Infers JSON numbers, booleans and lists. Identifiers stay strings even if they look numeric.
+fn typed(name: &str, value: &str) -> Value {
+    let is_identity = ["id", "from", "to", "leader", "member", "name", "key", "version"]
+        .iter()
+        .any(|end| name.ends_with(end));
+    match value {
+        "true" => true.into(),
+        "false" => false.into(),
+        _ if value.starts_with('[') => serde_json::from_str(value).unwrap_or_else(|_| value.into()),
+        _ if is_identity || value.starts_with('0') && value.len() > 1 => value.into(),
+        _ => value.parse::<i64>().map_or_else(|_| value.into(), Value::from),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_is_json_with_etcds_keys_in_etcds_order() {
+        let line = LogLine::new(Level::Warn, "a \"line\"")
+            .with("local-member-id", "8211")
+            .with("raft-term", "7")
+            .with("took", "10ms")
+            .with("urls", "[\"http://a:1\"]")
+            .with("member-initialized", "false");
+        assert_eq!(
+            json(&line, "2026-01-02T03:04:05.000006Z"),
+            concat!(
+                r#"{"level":"warn","ts":"2026-01-02T03:04:05.000006Z","msg":"a \"line\"","#,
+                r#""local-member-id":"8211","raft-term":7,"took":"10ms","#,
+                r#""urls":["http://a:1"],"member-initialized":false}"#,
+                "\n"
+            )
+        );
+    }
+}

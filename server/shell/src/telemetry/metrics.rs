@@ -1,0 +1,70 @@
+//! Process metrics and variables, as Prometheus client libraries and Go programs report them
+//! (contract-api.md, sections 8.3 and 8.5).
+
+use std::fs;
+
+use detcd::shell::usage::{cpu_time, resident_bytes};
+use detcd_wire::client::MetricsRequest;
+use detcd_wire::node::Page;
+use rustix::param::clock_ticks_per_second;
+use rustix::process::{Resource, getrlimit};
+
+use crate::telemetry::metered;
+
+/// The process's part of the response to a metrics request.
+pub fn process_metrics(wanted: MetricsRequest) -> String {
+    match wanted {
+        MetricsRequest::Metrics => metrics(),
+        MetricsRequest::Variables => variables(),
+        MetricsRequest::CommandLine => arguments().join("\0"),
+        MetricsRequest::Profile(_) => String::new(),
+    }
+}
+
+fn arguments() -> Vec<String> {
+    std::env::args_os().map(|argument| argument.to_string_lossy().into_owned()).collect()
+}
+
+/// The process's expvar lines. Go's allocator statistics have no equivalent here.
+fn variables() -> String {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let arguments = serde_json::Value::from(arguments());
+    format!("\"cmdline\": {arguments},\n\"file_descriptor_limit\": {files},\n")
+}
+
+/// Disk metrics, and the process metrics that the OS provides.
+fn metrics() -> String {
+    let mut page = Page::default();
+    metered::write(&mut page);
+    if let Some(bytes) = resident_bytes("self") {
+        page.one("process_resident_memory_bytes", "gauge", bytes);
+    }
+    if let Ok(open) = fs::read_dir("/proc/self/fd") {
+        let count = open.count();
+        page.one("process_open_fds", "gauge", count);
+        page.described("os_fd_used", "gauge", "Open file descriptors.", count);
+    }
+    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let limit = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
+    if let Some(limit) = limit.and_then(|line| line.split_whitespace().next()) {
+        page.one("process_max_fds", "gauge", limit);
+        page.described("os_fd_limit", "gauge", "The limit on file descriptors.", limit);
+    }
+    if let Some(time) = cpu_time("self") {
+        page.one("process_cpu_seconds_total", "counter", time.as_secs_f64());
+    }
+    if let Some(seconds) = start_time() {
+        page.one("process_start_time_seconds", "gauge", seconds);
+    }
+    page.0
+}
+
+/// The process start time, in seconds since the Unix epoch.
+fn start_time() -> Option<u64> {
+    let system = fs::read_to_string("/proc/stat").ok()?;
+    let boot: u64 = system.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()?;
+    let own = fs::read_to_string("/proc/self/stat").ok()?;
+    // The name may contain spaces; the start time in ticks since boot is the 20th field after it.
+    let ticks: u64 = own.rsplit(") ").next()?.split(' ').nth(19)?.parse().ok()?;
+    Some(boot + ticks / clock_ticks_per_second())
+}

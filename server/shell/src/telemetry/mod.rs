@@ -1,0 +1,8 @@
+//! What the process tells its operators: its log, metrics, traces and profiles.
+
+pub(super) mod collector;
+pub(super) mod log;
+pub(super) mod metered;
+pub(super) mod metrics;
+pub(super) mod profile;
+mod rotation;

@@ -1,0 +1,528 @@
+//! TLS admission. Where a test also runs a real etcd, both must decide alike.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{Read, Write, read_to_string};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::Arc;
+
+use detcd_wire::h2::{Answer, Caller};
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationList,
+    CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, RevokedCertParams,
+    date_time_ymd,
+};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use scripts::peers;
+
+use crate::ask;
+use crate::support::member::{
+    Certificates, Cluster, Member, Scratch, TIMEOUT, both_servers, detcd, exchange, free_port, send,
+};
+
+const HERE: &str = "127.0.0.1";
+
+/// A certificate with its key. One without hosts is a CA.
+struct Holder {
+    issuer: Issuer<'static, KeyPair>,
+    /// Leaf first, root last.
+    chain: Vec<Certificate>,
+}
+
+impl Holder {
+    /// Its common name is `number <serial>`.
+    fn new(serial: u64, hosts: Option<&[&str]>, signer: Option<&Holder>) -> Holder {
+        let names: Vec<String> = hosts.into_iter().flatten().map(|host| (*host).into()).collect();
+        let mut params = CertificateParams::new(names).expect("they are names");
+        params.serial_number = Some(serial.into());
+        params.distinguished_name.push(DnType::CommonName, format!("number {serial}"));
+        params.is_ca =
+            hosts.map_or(IsCa::Ca(BasicConstraints::Unconstrained), |_| IsCa::ExplicitNoCa);
+        let key = KeyPair::generate().expect("there is a key");
+        let own = match signer {
+            Some(signer) => params.signed_by(&key, &signer.issuer),
+            None => params.self_signed(&key),
+        };
+        let mut chain = vec![own.expect("it is signed")];
+        chain.extend(signer.into_iter().flat_map(|signer| signer.chain.clone()));
+        Holder { issuer: Issuer::new(params, key), chain }
+    }
+
+    fn root() -> Holder {
+        Holder::new(1, None, None)
+    }
+
+    fn sign(&self, serial: u64, hosts: &[&str]) -> Holder {
+        Holder::new(serial, Some(hosts), Some(self))
+    }
+
+    fn revoke(&self, serials: &[u64]) -> CertificateRevocationList {
+        let entry = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2021, 1, 1),
+            crl_number: 1.into(),
+            issuing_distribution_point: None,
+            revoked_certs: serials.iter().map(entry).collect(),
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer).expect("it is signed")
+    }
+
+    /// Writes the files for a server whose certificate this CA signs.
+    fn equip(&self, scratch: &Scratch) -> Certificates {
+        let server = self.sign(2, &[HERE]);
+        Certificates {
+            authority: scratch.write("ca.pem", self.chain[0].pem()),
+            certificate: scratch.write("cert.pem", server.chain[0].pem()),
+            key: scratch.write("key.pem", server.issuer.key().serialize_pem()),
+        }
+    }
+
+    /// Connects to a server with the same root CA. Nothing is sent yet.
+    fn connect(&self, port: u16) -> StreamOwned<ClientConnection, TcpStream> {
+        self.connect_with(port, Vec::new())
+    }
+
+    /// Like `connect`, offering these ALPN protocols.
+    fn connect_with(
+        &self,
+        port: u16,
+        protocols: Vec<Vec<u8>>,
+    ) -> StreamOwned<ClientConnection, TcpStream> {
+        let mut chain: Vec<_> = self.chain.iter().map(|link| link.der().clone()).collect();
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(chain.pop());
+        let key = PrivateKeyDer::Pkcs8(self.issuer.key().serialize_der().into());
+        let config = ClientConfig::builder_with_provider(Arc::new(detcd_tls::provider()));
+        let config = config.with_safe_default_protocol_versions().expect("it has them");
+        let config = config.with_root_certificates(roots);
+        let mut config = config.with_client_auth_cert(chain, key).expect("the key fits");
+        config.alpn_protocols = protocols;
+        let tls = ClientConnection::new(Arc::new(config), HERE.try_into().expect("an address"));
+        let socket = TcpStream::connect((HERE, port)).expect("it listens");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("it is open");
+        StreamOwned::new(tls.expect("it begins"), socket)
+    }
+
+    /// Whether a request with this certificate gets a response on `port`.
+    fn is_served(&self, port: u16) -> bool {
+        let (mut stream, mut answer) = (self.connect(port), [0; 8]);
+        let asked = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
+        asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1"
+    }
+}
+
+/// Starts a fresh member under a CA and waits until it serves.
+fn serve(scratch: &Scratch, root: &Holder, program: &Path, flags: &[&str]) -> Member {
+    let mut cluster = Cluster::secure(scratch, &["n1"], &root.equip(scratch));
+    cluster.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    cluster.forget(0);
+    let mut member = cluster.start(0, program);
+    member.wait_until_it_says("serving client traffic securely");
+    member
+}
+
+#[test]
+fn revoked_certificates_are_rejected() {
+    let (scratch, root) = (Scratch::new("revoked"), Holder::root());
+    let below = |serial| Holder::new(serial, None, Some(&root)).sign(9, &[HERE]);
+    let callers = [root.sign(3, &[HERE]), root.sign(200, &[HERE]), below(5), below(6)];
+    for program in both_servers("revoked_certificates_are_rejected") {
+        let list = scratch.write("list", root.revoke(&[200, 6]).der());
+        let flags = [&*format!("--client-crl-file={list}"), &*format!("--peer-crl-file={list}")];
+        let mut member = serve(&scratch, &root, &program, &flags);
+        let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+        for port in [member.client_port, member.peer_port] {
+            assert_eq!(served(port), [true, false, true, false], "{program:?}");
+        }
+        member.wait_until_it_says("rejected connection on client endpoint");
+        scratch.write("list", "no list");
+        assert_eq!(served(member.client_port), [false; 4], "{program:?}");
+        // etcd reads PEM lists only up to 3.5.
+        if program == detcd() {
+            scratch.write("list", root.revoke(&[3]).pem().expect("it is text"));
+            assert_eq!(served(member.client_port), [false, true, true, true]);
+        }
+    }
+}
+
+#[test]
+fn peer_addresses_must_match_their_certificates() {
+    let (scratch, root) = (Scratch::new("addresses"), Holder::root());
+    // A wildcard name causes no forward lookup.
+    let hosts: [&[&str]; 5] =
+        [&[HERE], &[], &["127.0.0.9", "localhost"], &["127.0.0.9"], &["*.etcd.invalid"]];
+    let callers = hosts.map(|hosts| root.sign(3, hosts));
+    let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
+    let skip = format!("--{prefix}peer-skip-client-san-verification");
+    for program in both_servers("peer_addresses_must_match_their_certificates") {
+        let metrics = free_port();
+        let flag = format!("--listen-metrics-urls=https://{HERE}:{metrics}");
+        let mut member = serve(&scratch, &root, &program, &[&flag]);
+        member.wait_until_it_says("serving metrics");
+        assert_eq!(served(metrics), [true, true, true, false, false], "{program:?}");
+        assert_eq!(served(member.peer_port), [true, true, true, false, false], "{program:?}");
+        assert_eq!(served(member.client_port), [true; 5], "{program:?}");
+        member.wait_until_it_says("rejected connection on peer endpoint");
+        member.wait_until_it_says("certificate is valid for 127.0.0.9, not 127.0.0.1");
+        member.wait_until_it_says("does not match any of DNSNames");
+        member.kill();
+        let member = serve(&scratch, &root, &program, &[&skip]);
+        assert_eq!(served(member.peer_port), [true; 5], "{program:?}");
+    }
+}
+
+#[test]
+fn only_allowed_names_are_accepted() {
+    let (scratch, root) = (Scratch::new("allowed"), Holder::root());
+    let callers = [root.sign(3, &[HERE]), root.sign(4, &[HERE, "app.test"])];
+    let served = |port| callers.each_ref().map(|caller| caller.is_served(port));
+    let flags = ["--peer-cert-allowed-cn=number 3", "--client-cert-allowed-hostname=app.test"];
+    for program in both_servers("only_allowed_names_are_accepted") {
+        let member = serve(&scratch, &root, &program, &flags);
+        assert_eq!(served(member.peer_port), [true, false], "{program:?}");
+        assert_eq!(served(member.client_port), [false, true], "{program:?}");
+    }
+}
+
+#[test]
+fn a_new_certificate_is_served_at_once_and_a_new_ca_is_trusted_after_a_restart() {
+    let (scratch, [old, new]) = (Scratch::new("reload"), [Holder::root(), Holder::root()]);
+    // Clients of either CA that trust only the new one.
+    let callers = [&old, &new].map(|root| {
+        let mut caller = root.sign(3, &[]);
+        caller.chain[1] = new.chain[0].clone();
+        caller
+    });
+    let served = |member: &Member| callers.each_ref().map(|it| it.is_served(member.client_port));
+    for program in both_servers("a_new_certificate_is_served_at_once") {
+        let mut member = serve(&scratch, &old, &program, &[]);
+        assert_eq!(served(&member), [false, false], "{program:?}");
+        new.equip(&scratch);
+        assert_eq!(served(&member), [true, false], "{program:?}");
+        member.kill();
+        assert_eq!(served(&serve(&scratch, &new, &program, &[])), [false, true], "{program:?}");
+    }
+}
+
+#[test]
+fn a_missing_revocation_list_shuts_clients_out_until_it_is_written() {
+    let (scratch, root) = (Scratch::new("late-list"), Holder::root());
+    for program in both_servers("a_missing_revocation_list_shuts_clients_out") {
+        let list = scratch.path("list");
+        let _ = std::fs::remove_file(&list);
+        let flag = format!("--client-crl-file={}", list.display());
+        let mut member = serve(&scratch, &root, &program, &[&flag]);
+        assert!(!root.sign(3, &[]).is_served(member.client_port), "{program:?}");
+        member.wait_until_it_says(&format!("open {}: no such file", list.display()));
+        scratch.write("list", root.revoke(&[4]).der());
+        assert!(root.sign(3, &[]).is_served(member.client_port), "{program:?}");
+    }
+}
+
+fn with_both_schemes(flag: &str, port: u16) -> String {
+    format!("--listen-{flag}-urls=http://{HERE}:{port},https://{HERE}:{port}")
+}
+
+fn is_served_plainly(port: u16) -> bool {
+    let answer = exchange(port, "GET /version HTTP/1.0\r\nHost: b\r\n\r\n");
+    answer.is_some_and(|answer| answer.contains("etcdserver"))
+}
+
+#[test]
+fn a_client_port_serves_tls_and_plain_text() {
+    let name = "a_client_port_serves_tls_and_plain_text";
+    let (scratch, root, port) = (Scratch::new("both-schemes"), Holder::root(), free_port());
+    let mut stranger = Holder::root().sign(3, &[]);
+    stranger.chain[1] = root.chain[0].clone();
+    for program in both_servers(name) {
+        for flag in ["client", "client-http"] {
+            let flags = [&*with_both_schemes(flag, port), "--host-whitelist=b"];
+            let mut member = serve(&scratch, &root, &program, &flags);
+            // A client that has said nothing yet holds up no other.
+            let mut silent = root.sign(3, &[]).connect(port);
+            member.wait_until(|_| is_served_plainly(port));
+            assert!(root.sign(3, &[]).is_served(port) && !stranger.is_served(port), "{program:?}");
+            // The list of hosts protects plain text only.
+            let request = "GET /version HTTP/1.0\r\nHost: a\r\n\r\n";
+            assert!(exchange(port, request).is_some_and(|it| it.contains(" 421 ")), "{program:?}");
+            let mut status = [0; 12];
+            silent.write_all(request.as_bytes()).expect("it is let in");
+            silent.read_exact(&mut status).expect("it is answered");
+            assert!(status.ends_with(b" 200"), "{program:?}");
+            let ctl = peers::tool(name, "etcdctl", &peers::minor()).filter(|_| flag == "client");
+            let Some(ctl) = ctl else { continue };
+            let files = [("cacert", "ca.pem"), ("cert", "cert.pem"), ("key", "key.pem")]
+                .map(|(flag, file)| format!("--{flag}={}", scratch.path(file).display()));
+            let at = |scheme| format!("--endpoints={scheme}://{HERE}:{port}");
+            let patient = ["--dial-timeout=30s", "--command-timeout=30s"];
+            ask(&ctl, &[&patient[..], &[&at("http"), "put", "a", "b"]].concat());
+            let get = [&*at("https"), &files[0], &files[1], &files[2], "get", "a"];
+            assert_eq!(ask(&ctl, &[&patient[..], &get].concat()), "a\nb\n");
+        }
+    }
+}
+
+#[test]
+fn other_ports_serve_one_scheme_only() {
+    let (scratch, root, port) = (Scratch::new("one-scheme"), Holder::root(), free_port());
+    for program in both_servers("other_ports_serve_one_scheme_only") {
+        for flag in ["peer", "metrics"] {
+            let mut cluster = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch));
+            cluster.flags.push(with_both_schemes(flag, port));
+            cluster.forget(0);
+            let log = cluster.start(0, &program).wait_for_its_end();
+            assert!(log.contains("ddress already in use"), "{flag}: {log}");
+        }
+        let pages = format!("--listen-client-http-urls=https://{HERE}:{}", free_port());
+        let _member =
+            serve(&scratch, &root, &program, &[&with_both_schemes("client", port), &pages]);
+        // Over HTTP/2, a server's first frame is its settings.
+        let is_http_2 = |stream: &mut dyn Read| {
+            let mut frame = [0; 4];
+            stream.read_exact(&mut frame).is_ok() && frame[3] == 4 && frame[0] == 0
+        };
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+        assert!(!is_http_2(&mut send(port, preface)), "{program:?}");
+        let mut secure = root.sign(3, &[]).connect_with(port, vec![b"h2".into()]);
+        assert!(secure.write_all(preface).is_ok() && is_http_2(&mut secure), "{program:?}");
+    }
+}
+
+#[test]
+fn a_missing_file_fails_startup() {
+    let scratch = Scratch::new("paths");
+    let files = Holder::root().equip(&scratch);
+    for program in both_servers("a_missing_file_fails_startup") {
+        for flag in
+            ["cert-file", "key-file", "trusted-ca-file", "peer-cert-file", "peer-trusted-ca-file"]
+        {
+            let mut cluster = Cluster::secure(&scratch, &["n1"], &files);
+            cluster.flags.push(format!("--{flag}=/no/file"));
+            cluster.forget(0);
+            let log = cluster.start(0, &program).wait_for_its_end();
+            assert!(log.contains("open /no/file: no such file or directory"), "{flag}: {log}");
+        }
+    }
+}
+
+#[test]
+fn system_roots_are_used_without_a_trusted_ca_file() {
+    let scratch = Scratch::new("roots");
+    let files = Holder::root().equip(&scratch);
+    let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &files);
+    cluster.flags.retain(|flag| !flag.contains("trusted-ca-file"));
+    cluster.environment.push(("SSL_CERT_FILE", files.authority.into()));
+    // Serving needs a quorum, and so a working peer connection.
+    let mut members = cluster.start_all(&[&detcd(), &detcd()]);
+    members[0].wait_until_it_says("serving client traffic securely");
+}
+
+#[test]
+fn a_dialed_member_must_have_an_allowed_name_too() {
+    let (scratch, root) = (Scratch::new("dialed"), Holder::root());
+    for program in both_servers("a_dialed_member_must_have_an_allowed_name_too") {
+        let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &root.equip(&scratch));
+        (0..2).for_each(|place| cluster.forget(place));
+        let mut dialed = cluster.start(0, &detcd());
+        dialed.wait_until_it_says("starting local member");
+        cluster.flags.push("--peer-cert-allowed-cn=somebody else".to_owned());
+        let is_it = |line: &str| {
+            line.contains("prober detected") && line.contains("certificate authentication failed")
+        };
+        cluster.start(1, &program).wait_until(|member| member.log().lines().any(is_it));
+        cluster.flags.push("--peer-cert-allowed-hostname=a".to_owned());
+        let log = cluster.start(1, &program).wait_for_its_end();
+        assert!(log.contains("are mutually exclusive"), "{log}");
+    }
+}
+
+/// Streams, forwarded calls and snapshots, from either program to the other.
+#[test]
+fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
+    let name = "a_mixed_cluster_catches_up_and_fails_over_with_peer_tls";
+    let Some(etcd) = peers::etcd(name) else { return };
+    let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
+    let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
+    for [many, one] in [[&etcd, &detcd()], [&detcd(), &etcd]] {
+        let scratch = Scratch::new("mixed-tls");
+        let files = Holder::root().equip(&scratch);
+        let mut cluster = Cluster::secure(&scratch, &["n1", "n2", "n3"], &files);
+        // A snapshot during startup would delay etcd's log compaction by half a minute.
+        let flags =
+            ["--peer-client-cert-auth", "--peer-cert-allowed-cn=number 2", "--snapshot-count=25"];
+        cluster.flags.extend(flags.map(str::to_owned));
+        cluster.flags.push(format!("--{prefix}snapshot-catchup-entries=2"));
+        let call = |member: &Member, arguments: &[&str]| {
+            let at = ["--endpoints", &member.client_url(), "--command-timeout=30s"];
+            let shown =
+                ["--cacert", &files.authority, "--cert", &files.certificate, "--key", &files.key];
+            ask(&ctl, &[&at, &shown[..], arguments].concat())
+        };
+        let mut members = cluster.start_all(&[many, many, one]);
+        members.iter_mut().for_each(|member| member.wait_until_it_says("serving client traffic"));
+        members[2].terminate();
+        let value = "v".repeat(100_000);
+        for key in 0..30 {
+            call(&members[0], &["put", &key.to_string(), &value]);
+        }
+        members[2] = cluster.start(2, one);
+        members[2].wait_until_it_says("received and saved database snapshot");
+        members[2].wait_until_it_says("serving client traffic");
+        let lease = call(&members[2], &["lease", "grant", "600"]);
+        let lease = lease.split(' ').nth(1).expect("an identity");
+        assert!(call(&members[2], &["lease", "keep-alive", "--once", lease]).contains("TTL(600)"));
+        // The remaining quorum is one etcd and one detcd.
+        members[0].terminate();
+        call(&members[2], &["put", "last", "1"]);
+        let [first, second] = [1, 2].map(|place| call(&members[place], &["get", "", "--prefix"]));
+        assert!(first == second && first.lines().count() == 62, "{one:?}");
+    }
+}
+
+#[test]
+fn a_handshake_has_a_time_limit_and_a_session_a_clean_end() {
+    let (scratch, root) = (Scratch::new("handshake"), Holder::root());
+    let member = serve(&scratch, &root, &detcd(), &[]);
+    let mut good = root.sign(3, &[]).connect(member.client_port);
+    good.write_all(b"GET /version HTTP/1.0\r\n").expect("it is let in");
+    read_to_string(send(member.client_port, [22, 3])).expect("it is closed");
+    good.write_all(b"\r\n").expect("it is still open");
+    assert!(read_to_string(good).expect("it is not cut off").contains("etcdserver"));
+}
+
+#[test]
+fn a_client_hello_during_startup_is_answered() {
+    let (scratch, root) = (Scratch::new("early"), Holder::root());
+    serve(&scratch, &root, &detcd(), &[]).terminate();
+    let database = File::open(scratch.path("n1/member/snap/db")).expect("it is there");
+    database.lock().expect("nobody else has it");
+    let mut member = Cluster::secure(&scratch, &["n1"], &root.equip(&scratch)).start(0, &detcd());
+    member.wait_until_it_says("starting an etcd server");
+    let mut early = root.sign(3, &[]).connect(member.peer_port);
+    early.conn.write_tls(&mut early.sock).expect("there is room");
+    // There is no observable sign that the process has seen and deferred the hello.
+    std::thread::sleep(std::time::Duration::from_millis(300));
+    database.unlock().expect("it was locked here");
+    early.conn.complete_io(&mut early.sock).expect("the handshake goes on");
+}
+
+/// Requests on one HTTP/2 connection.
+struct Http2 {
+    socket: StreamOwned<ClientConnection, TcpStream>,
+    caller: Caller,
+    /// By stream: the values of the header fields, the body, and `<end>`.
+    heard: BTreeMap<u32, String>,
+}
+
+impl Http2 {
+    fn ask(&mut self, method: &'static str, path: &'static str, body: &str) -> u32 {
+        let fields =
+            [(":method", method), (":scheme", "https"), (":path", path), (":authority", "a")];
+        let stream = self.caller.begin(&fields.map(|(name, value)| (name, value.into())).to_vec());
+        // `Caller` can end a stream only with nonempty data.
+        self.caller.send(stream, format!("{body} ").as_bytes(), true);
+        stream
+    }
+
+    fn expect(&mut self, stream: u32, status: &str, text: &str) {
+        while !self.heard.entry(stream).or_default().contains(text) {
+            assert!(!self.heard[&stream].ends_with("<end>"), "{text}: {}", self.heard[&stream]);
+            self.socket.write_all(&self.caller.take_output()).expect(text);
+            let (mut bytes, mut answers) = ([0; 1 << 14], Vec::new());
+            let size = self.socket.read(&mut bytes).expect(text);
+            assert_ne!(size, 0, "{text}");
+            self.caller.receive(&bytes[..size], &mut answers).expect(text);
+            for answer in answers {
+                let (stream, part, is_last) = match answer {
+                    Answer::Fields { stream, fields, is_last } => {
+                        (stream, fields.into_iter().flat_map(|it| it.value).collect(), is_last)
+                    }
+                    Answer::Data { stream, data, is_last } => {
+                        self.caller.send_window_update(stream, data.len() as u32);
+                        (stream, data, is_last)
+                    }
+                    _ => continue,
+                };
+                let end = if is_last { "<end>" } else { "" };
+                self.heard
+                    .entry(stream)
+                    .or_default()
+                    .extend([&String::from_utf8_lossy(&part), end]);
+            }
+        }
+        assert!(self.heard[&stream].starts_with(status), "{}", self.heard[&stream]);
+    }
+}
+
+#[test]
+fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
+    let (scratch, root) = (Scratch::new("gateway-name"), Holder::root());
+    for program in both_servers("the_gateway_refuses_a_common_name_once_auth_is_enabled") {
+        let member = serve(&scratch, &root, &program, &["--client-cert-auth", "--bcrypt-cost=4"]);
+        let named = root.sign(3, &[HERE]);
+        let socket = named.connect_with(member.client_port, vec![b"h2".into()]);
+        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        for (method, path, body, status, text) in [
+            ("POST", "/v3/auth/user/add", r#"{"name":"root"}"#, "200", "header"),
+            ("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#, "200", "header"),
+            ("POST", "/v3/auth/enable", "{}", "200", "header"),
+            ("POST", "/v3/kv/range", r#"{"key":"YQ=="}"#, "400", "CommonName of client"),
+            ("GET", "/version", "", "200", "etcdcluster"),
+            ("GET", "//version", "", "307", "Temporary Redirect"),
+        ] {
+            let stream = client.ask(method, path, body);
+            client.expect(stream, status, text);
+        }
+        let mut socket = named.connect(member.client_port);
+        socket.write_all(b"POST /v3beta/kv/range HTTP/1.0\r\n\r\n").expect("it is open");
+        assert!(read_to_string(socket).expect("it answers").contains("CommonName of client"));
+    }
+}
+
+#[test]
+fn pages_and_the_gateway_are_served_over_http_2() {
+    let (scratch, root) = (Scratch::new("http2-pages"), Holder::root());
+    for program in both_servers("pages_and_the_gateway_are_served_over_http_2") {
+        let member = serve(&scratch, &root, &program, &["--enable-pprof"]);
+        let socket = root.sign(3, &[HERE]).connect_with(member.client_port, vec![b"h2".into()]);
+        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        let watch = client.ask("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
+        client.expect(watch, "200", "created");
+        let put = format!(r#"{{"key":"YQ==","value":"{}Yg=="}}"#, "A".repeat(400_000));
+        let asked = [
+            (client.ask("GET", "/debug/pprof/profile?seconds=1", ""), "200", "attachment"),
+            (client.ask("GET", "/metrics", ""), "200", "etcd_server_has_leader 1"),
+            (client.ask("GET", "/debug/vars", ""), "200", "raft.status"),
+            (client.ask("GET", "/version", ""), "200", "etcdcluster"),
+            (client.ask("GET", "/readyz?verbose", ""), "200", "[+]linearizable_read ok"),
+            (client.ask("GET", "/nothing", ""), "404", "page not found"),
+            (client.ask("POST", "/v3/kv/put", "{}"), "400", "key is not provided"),
+            (client.ask("POST", "/v3/kv/put", &put), "200", "revision"),
+        ];
+        for (stream, status, text) in asked {
+            client.expect(stream, status, text);
+            client.expect(stream, status, "<end>");
+        }
+        client.expect(watch, "200", "AYg==");
+        let range = client.ask("POST", "/v3/kv/range", r#"{"key":"YQ=="}"#);
+        client.expect(range, "200", r#""count":"1"}<end>"#);
+        client.caller.cancel(watch);
+        client.socket.write_all(&client.caller.take_output()).expect("it is open");
+        let is_cancelled = (0..200).any(|_| {
+            let page = client.ask("GET", "/metrics", "");
+            client.expect(page, "200", "<end>");
+            client.heard[&page].contains("etcd_debugging_mvcc_watcher_total 0")
+        });
+        assert!(is_cancelled, "{program:?}");
+    }
+}

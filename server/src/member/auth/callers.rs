@@ -1,0 +1,197 @@
+//! Authentication and authorization of callers (contract-api.md, section 6.5).
+//!
+//! Permissions for an entry are checked when it is applied (`state/rights`), for a read when it is
+//! served, and for other requests here, on arrival. A call that stays open acts for its `Owner`,
+//! with the permissions that this user has at the time.
+
+use crate::api::{ApiError, Request};
+use crate::auth::{AuthStore, Caller, ROOT};
+use crate::member::Server;
+use crate::member::cluster::reconfigure::parse_urls;
+use crate::member::io::Credentials;
+use crate::member::server::ReadWaiter;
+use crate::member::services::concurrency::keys_of;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use pb::alarm_request::AlarmAction;
+
+/// The user for whom an open call acts; anonymous by default. It outlives the call's token.
+#[derive(Clone, Debug, Default)]
+pub(in crate::member) struct Owner(String);
+
+impl Owner {
+    /// The owner as a caller who has just authenticated.
+    pub(in crate::member) fn caller(&self, auth: &AuthStore) -> Caller {
+        if self.0.is_empty() || !auth.is_enabled() {
+            return Caller::default();
+        }
+        Caller { user: self.0.clone(), revision: auth.revision() }
+    }
+}
+
+impl Server {
+    /// The user that the credentials identify, even while auth is disabled.
+    pub(in crate::member) fn owner_of(&self, credentials: &Credentials) -> Option<Owner> {
+        let caller = self.identify(credentials).ok()?;
+        Some(Owner(caller.user))
+    }
+
+    /// The user that the credentials currently identify; anonymous if auth is disabled.
+    pub(in crate::member) fn caller_of(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Caller, ApiError> {
+        if self.state.auth.is_enabled() {
+            self.identify(credentials)
+        } else {
+            Ok(Caller::default())
+        }
+    }
+
+    fn identify(&self, credentials: &Credentials) -> Result<Caller, ApiError> {
+        let auth = &self.state.auth;
+        let user = match credentials {
+            Credentials::None => return Ok(Caller::default()),
+            Credentials::Token(token) => return self.logins.caller(token, auth.revision()),
+            Credentials::Certificate(name) => name,
+            Credentials::Process => ROOT,
+        };
+        Ok(Caller { user: user.to_owned(), revision: auth.revision() })
+    }
+
+    /// Checks a request's permissions on arrival.
+    pub(in crate::member) fn authorize(
+        &self,
+        request: &Request,
+        credentials: &Credentials,
+    ) -> Result<(), ApiError> {
+        let auth = &self.state.auth;
+        if !auth.is_enabled() {
+            return Ok(());
+        }
+        match request {
+            Request::Range(_)
+            | Request::Put(_)
+            | Request::DeleteRange(_)
+            | Request::Txn(_)
+            | Request::Auth(_)
+            | Request::Authenticate(_) => Ok(()),
+            Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
+                auth.require_user(&self.caller_of(credentials)?)
+            }
+            Request::Compact(_) if self.config.defect().is(Defect::AuthOpenCompaction) => {
+                auth.require_user(&self.caller_of(credentials)?)
+            }
+            Request::LeaseGrant(_)
+            | Request::LeaseRevoke(_)
+            | Request::Status(_)
+            | Request::LeaseTimeToLive(_)
+            | Request::MemberList(_)
+            | Request::Lock(_)
+            | Request::Unlock(_)
+            | Request::Campaign(_)
+            | Request::Proclaim(_)
+            | Request::Leader(_)
+            | Request::Resign(_) => auth.require_user(&self.caller_of(credentials)?),
+            Request::LeaseLeases(_) => self.may_list_leases(&self.caller_of(credentials)?),
+            // etcd validates the URLs before it authenticates the caller.
+            Request::MemberAdd(add) => {
+                parse_urls(&add.peer_ur_ls)?;
+                auth.require_root(&self.caller_of(credentials)?)
+            }
+            Request::Compact(_)
+            | Request::MemberRemove(_)
+            | Request::MemberUpdate(_)
+            | Request::MemberPromote(_)
+            | Request::Alarm(_)
+            | Request::Defragment(_)
+            | Request::Hash(_)
+            | Request::HashKv(_)
+            | Request::MoveLeader(_)
+            | Request::Downgrade(_) => auth.require_root(&self.caller_of(credentials)?),
+        }
+    }
+
+    /// Listing leases requires read permission on all their keys.
+    fn may_list_leases(&self, caller: &Caller) -> Result<(), ApiError> {
+        let (auth, lessor) = (&self.state.auth, &self.state.lessor);
+        auth.require_user(caller)?;
+        if auth.require_root(caller).is_ok() {
+            return Ok(());
+        }
+        let keys = lessor.leases().into_iter().flat_map(|lease| lessor.keys(lease));
+        keys.into_iter().try_for_each(|key| auth.may_read(caller, &key, b""))
+    }
+
+    /// Checks the permissions for a read.
+    pub(in crate::member) fn may_read(&self, reader: &ReadWaiter) -> Result<(), ApiError> {
+        let auth = &self.state.auth;
+        if !auth.is_enabled() {
+            return Ok(());
+        }
+        match reader {
+            ReadWaiter::Range(_, credentials, range) => {
+                self.may_read_keys(credentials, &range.key, &range.range_end)
+            }
+            ReadWaiter::Txn(_, credentials, txn) => {
+                let caller = self.caller_of(credentials)?;
+                self.state.allows_txn(txn, &caller)?;
+                // An outdated token is refused even if the transaction names no key.
+                let is_outdated = (1..auth.revision()).contains(&caller.revision);
+                if is_outdated { Err(ApiError::AuthRevisionOld) } else { Ok(()) }
+            }
+            ReadWaiter::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the caller may read an election's leader.
+    pub(in crate::member) fn may_observe(
+        &self,
+        credentials: &Credentials,
+        name: &[u8],
+    ) -> Result<(), ApiError> {
+        let (key, range_end) = keys_of(name);
+        self.may_read_keys(credentials, &key, &range_end)
+    }
+
+    pub(in crate::member) fn may_read_keys(
+        &self,
+        credentials: &Credentials,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), ApiError> {
+        self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
+    }
+
+    /// Checks the permissions for a new watcher.
+    pub(in crate::member) fn may_watch(
+        &self,
+        credentials: &Credentials,
+        request: &pb::WatchCreateRequest,
+    ) -> Result<(), ApiError> {
+        if !self.state.auth.is_enabled() {
+            return Ok(());
+        }
+        // An empty key means the smallest key.
+        let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
+        let is_open =
+            self.config.defect().is(Defect::AuthOpenRangeWatch) && &request.range_end[..] == b"\0";
+        let range_end = if is_open { b"" } else { &request.range_end[..] };
+        self.state.auth.may_read(&self.caller_of(credentials)?, key, range_end)
+    }
+
+    /// Whether a lease may be renewed.
+    pub(in crate::member) fn may_keep_alive(
+        &self,
+        credentials: &Credentials,
+        lease: i64,
+    ) -> Result<(), ApiError> {
+        if !self.state.auth.is_enabled() {
+            return Ok(());
+        }
+        let caller = self.caller_of(credentials)?;
+        self.state.auth.require_user(&caller)?;
+        self.state.allows_use_of(lease, &caller)
+    }
+}

@@ -1,0 +1,141 @@
+//! Streams snapshots to clients: `Maintenance.Snapshot` (contract-cluster.md, section 7.1).
+//!
+//! The database is pinned with everything applied so far, and read in chunks as the client's
+//! flow-control window allows. The pin lasts until the transfer ends or the client disconnects; it
+//! does not hold up the log.
+
+use std::collections::BTreeMap;
+
+use crate::api::CallError;
+use crate::config::CompatVersion;
+use crate::id::StreamId;
+use crate::member::Server;
+use crate::member::io::{Output, Outputs, StreamItem};
+use crate::planted::Defect;
+use crate::proto::etcdserverpb::SnapshotResponse;
+use crate::report::{Level, LogLine};
+use crate::storage::database::{PinId, SnapshotTask};
+
+/// A snapshot for a client.
+#[derive(Debug)]
+struct Export {
+    stream: StreamId,
+    /// The remaining flow-control window, in bytes.
+    room: i64,
+    /// The database is pinned.
+    is_held: bool,
+    /// A chunk is being read.
+    is_reading: bool,
+    /// The database's total and unsent bytes; unknown before the first chunk.
+    bytes: Option<(u64, u64)>,
+}
+
+/// All exports in progress.
+#[derive(Debug, Default)]
+pub(in crate::member) struct Exports(BTreeMap<PinId, Export>);
+
+impl Exports {
+    fn of(&mut self, stream: StreamId) -> Option<PinId> {
+        self.0.iter().find(|(_, export)| export.stream == stream).map(|(pin, _)| *pin)
+    }
+}
+
+impl Server {
+    /// Starts an export for a client.
+    pub(super) fn export_open(&mut self, stream: StreamId, window_bytes: u64, out: &mut Outputs) {
+        let pin = match self.config.defect().is(Defect::BackupStaleSave) {
+            true => self.pin_written(out),
+            false => self.pin_applied(out),
+        };
+        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let export = Export { stream, room, is_held: false, is_reading: false, bytes: None };
+        self.snapshots.exports.0.insert(pin, export);
+    }
+
+    /// Grows the client's window by `bytes`.
+    pub(super) fn export_window(&mut self, stream: StreamId, bytes: u64, out: &mut Outputs) {
+        if let Some(pin) = self.snapshots.exports.of(stream)
+            && let Some(export) = self.snapshots.exports.0.get_mut(&pin)
+        {
+            export.room = export.room.saturating_add_unsigned(bytes);
+            self.read_next_chunk(pin, out);
+        }
+    }
+
+    /// Starts reading a pinned database, if the pin belongs to an export.
+    pub(in crate::member) fn export_held(&mut self, pin: PinId, out: &mut Outputs) {
+        if let Some(export) = self.snapshots.exports.0.get_mut(&pin) {
+            assert!(!export.is_held, "a pin is reported once");
+            export.is_held = true;
+            self.read_next_chunk(pin, out);
+        }
+    }
+
+    fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
+        let export = self.snapshots.exports.0.get_mut(&pin).expect("only an open export is read");
+        if export.is_held && !export.is_reading && export.room > 0 {
+            export.is_reading = true;
+            out.push(Output::Snapshot(SnapshotTask::Read(pin)));
+        }
+    }
+
+    /// Sends the next chunk, or ends the stream if reading it failed.
+    pub(in crate::member) fn export_read(
+        &mut self,
+        pin: PinId,
+        piece: Result<SnapshotResponse, String>,
+        out: &mut Outputs,
+    ) {
+        let Some(export) = self.snapshots.exports.0.get_mut(&pin) else { return };
+        assert!(export.is_reading, "each chunk was asked for, one at a time");
+        export.is_reading = false;
+        let stream = export.stream;
+        let piece = match piece {
+            Ok(piece) => piece,
+            Err(error) => {
+                let line = LogLine::new(Level::Warn, "failed to send database snapshot to client");
+                out.push(Output::LogLine(line.with("error", &*error)));
+                self.stream_close(stream, out);
+                let result = Err(CallError::Disk(error));
+                return out.push(Output::StreamEnd { id: stream, result });
+            }
+        };
+        let bytes = piece.blob.len() as u64;
+        let total = export.bytes.map_or(bytes + piece.remaining_bytes, |(total, _)| total);
+        let is_hash = export.bytes.is_some_and(|(_, left)| left == 0);
+        let told =
+            |text: &str| LogLine::new(Level::Info, text).with("total-bytes", total.to_string());
+        let versioned = |line: LogLine| match self.config.compat {
+            CompatVersion::V3_5 => line,
+            _ => line.with("storage-version", &*piece.version),
+        };
+        if export.bytes.is_none() {
+            let line = versioned(told("sending database snapshot to client"));
+            out.push(Output::LogLine(line));
+        } else if is_hash {
+            let line = told("sending database sha256 checksum to client");
+            out.push(Output::LogLine(line.with("checksum-size", bytes.to_string())));
+            out.push(Output::LogLine(versioned(told(
+                "successfully sent database snapshot to client",
+            ))));
+        }
+        export.bytes = Some((total, piece.remaining_bytes));
+        export.room = export.room.saturating_sub_unsigned(bytes);
+        let item = Box::new(StreamItem::Snapshot(piece));
+        out.push(Output::StreamItem { id: stream, item, bytes });
+        if is_hash {
+            self.stream_close(stream, out);
+            out.push(Output::StreamEnd { id: stream, result: Ok(()) });
+        } else {
+            self.read_next_chunk(pin, out);
+        }
+    }
+
+    /// Releases the pin of a closed stream.
+    pub(in crate::member) fn export_close(&mut self, stream: StreamId, out: &mut Outputs) {
+        if let Some(pin) = self.snapshots.exports.of(stream) {
+            self.snapshots.exports.0.remove(&pin);
+            out.push(Output::Snapshot(SnapshotTask::Unpin(pin)));
+        }
+    }
+}

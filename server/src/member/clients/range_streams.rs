@@ -1,0 +1,157 @@
+//! `KV.RangeStream`: a range sent in chunks, under flow control (contract-api.md, section 2.5). All
+//! chunks are read at the revision of the first.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::api::{ApiError, check};
+use crate::id::StreamId;
+use crate::member::Server;
+use crate::member::io::{Output, Outputs, StreamItem};
+use crate::member::server::ReadWaiter;
+use crate::planted::Defect;
+use crate::proto::etcdserverpb as pb;
+use crate::time::Now;
+
+/// The number of keys in the first chunk. It doubles while chunks stay small.
+const FIRST_KEYS: i64 = 10;
+
+#[derive(Debug)]
+struct RangeStream {
+    /// What has not been read yet.
+    rest: pb::RangeRequest,
+    /// The number of keys in the next chunk.
+    keys: i64,
+    /// How many keys the whole range has, once that is known.
+    count: Option<i64>,
+    /// The header as of the first read; `None` until then.
+    header: Option<pb::ResponseHeader>,
+    /// The remaining flow-control window, in bytes.
+    room: i64,
+}
+
+/// All open range streams.
+#[derive(Debug, Default)]
+pub(in crate::member) struct RangeStreams(BTreeMap<StreamId, RangeStream>);
+
+impl Server {
+    pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
+        let (rest, room) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
+        let room = room.unwrap_or(i64::MAX);
+        let stream = RangeStream { rest, keys: FIRST_KEYS, count: None, header: None, room };
+        self.waiting.range_streams.0.insert(id, stream);
+    }
+
+    /// The key and range end of what a stream has yet to send, once it is authorized.
+    pub(super) fn unsent_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
+        let stream = self.waiting.range_streams.0.get(&id)?;
+        stream.header.map(|_| (stream.rest.key.clone(), stream.rest.range_end.clone()))
+    }
+
+    /// Handles the request that names the range.
+    pub(super) fn range_ask(
+        &mut self,
+        id: StreamId,
+        request: pb::RangeRequest,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if let Err(error) = check::range_stream(&request) {
+            return self.range_fail(id, error, out);
+        }
+        let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
+        // The method takes one request.
+        if !stream.rest.key.is_empty() {
+            return;
+        }
+        let is_serializable = request.serializable;
+        // Even without a sort order, a sort target would sort each chunk separately.
+        stream.rest = pb::RangeRequest { sort_target: 0, ..request };
+        if is_serializable {
+            self.range_begin(id, out);
+        } else {
+            self.register_read(ReadWaiter::RangeStream(id), now, out);
+        }
+    }
+
+    /// Starts streaming from the current state.
+    pub(super) fn range_begin(&mut self, id: StreamId, out: &mut Outputs) {
+        let header = self.header(self.state.store.revision());
+        let (Some(stream), Some(credentials)) =
+            (self.waiting.range_streams.0.get_mut(&id), self.streams.credentials(id))
+        else {
+            return;
+        };
+        if stream.rest.revision <= 0 {
+            stream.rest.revision = header.revision;
+        }
+        stream.header = Some(header);
+        let (key, end) = (stream.rest.key.clone(), stream.rest.range_end.clone());
+        match self.may_read_keys(credentials, &key, &end) {
+            Ok(()) => self.range_resume(id, out),
+            Err(error) => self.range_fail(id, error, out),
+        }
+    }
+
+    pub(super) fn range_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
+        if let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
+            stream.room = stream.room.saturating_add_unsigned(bytes);
+            self.range_resume(id, out);
+        }
+    }
+
+    /// Reads and sends chunks until the window is exhausted.
+    fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
+        let small = self.config.max_request_bytes / 2;
+        while let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
+            let Some(header) = stream.header.filter(|_| stream.room > 0) else { return };
+            let left = stream.rest.limit;
+            let limit = if left > 0 { stream.keys.min(left) } else { stream.keys };
+            let piece =
+                match self.state.store.range(&pb::RangeRequest { limit, ..stream.rest.clone() }) {
+                    Ok(piece) => piece,
+                    Err(error) => return self.range_fail(id, error, out),
+                };
+            let count = *stream.count.get_or_insert(piece.count);
+            let is_last = !piece.more || left > 0 && piece.kvs.len() as i64 >= left;
+            let mut told = pb::RangeResponse { kvs: piece.kvs, ..pb::RangeResponse::default() };
+            if let Some(last) = told.kvs.last() {
+                stream.rest.key = match self.config.defect().is(Defect::RangeStreamContinuation) {
+                    true => last.key.clone(),
+                    false => [&last.key[..], b"\0"].concat().into(),
+                };
+                stream.rest.limit = if left > 0 { left - told.kvs.len() as i64 } else { 0 };
+            }
+            if is_last {
+                (told.header, told.more, told.count) = (Some(header), piece.more, count);
+            }
+            let response = pb::RangeStreamResponse { range_response: Some(told) };
+            let bytes = response.encoded_len();
+            if bytes < small {
+                stream.keys *= 2;
+            } else if bytes > small * 4 {
+                stream.keys = (stream.keys / 2).max(1);
+            }
+            stream.room = stream.room.saturating_sub_unsigned(bytes as u64);
+            let item = Box::new(StreamItem::Range(response));
+            out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
+            if is_last {
+                self.stream_close(id, out);
+                out.push(Output::StreamEnd { id, result: Ok(()) });
+            }
+        }
+    }
+
+    pub(super) fn range_fail(&mut self, id: StreamId, error: ApiError, out: &mut Outputs) {
+        if self.waiting.range_streams.0.contains_key(&id) {
+            self.stream_close(id, out);
+            out.push(Output::StreamEnd { id, result: Err(error.into()) });
+        }
+    }
+
+    pub(super) fn range_close(&mut self, id: StreamId) {
+        self.waiting.range_streams.0.remove(&id);
+    }
+}

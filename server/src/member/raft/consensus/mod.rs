@@ -1,0 +1,866 @@
+//! Raft as etcd runs it: raft-rs's `RawNode` with ticks, staged writes and the hand-over to apply.
+//!
+//! Invariants: a non-leader sends messages only after every write staged before them is durable; an
+//! entry is applied only when it is committed and locally durable; a non-leader does not tick while
+//! a write is outstanding, and a leader whose current sync has exceeded a heartbeat interval
+//! neither ticks nor sends (etcd's loop does both by blocking). raft-rs is unmodified; its only
+//! source of entropy, the election timeout, is overwritten from the member's random stream after
+//! every reset. Long because the code that touches raft-rs is kept together; snapshots have their
+//! own file.
+// Generated types have private fields, so they are built from their default.
+#![allow(clippy::field_reassign_with_default)]
+
+mod convert;
+mod planted;
+mod read_index;
+mod snapshots;
+mod status;
+mod thrifty;
+mod validity;
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft::eraftpb::{self, Entry, EntryType, MessageType};
+use raft::{RawNode, Ready, StateRole};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::RngCore;
+
+use super::raftlog::RaftLog;
+use crate::config::{CompatVersion, Config, quote};
+use crate::id::MemberId;
+use crate::member::io::{Note, Output, Outputs, Role};
+use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
+use crate::planted::{Defect, Planted};
+use crate::proto::raftpb;
+use crate::report::{Level, LogLine};
+use crate::storage::log::{
+    EntryKind, HardState, LogDurable, LogEntry, LogNumber, LogWrite, Staged,
+};
+use crate::time::Monotonic;
+use convert::{addressed, role, to_hard_state, to_raft_hard_state, to_raft_kind};
+pub(in crate::member) use convert::{into_log_entry, to_raft_entry};
+pub use status::{RaftProgress, RaftStatus};
+use thrifty::Thrifty;
+
+/// etcd's compile-time constants (contract-cluster.md, section 4.1).
+pub(in crate::member) const MAX_SIZE_PER_MESSAGE: u64 = 1024 * 1024;
+const MAX_INFLIGHT: usize = 512;
+/// Replaces `MAX_INFLIGHT` under a planted defect.
+const TOO_MANY_INFLIGHT: usize = 1 << 14;
+/// Matches the batch interval of etcd's database.
+const COMMIT_SYNC_AFTER: Duration = Duration::from_millis(100);
+
+/// Slower syncs are logged.
+const SYNC_WARNING: Duration = Duration::from_secs(1);
+
+/// A condition on which etcd's raft panics, with the panic message.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::member) struct Fatal(pub String);
+
+/// Raft dropped the proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::member) struct Dropped;
+
+/// A quorum confirmed that reads registered under `context` may be served at `index`.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::member) struct ReadState {
+    pub context: u64,
+    pub index: u64,
+}
+
+struct Outstanding {
+    number: LogNumber,
+    ready: u64,
+    since: Monotonic,
+}
+
+struct Behind {
+    number: LogNumber,
+    ready: u64,
+    messages: Vec<(MemberId, RaftMessage)>,
+}
+
+/// What has changed since the last `pump`.
+#[derive(Debug, Default)]
+pub(in crate::member) struct Changes {
+    pub read_states: Vec<ReadState>,
+    /// The role or the leader changed.
+    pub soft_state: bool,
+}
+
+/// What raft starts from.
+pub(in crate::member) struct Origin<'a> {
+    pub hard_state: HardState,
+    /// The snapshot that the entries follow.
+    pub snapshot: &'a SnapshotMark,
+    /// The member's raft configuration; `None` if it is rebuilt from the log.
+    pub conf_state: Option<&'a raftpb::ConfState>,
+    pub entries: Vec<LogEntry>,
+    /// The number of the next log write.
+    pub next_number: u64,
+    /// Whether to sync the commit index, because nothing else records it across a power loss.
+    pub syncs_commit: bool,
+}
+
+/// Raft's view of itself, for white-box checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct RaftView {
+    pub term: u64,
+    pub vote: u64,
+    pub role: Role,
+    pub leader: MemberId,
+    pub commit: u64,
+    pub applied: u64,
+    pub last_index: u64,
+}
+
+pub(in crate::member) struct Consensus {
+    node: RawNode<RaftLog>,
+    entropy: ChaCha8Rng,
+    compat: CompatVersion,
+    /// Term and role at the last draw of the election timeout.
+    drawn_for: (u64, StateRole),
+    election_ticks: usize,
+    tick_interval: Duration,
+    next_tick: Monotonic,
+    last_tick: Monotonic,
+    outstanding: VecDeque<Outstanding>,
+    /// Messages of readies that need no sync, queued behind earlier writes.
+    behind: VecDeque<Behind>,
+    /// An empty message buffer, for reuse.
+    spare: Vec<eraftpb::Message>,
+    next_number: u64,
+    tick_waits_for: Option<LogNumber>,
+    /// Since when the log has held an unsynced commit index.
+    commit_unsynced: Option<Monotonic>,
+    /// When the last write became durable, which is when the writes queued behind it started.
+    synced_at: Monotonic,
+    /// The write of a term that this member won before it was durable.
+    term_write: LogNumber,
+    /// A leader's messages, held back while it waits for its disk.
+    stuck: Vec<(MemberId, RaftMessage)>,
+    to_apply: VecDeque<Entry>,
+    /// Whether to sync the commit index, because only the log records it.
+    syncs_commit: bool,
+    /// Index of a snapshot from the leader whose install is not durable yet.
+    installing: Option<u64>,
+    /// A snapshot that raft has accepted and whose state the member has not installed yet.
+    accepted: Option<SnapshotMark>,
+    /// Snapshot messages, which are sent separately.
+    snapshots: Vec<(MemberId, RaftMessage)>,
+    /// Reads that a planted defect confirms without raft.
+    unguarded: Vec<ReadState>,
+    /// The number of read index requests received from peers.
+    questions: u64,
+    direct_follower_reads: bool,
+    /// `None` if every read is confirmed by heartbeats to all followers.
+    thrifty: Option<Thrifty>,
+    defect: Planted,
+}
+
+impl Consensus {
+    /// Starts raft from its durable state.
+    pub(in crate::member) fn new(
+        config: &Config,
+        id: MemberId,
+        origin: Origin<'_>,
+        entropy: ChaCha8Rng,
+        now: Monotonic,
+    ) -> Result<Consensus, Fatal> {
+        let base = (origin.snapshot.index, origin.snapshot.term);
+        validity::check_origin(id, &origin)?;
+        let log = RaftLog::new(
+            to_raft_hard_state(origin.hard_state),
+            origin.conf_state.cloned().map(conf_state_from_raftpb).unwrap_or_default(),
+            base,
+            origin.entries,
+        );
+        let election_ticks = (config.election_timeout_ms / config.heartbeat_interval_ms) as usize;
+        let settings = raft_config(config, id, election_ticks, base.0);
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let node = RawNode::new(&settings, log, &logger)
+            .map_err(|error| Fatal(format!("raft cannot start: {error}")))?;
+        let tick_interval = Duration::from_millis(config.heartbeat_interval_ms);
+        let mut consensus = Consensus {
+            drawn_for: (u64::MAX, StateRole::Follower),
+            node,
+            entropy,
+            compat: config.compat,
+            election_ticks,
+            tick_interval,
+            next_tick: now.after(tick_interval),
+            last_tick: now,
+            outstanding: VecDeque::new(),
+            behind: VecDeque::new(),
+            spare: Vec::new(),
+            next_number: origin.next_number,
+            tick_waits_for: None,
+            commit_unsynced: None,
+            synced_at: now,
+            term_write: LogNumber(0),
+            stuck: Vec::new(),
+            to_apply: VecDeque::new(),
+            syncs_commit: origin.syncs_commit,
+            installing: None,
+            accepted: None,
+            snapshots: Vec::new(),
+            unguarded: Vec::new(),
+            questions: 0,
+            direct_follower_reads: config.direct_follower_reads,
+            thrifty: config.thrifty_reads.then(Thrifty::default),
+            defect: config.defect(),
+        };
+        consensus.draw_election_timeout();
+        Ok(consensus)
+    }
+
+    pub(in crate::member) fn next_tick(&self) -> Monotonic {
+        self.next_tick
+    }
+
+    /// When raft last ticked. A leader that has not ticked for three intervals may have been
+    /// deposed without knowing.
+    pub(in crate::member) fn last_tick(&self) -> Monotonic {
+        self.last_tick
+    }
+
+    /// Ticks once if a tick is due, however many were missed.
+    pub(in crate::member) fn tick_if_due(&mut self, now: Monotonic) {
+        if now < self.next_tick {
+            return;
+        }
+        let missed = now.since(self.next_tick).as_nanos() / self.tick_interval.as_nanos();
+        self.next_tick = self.next_tick.after(self.tick_interval * (missed as u32 + 1));
+        if self.is_leader() {
+            if self.is_stuck(now) {
+                return;
+            }
+        } else if let Some(last) = self.outstanding.back() {
+            self.tick_waits_for.get_or_insert(last.number);
+            return;
+        }
+        self.tick(now);
+    }
+
+    fn tick(&mut self, now: Monotonic) {
+        self.last_tick = now;
+        match self.defect.is(Defect::RaftPrecandVotes) {
+            true => self.tick_with_leader(),
+            false => _ = self.node.tick(),
+        }
+        if self.defect.is(Defect::RaftLearnerCampaign) {
+            self.campaign_as_learner();
+        }
+        self.draw_election_timeout();
+    }
+
+    /// Advances the election clock at start, when peers are connected or there are none.
+    pub(in crate::member) fn fast_forward(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.node.tick();
+            self.draw_election_timeout();
+        }
+    }
+
+    /// How long the oldest outstanding write has been running, excluding the time it was queued.
+    fn syncing_for(&self, now: Monotonic) -> Duration {
+        let began = self.outstanding.front().map(|write| write.since.max(self.synced_at));
+        began.map_or(Duration::ZERO, |began| now.since(began))
+    }
+
+    /// Only the current sync counts, so a leader sends between two slow syncs, as in etcd.
+    fn is_stuck(&self, now: Monotonic) -> bool {
+        self.syncing_for(now) > self.tick_interval
+    }
+
+    /// Whether a leader's messages must wait for its disk. A sole voter wins a term before it is
+    /// durable, and would win it again after a crash: its learners could get two entries with the
+    /// same index and term (`findings/raft/raft-term-led-twice.sh`).
+    fn holds_messages(&self, now: Monotonic) -> bool {
+        let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
+        let is_unsaved = oldest <= self.term_write && !self.defect.is(Defect::RaftUnsavedTerm);
+        is_unsaved || self.is_stuck(now)
+    }
+
+    /// Replaces the random stream.
+    pub(in crate::member) fn reseed(&mut self, entropy: ChaCha8Rng) {
+        self.entropy = entropy;
+    }
+
+    /// Overrides the timeout that raft-rs draws at each reset, detected as a new term or role.
+    fn draw_election_timeout(&mut self) {
+        let at = (self.node.raft.term, self.node.raft.state);
+        if at == self.drawn_for {
+            return;
+        }
+        let same_term = at.0 == self.drawn_for.0;
+        self.drawn_for = at;
+        if same_term && at.1 == StateRole::PreCandidate {
+            return;
+        }
+        let spread = self.entropy.next_u32() as usize % self.election_ticks;
+        self.node.raft.set_randomized_election_timeout(self.election_ticks + spread);
+    }
+
+    /// Steps a message from a peer. Returns `Fatal` where etcd would panic.
+    pub(in crate::member) fn step(&mut self, message: RaftMessage) -> Result<(), Fatal> {
+        let mut message = message.0;
+        if !self.is_well_formed(&message) {
+            return Ok(());
+        }
+        self.check_fatal(&message)?;
+        if self.defect.is(Defect::RaftPrevoteDeadlock) && self.is_of_older_vote(&message) {
+            return Ok(());
+        }
+        self.misinterpret(&mut message);
+        self.note_responder(&message);
+        if message.msg_type == MessageType::MsgReadIndex && self.is_leader() {
+            if !self.may_confirm_reads() {
+                return Ok(());
+            }
+            self.questions += 1;
+            read_index::number(&mut message, self.questions);
+            if self.may_answer_directly(message.from) {
+                self.answer_directly(*message);
+                return Ok(());
+            }
+        }
+        if message.msg_type == MessageType::MsgAppendResponse && self.is_removed_leader() {
+            return Ok(());
+        }
+        let last_index = self.node.raft.raft_log.last_index();
+        let persisted = self.node.raft.raft_log.persisted;
+        if message.msg_type == MessageType::MsgTimeoutNow && persisted < last_index {
+            // raft-rs panics if a sole voter campaigns with entries that are not durable yet. The
+            // leader retries or aborts the transfer.
+            return Ok(());
+        }
+        // Errors are for messages from unknown or removed peers, which raft drops as well.
+        if message.msg_type == MessageType::MsgPropose {
+            let _ = self.step_proposal(*message);
+        } else {
+            let _ = self.node.step(*message);
+        }
+        self.draw_election_timeout();
+        Ok(())
+    }
+
+    /// Fails if etcd's raft would panic on the message, because the peer refers to entries that
+    /// this log lacks. That happens to a follower that has lost part of its log, and to a leader
+    /// that hears from another cluster with the same IDs. Such a leader looks up the missing
+    /// entry's term, which is an error since 3.6, and falls back to a snapshot, which does not
+    /// exist while its log is uncompacted.
+    fn check_fatal(&self, message: &eraftpb::Message) -> Result<(), Fatal> {
+        let raft = &self.node.raft;
+        let last_index = raft.raft_log.last_index();
+        let out_of_range = |commit: u64| {
+            Fatal(format!(
+                "tocommit({commit}) is out of range [lastIndex({last_index})]. \
+                 Was the raft log corrupted, truncated, or lost?"
+            ))
+        };
+        match message.msg_type {
+            MessageType::MsgHeartbeat
+                if message.term >= raft.term && message.commit > last_index =>
+            {
+                Err(out_of_range(message.commit))
+            }
+            // Raft gives an entry that it lacks the term 0, which then matches.
+            MessageType::MsgAppend
+                if message.term >= raft.term
+                    && message.log_term == 0
+                    && message.commit.min(message.index) > last_index =>
+            {
+                Err(out_of_range(message.commit.min(message.index)))
+            }
+            MessageType::MsgAppendResponse
+                if raft.state == StateRole::Leader
+                    && message.term == raft.term
+                    && !message.reject
+                    && message.index > last_index
+                    && self.compat >= CompatVersion::V3_6
+                    && raft.raft_log.first_index() == 1 =>
+            {
+                Err(Fatal("need non-empty snapshot".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Appends entries, or forwards them to the leader in one message, fire and forget.
+    pub(in crate::member) fn propose(
+        &mut self,
+        entries: impl IntoIterator<Item = (EntryKind, Bytes)>,
+    ) -> Result<(), Dropped> {
+        let entry = |(kind, data)| Entry { entry_type: to_raft_kind(kind), data, ..Entry::new() };
+        let mut message = eraftpb::Message::default();
+        message.msg_type = MessageType::MsgPropose;
+        message.from = self.node.raft.id;
+        message.entries = entries.into_iter().map(entry).collect();
+        self.step_proposal(message)
+    }
+
+    /// raft-rs decodes proposed configuration changes with its own numbering, and drops those of
+    /// etcd's that it cannot decode. So a leader appends them here, following raft-rs's rule: one
+    /// unapplied change at a time; further ones become empty entries.
+    fn step_proposal(&mut self, mut message: eraftpb::Message) -> Result<(), Dropped> {
+        let raft = &mut self.node.raft;
+        let is_change = |entry: &Entry| entry.entry_type != EntryType::EntryNormal;
+        if raft.state != StateRole::Leader || !message.entries.iter().any(is_change) {
+            return raft.step(message).map_err(|_| Dropped);
+        }
+        if raft.prs().get(raft.id).is_none() || raft.lead_transferee.is_some() {
+            return Err(Dropped);
+        }
+        let ignores_pending = self.defect.is(Defect::RaftMultiPendingCc)
+            || self.defect.is(Defect::RaftCcBeforeTermCommit) && !raft.commit_to_current_term();
+        let mut index = raft.raft_log.last_index();
+        for entry in message.entries.iter_mut() {
+            index += 1;
+            if !is_change(entry) {
+                continue;
+            }
+            if raft.has_pending_conf() && !ignores_pending {
+                *entry = Entry::default();
+            } else {
+                raft.pending_conf_index = index;
+            }
+        }
+        if !raft.append_entry(&mut message.entries) {
+            return Err(Dropped);
+        }
+        raft.bcast_append();
+        Ok(())
+    }
+
+    /// Requests a read index under `context`. Without a leader the request is dropped.
+    pub(in crate::member) fn read_index(&mut self, context: u64, now: Monotonic) {
+        if self.is_leader() && self.confirms_alone() {
+            self.unguarded.push(ReadState { context, index: self.commit() });
+            return;
+        }
+        if self.may_confirm_reads() {
+            let first = self.node.raft.msgs.len();
+            self.node.read_index(context.to_be_bytes().to_vec());
+            self.withhold_heartbeats(first, now);
+        }
+    }
+
+    /// With one voter left, raft-rs assumes that it is the leader and skips the quorum check, even
+    /// if the leader was removed and replaced (`findings/raft/raft-removed-leader-reads.sh`).
+    fn may_confirm_reads(&self) -> bool {
+        !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
+    }
+
+    /// Tells raft to hand leadership to a voter.
+    pub(super) fn transfer_leader(&mut self, to: MemberId) {
+        self.node.transfer_leader(to.0);
+    }
+
+    pub(in crate::member) fn report_unreachable(&mut self, peer: MemberId) {
+        self.node.report_unreachable(peer.0);
+    }
+
+    /// Handles a staged write becoming durable.
+    pub(in crate::member) fn durable(
+        &mut self,
+        durable: LogDurable,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) {
+        let number = durable.number();
+        assert!(number.0 < self.next_number, "only a staged write becomes durable");
+        assert!(
+            self.outstanding.front().is_none_or(|oldest| oldest.number >= number),
+            "writes are reported durable in order, and none is left out"
+        );
+        self.note_sync(now, out);
+        let mut ready = None;
+        while self.outstanding.front().is_some_and(|write| write.number <= number) {
+            ready = self.outstanding.pop_front().map(|write| write.ready);
+        }
+        let mut released = durable.into_held();
+        while self.behind.front().is_some_and(|behind| behind.number <= number) {
+            let behind = self.behind.pop_front().expect("checked above");
+            ready = ready.max(Some(behind.ready));
+            released.extend(behind.messages);
+        }
+        assert!(
+            self.behind.is_empty() || !self.outstanding.is_empty(),
+            "messages wait only behind an outstanding write"
+        );
+        if let Some(ready) = ready {
+            self.persisted(ready);
+            self.finish_install();
+        }
+        if !self.holds_messages(now) {
+            let stuck = take(&mut self.stuck);
+            self.send(stuck, out);
+        }
+        self.send(released, out);
+        if self.tick_waits_for.is_some_and(|waits_for| waits_for <= number) {
+            self.tick_waits_for = None;
+            self.tick(now);
+        }
+    }
+
+    /// Records the end of a sync, and logs it if it was slow.
+    fn note_sync(&mut self, now: Monotonic, out: &mut Outputs) {
+        let took = self.syncing_for(now);
+        if took > SYNC_WARNING {
+            let nanos = |span: Duration| quote::duration(span.as_nanos() as i64);
+            out.push(Output::LogLine(
+                LogLine::new(Level::Warn, "slow fdatasync")
+                    .with("took", nanos(took))
+                    .with("expected-duration", nanos(SYNC_WARNING)),
+            ));
+        }
+        self.synced_at = now;
+    }
+
+    /// Tells raft what is durable.
+    fn persisted(&mut self, ready: u64) {
+        if !self.is_removed_leader() {
+            self.node.on_persist_ready(ready);
+        }
+    }
+
+    /// Whether this is a removed leader. raft-rs no longer tracks its progress, and panics on
+    /// looking it up when an entry becomes durable or is acknowledged.
+    fn is_removed_leader(&self) -> bool {
+        let raft = &self.node.raft;
+        raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none()
+    }
+
+    /// Processes all of raft's readies: stages writes, sends the messages that need not wait, and
+    /// queues committed entries.
+    pub(in crate::member) fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
+        let mut changes = Changes { read_states: take(&mut self.unguarded), soft_state: false };
+        self.tamper();
+        while self.node.has_ready() {
+            let mut ready = self.node.ready();
+            changes.soft_state |= ready.ss().is_some();
+            if ready.ss().is_some() || ready.hs().is_some_and(|_| ready.must_sync()) {
+                out.push(Output::Note(self.role_note()));
+            }
+            for state in ready.take_read_states() {
+                self.thrifty.iter_mut().for_each(Thrifty::confirmed);
+                if let Ok(context) = state.request_ctx.as_slice().try_into() {
+                    let context = u64::from_be_bytes(context);
+                    changes.read_states.push(ReadState { context, index: state.index });
+                }
+            }
+            let ballot = self.ballot();
+            if self.is_leader() && self.term() > ballot.0 {
+                self.term_write = LogNumber(self.next_number);
+            }
+            let mut immediate = ready.take_messages();
+            if self.holds_messages(now) {
+                self.stuck.extend(addressed(&mut immediate));
+            } else {
+                self.send(addressed(&mut immediate), out);
+            }
+            let mut persisted = ready.take_persisted_messages();
+            // Hand a buffer back to raft-rs, which would otherwise allocate a new one.
+            self.node.raft.msgs = if self.is_leader() { immediate } else { take(&mut self.spare) };
+            if self.defect.is(Defect::RaftSendBeforePersist) {
+                self.send(addressed(&mut persisted), out);
+            }
+            let hard_state = ready.hs().map(to_hard_state);
+            let entries = self.update_log(&mut ready, now, out);
+            self.to_apply.extend(ready.take_committed_entries());
+            if self.defect.is(Defect::RaftPageSkip) {
+                self.skip_end_of_page();
+            }
+            let number = ready.number();
+            let sync = ready.must_sync() && !self.skips_sync(ballot);
+            self.node.advance_append_async(ready);
+            let is_nothing = entries.is_empty() && hard_state.is_none();
+            let write = LogWrite::Save { entries, hard_state, sync };
+            if is_nothing {
+                self.follow(number, &mut persisted, out);
+            } else if write.is_commit() {
+                assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
+                self.note_commit(write, now, out);
+                self.follow(number, &mut persisted, out);
+            } else {
+                let held = addressed(&mut persisted).collect();
+                self.stage(number, write, held, now, out);
+            }
+            self.spare = persisted;
+            if !is_nothing && self.defect.is(Defect::WalApplyBeforeFsync) {
+                self.node.on_persist_ready(number);
+            }
+        }
+        self.sync_commit(now, out);
+        changes
+    }
+
+    /// Puts a ready's hard state, snapshot and entries into the in-memory log. Returns the entries,
+    /// for writing to disk.
+    fn update_log(
+        &mut self,
+        ready: &mut Ready,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) -> Vec<LogEntry> {
+        let before = to_hard_state(self.node.store().hard_state());
+        if let Some(state) = ready.hs() {
+            assert!(state.term >= before.term, "the term never decreases");
+            assert!(state.commit >= before.commit, "the commit index never decreases");
+            let may_vote = state.term > before.term || before.vote == 0;
+            assert!(may_vote || state.vote == before.vote, "a member votes once in a term");
+            self.node.mut_store().set_hard_state(state.clone());
+        }
+        if !ready.snapshot().is_empty() {
+            assert!(self.accepted.is_none(), "the member installs each snapshot that raft accepts");
+            self.accepted = Some(self.stage_install(ready, now, out));
+        }
+        let mut entries = Vec::new();
+        if let Some(first) = ready.entries().first() {
+            assert!(first.index > before.commit, "a committed entry is never replaced");
+            entries = ready.take_entries().into_iter().map(into_log_entry).collect();
+            self.node.mut_store().append(&entries);
+        }
+        let log = self.node.store();
+        let held = log.base()..=log.last();
+        assert!(held.contains(&log.hard_state().commit), "the staged log holds what is committed");
+        entries
+    }
+
+    /// The last staged term and vote.
+    fn ballot(&self) -> (u64, u64) {
+        let state = self.node.store().hard_state();
+        (state.term, state.vote)
+    }
+
+    /// Planted defect: a follower does not sync entries unless its term or vote changed too.
+    fn skips_sync(&self, before: (u64, u64)) -> bool {
+        self.defect.is(Defect::WalSkipFsyncFollower) && !self.is_leader() && self.ballot() == before
+    }
+
+    /// Stages a ready's log write.
+    fn stage(
+        &mut self,
+        ready: u64,
+        write: LogWrite,
+        held: Vec<(MemberId, RaftMessage)>,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) {
+        assert!(!write.is_commit(), "only a write that gets a receipt is outstanding");
+        assert!(
+            self.outstanding.back().is_none_or(|last| last.ready <= ready),
+            "readies are written in order"
+        );
+        self.commit_unsynced = None;
+        let number = self.next_write();
+        self.outstanding.push_back(Outstanding { number, ready, since: now });
+        out.push(Output::Log(Staged::new(number, write, held)));
+    }
+
+    /// Stages a write of the commit index, which nothing waits for.
+    fn note_commit(&mut self, write: LogWrite, now: Monotonic, out: &mut Outputs) {
+        if self.syncs_commit {
+            self.commit_unsynced.get_or_insert(now);
+        }
+        out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
+    }
+
+    /// Makes the commit index durable when no other write has. Without a database it stands in for
+    /// the consistent index: `--force-new-cluster` keeps what was committed.
+    fn sync_commit(&mut self, now: Monotonic, out: &mut Outputs) {
+        let is_due = self.commit_unsynced.is_some_and(|at| now.since(at) >= COMMIT_SYNC_AFTER);
+        if !is_due || !self.outstanding.is_empty() {
+            return;
+        }
+        self.commit_unsynced = None;
+        let hard_state = Some(to_hard_state(self.node.store().hard_state()));
+        let entries = Vec::new();
+        let write = LogWrite::Save { entries, hard_state, sync: true };
+        out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
+    }
+
+    fn next_write(&mut self) -> LogNumber {
+        let number = LogNumber(self.next_number);
+        self.next_number += 1;
+        number
+    }
+
+    /// Sends messages, setting snapshot messages aside.
+    fn send(
+        &mut self,
+        messages: impl IntoIterator<Item = (MemberId, RaftMessage)>,
+        out: &mut Outputs,
+    ) {
+        for (to, mut message) in messages {
+            if self.defect.is(Defect::RaftCommitPastLast)
+                && message.0.msg_type == MessageType::MsgHeartbeat
+            {
+                message.0.commit = self.commit();
+            }
+            if message.0.msg_type == MessageType::MsgSnapshot {
+                self.snapshots.push((to, message));
+            } else {
+                out.push(Output::Send { to, message });
+            }
+        }
+    }
+
+    /// Orders a ready that needs no sync behind the outstanding writes.
+    fn follow(&mut self, ready: u64, held: &mut Vec<eraftpb::Message>, out: &mut Outputs) {
+        match self.outstanding.back() {
+            Some(last) => {
+                let messages = addressed(held).collect();
+                self.behind.push_back(Behind { number: last.number, ready, messages });
+            }
+            None => {
+                self.persisted(ready);
+                self.send(addressed(held), out);
+            }
+        }
+    }
+
+    /// The next entry to apply.
+    pub(in crate::member) fn next_to_apply(&mut self) -> Option<Entry> {
+        let entry = self.to_apply.pop_front()?;
+        let log = &self.node.raft.raft_log;
+        assert!(entry.index <= log.committed, "only a committed entry is applied");
+        assert!(entry.index <= log.persisted, "only a locally durable entry is applied");
+        Some(entry)
+    }
+
+    /// Whether raft has something that `pump` would take.
+    pub(in crate::member) fn has_ready(&self) -> bool {
+        self.node.has_ready() || !self.unguarded.is_empty()
+    }
+
+    pub(in crate::member) fn has_to_apply(&self) -> bool {
+        !self.to_apply.is_empty()
+    }
+
+    /// Tells raft that all entries up to `index` are applied.
+    pub(in crate::member) fn applied_to(&mut self, index: u64) {
+        self.node.advance_apply_to(index);
+    }
+
+    /// Applies a configuration change that was committed.
+    pub(in crate::member) fn apply_conf_change(
+        &mut self,
+        change: &raftpb::ConfChange,
+    ) -> Result<(), String> {
+        let mut single = eraftpb::ConfChange::default();
+        single.node_id = change.node_id();
+        single.change_type = match change.r#type() {
+            raftpb::ConfChangeType::ConfChangeAddNode => eraftpb::ConfChangeType::AddNode,
+            raftpb::ConfChangeType::ConfChangeRemoveNode => eraftpb::ConfChangeType::RemoveNode,
+            raftpb::ConfChangeType::ConfChangeAddLearnerNode => {
+                eraftpb::ConfChangeType::AddLearnerNode
+            }
+            raftpb::ConfChangeType::ConfChangeUpdateNode => return Ok(()),
+        };
+        if self.defect.is(Defect::RaftRemovedLeaderCounts)
+            && single.change_type == eraftpb::ConfChangeType::RemoveNode
+            && single.node_id == self.node.raft.id
+            && self.is_leader()
+        {
+            return Ok(());
+        }
+        self.node.apply_conf_change(&single).map_err(|error| error.to_string())?;
+        self.draw_election_timeout();
+        Ok(())
+    }
+
+    pub(in crate::member) fn is_leader(&self) -> bool {
+        self.node.raft.state == StateRole::Leader
+    }
+
+    pub(in crate::member) fn leader(&self) -> Option<MemberId> {
+        let leader = self.node.raft.leader_id;
+        (leader != 0).then_some(MemberId(leader))
+    }
+
+    pub(in crate::member) fn term(&self) -> u64 {
+        self.node.raft.term
+    }
+
+    pub(in crate::member) fn commit(&self) -> u64 {
+        self.node.raft.raft_log.committed
+    }
+
+    /// The largest number of appends in flight to any peer; 0 on a non-leader.
+    pub(in crate::member) fn appends_in_flight(&self) -> usize {
+        let raft = &self.node.raft;
+        let is_leader = raft.state == StateRole::Leader;
+        let peers = raft.prs().iter().filter(|_| is_leader);
+        peers.map(|(_, progress)| progress.ins.count()).max().unwrap_or_default()
+    }
+
+    /// A peer's match index.
+    pub(in crate::member) fn matched(&self, peer: MemberId) -> Option<u64> {
+        self.node.raft.prs().get(peer.0).map(|progress| progress.matched)
+    }
+
+    pub(super) fn is_voter(&self, peer: MemberId) -> bool {
+        self.node.raft.prs().conf().voters().contains(peer.0)
+    }
+
+    /// Voters and learners, in ascending order.
+    pub(in crate::member) fn configuration(&self) -> (Vec<MemberId>, Vec<MemberId>) {
+        let conf = self.node.raft.prs().conf();
+        let mut voters: Vec<_> = conf.voters().ids().iter().map(MemberId).collect();
+        let mut learners: Vec<_> = conf.learners().iter().copied().map(MemberId).collect();
+        voters.sort_unstable();
+        learners.sort_unstable();
+        (voters, learners)
+    }
+
+    /// The entry at an index of the log.
+    pub(in crate::member) fn entry(&self, index: u64) -> Option<LogEntry> {
+        self.node.store().get(index).cloned()
+    }
+
+    pub(in crate::member) fn view(&self) -> RaftView {
+        let raft = &self.node.raft;
+        RaftView {
+            term: raft.term,
+            vote: raft.vote,
+            role: role(raft.state),
+            leader: MemberId(raft.leader_id),
+            commit: raft.raft_log.committed,
+            applied: raft.raft_log.applied,
+            last_index: raft.raft_log.last_index(),
+        }
+    }
+
+    fn role_note(&self) -> Note {
+        let view = self.view();
+        Note::Role { term: view.term, leader: view.leader, role: view.role }
+    }
+}
+
+fn raft_config(config: &Config, id: MemberId, election_ticks: usize, applied: u64) -> raft::Config {
+    raft::Config {
+        id: id.0,
+        election_tick: election_ticks,
+        heartbeat_tick: 1,
+        applied,
+        max_size_per_msg: MAX_SIZE_PER_MESSAGE,
+        max_inflight_msgs: inflight_max(config),
+        check_quorum: !config.defect().is(Defect::ReadLeaseNoCheckquorum),
+        pre_vote: config.pre_vote,
+        min_election_tick: election_ticks,
+        max_election_tick: 2 * election_ticks,
+        max_committed_size_per_ready: MAX_SIZE_PER_MESSAGE,
+        ..raft::Config::default()
+    }
+}
+
+/// The limit on appends in flight to one peer.
+fn inflight_max(config: &Config) -> usize {
+    if config.defect().is(Defect::RaftNoInflightLimit) { TOO_MANY_INFLIGHT } else { MAX_INFLIGHT }
+}

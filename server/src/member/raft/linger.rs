@@ -1,0 +1,84 @@
+//! When a busy member starts its next round of reads.
+//!
+//! Busy clients send their next read as soon as they are served. A round that started at once would
+//! just miss them, so each read would wait for two rounds, each with half of the readers. After a
+//! large batch, the next round therefore lingers until most of its clients are back (Iyer and
+//! Druschel, "Anticipatory scheduling", 2001).
+
+use std::time::Duration;
+
+use crate::time::Monotonic;
+
+/// Smaller batches are not worth waiting for.
+const BATCH_MIN: usize = 8;
+const LINGER_MAX: Duration = Duration::from_millis(1);
+/// Rounds do not linger for this long after one has lingered in vain. That bounds the cost to
+/// clients that wait for a whole burst of reads before they send more.
+const BACKOFF: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::member) enum Linger {
+    #[default]
+    Idle,
+    /// The next round starts when `readers` wait, or at `until`.
+    Waiting {
+        readers: usize,
+        until: Monotonic,
+    },
+    BackingOff {
+        until: Monotonic,
+    },
+}
+
+impl Linger {
+    /// A round has served `batch` readers, and `waiting` others need the next one.
+    pub(super) fn served(&mut self, batch: usize, waiting: usize, now: Monotonic) {
+        let is_backing_off = matches!(*self, Linger::BackingOff { until } if now < until);
+        if batch >= BATCH_MIN && !is_backing_off {
+            let readers = waiting + batch * 3 / 4;
+            *self = Linger::Waiting { readers, until: now.after(LINGER_MAX) };
+        }
+    }
+
+    /// Whether a round for `waiting` readers must wait for more. If not, the caller starts it.
+    pub(in crate::member) fn holds(&mut self, waiting: usize, now: Monotonic) -> bool {
+        if let Linger::Waiting { readers, until } = *self {
+            if waiting >= readers {
+                *self = Linger::Idle;
+            } else if now >= until {
+                *self = Linger::BackingOff { until: until.after(BACKOFF) };
+            }
+        }
+        self.deadline().is_some()
+    }
+
+    /// When a held round starts at the latest.
+    pub(in crate::member) fn deadline(&self) -> Option<Monotonic> {
+        if let Linger::Waiting { until, .. } = *self { Some(until) } else { None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_waits_for_most_clients_of_a_large_batch_only() {
+        let (mut linger, now) = (Linger::default(), Monotonic::ZERO);
+        linger.served(7, 3, now);
+        assert!(!linger.holds(3, now));
+        linger.served(8, 3, now);
+        assert_eq!([8, 9, 1].map(|waiting| linger.holds(waiting, now)), [true, false, false]);
+    }
+
+    #[test]
+    fn lingering_in_vain_is_not_repeated_at_once() {
+        let (mut linger, late) = (Linger::default(), Monotonic::ZERO.after(LINGER_MAX));
+        linger.served(8, 1, Monotonic::ZERO);
+        assert!(!linger.holds(1, late));
+        for (now, is_held) in [(late, false), (late.after(BACKOFF), true)] {
+            linger.served(8, 1, now);
+            assert_eq!(linger.holds(1, now), is_held);
+        }
+    }
+}

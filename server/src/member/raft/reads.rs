@@ -1,0 +1,377 @@
+//! The read loop: how a member learns an index that is safe for linearizable reads.
+//!
+//! One round at a time (contract-cluster.md, section 4.7): waiting readers are batched into the
+//! next round; a round asks the leader for a read index under a fresh id, again every 500 ms and
+//! after the first commit of a term; a change of leader fails the whole batch; after the answer the
+//! batch waits until the index is applied. Ids are never reused between rounds, and an answer is
+//! taken only if its id was issued in this round.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::linger::Linger;
+use crate::api::ApiError;
+use crate::member::io::{Output, Outputs};
+use crate::planted::{Defect, Planted};
+use crate::report::{Level, LogLine};
+use crate::time::{Monotonic, Wall};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Readers by number, in arrival order.
+type Batch<W> = BTreeMap<u64, W>;
+
+/// The read loop, for readers of type `W`.
+#[derive(Debug)]
+pub(in crate::member) struct Reads<W> {
+    request_timeout: Duration,
+    /// The number of the next reader.
+    next: u64,
+    waiting: Batch<W>,
+    round: Option<Round<W>>,
+    /// `None` if each round starts as early as possible, as in etcd.
+    linger: Option<Linger>,
+    /// Until when a planted defect serves reads without a read index.
+    pub leased_until: Wall,
+    defect: Planted,
+    /// The number of stale responses and timed-out rounds.
+    pub slow: u64,
+    /// The number of rounds failed by a leader change.
+    pub failed: u64,
+}
+
+#[derive(Debug)]
+struct Round<W> {
+    batch: Batch<W>,
+    started: Monotonic,
+    contexts: Vec<u64>,
+    retry_at: Monotonic,
+    fails_at: Monotonic,
+    /// The index to wait for, once confirmed.
+    confirmed: Option<u64>,
+}
+
+/// An action for the loop's caller.
+#[derive(Debug)]
+pub(in crate::member) enum ReadAction<W> {
+    /// Request a read index under a fresh ID, and pass that ID to `asked`.
+    Ask,
+    /// Serve these readers now.
+    Serve {
+        batch: Batch<W>,
+        /// When the round began: leadership was confirmed after this.
+        started: Monotonic,
+    },
+    /// Fail these readers.
+    Fail(Batch<W>, ApiError),
+}
+
+impl<W> Reads<W> {
+    pub(in crate::member) fn new(
+        request_timeout: Duration,
+        linger: Option<Linger>,
+        defect: Planted,
+    ) -> Reads<W> {
+        let leased_until = Wall::default();
+        let waiting = Batch::new();
+        Reads {
+            request_timeout,
+            next: 0,
+            waiting,
+            round: None,
+            linger,
+            leased_until,
+            defect,
+            slow: 0,
+            failed: 0,
+        }
+    }
+
+    /// Adds a reader to the next round. Returns its number, for `forget`.
+    pub(in crate::member) fn register(&mut self, waiter: W) -> u64 {
+        let number = self.next;
+        self.next += 1;
+        if self.defect.is(Defect::ReadJoinInflightBatch)
+            && let Some(round) = &mut self.round
+        {
+            round.batch.insert(number, waiter);
+            return number;
+        }
+        self.waiting.insert(number, waiter);
+        number
+    }
+
+    /// Starts a round if readers are waiting and no round is in progress.
+    pub(in crate::member) fn start(&mut self, now: Monotonic) -> Option<ReadAction<W>> {
+        if self.round.is_some() || self.waiting.is_empty() {
+            return None;
+        }
+        if self.linger.as_mut().is_some_and(|linger| linger.holds(self.waiting.len(), now)) {
+            return None;
+        }
+        self.round = Some(Round {
+            batch: std::mem::take(&mut self.waiting),
+            started: now,
+            contexts: Vec::new(),
+            retry_at: now.after(RETRY_INTERVAL),
+            fails_at: now.after(self.request_timeout),
+            confirmed: None,
+        });
+        Some(ReadAction::Ask)
+    }
+
+    /// Records the ID of a read index request of the current round.
+    pub(in crate::member) fn asked(&mut self, context: u64) {
+        if let Some(round) = &mut self.round {
+            round.contexts.push(context);
+        }
+    }
+
+    /// Handles a read index that raft confirmed.
+    pub(in crate::member) fn confirmed(
+        &mut self,
+        context: u64,
+        index: u64,
+        applied: u64,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) -> Vec<ReadAction<W>> {
+        match &mut self.round {
+            Some(round) if round.contexts.contains(&context) => {
+                round.confirmed.get_or_insert(index);
+            }
+            _ => {
+                self.slow += 1;
+                out.push(Output::LogLine(LogLine::new(
+                    Level::Warn,
+                    "ignored out-of-date read index response; local node read indexes queueing up \
+                     and waiting to be in sync with leader",
+                )));
+                return Vec::new();
+            }
+        }
+        self.applied(applied, now)
+    }
+
+    /// Serves the current round if its read index is applied.
+    pub(in crate::member) fn applied(
+        &mut self,
+        applied: u64,
+        now: Monotonic,
+    ) -> Vec<ReadAction<W>> {
+        let ready = self.round.as_ref().and_then(|round| round.confirmed);
+        if ready.is_none_or(|index| index > applied) {
+            return Vec::new();
+        }
+        let round = self.round.take().expect("a confirmed round is under way");
+        // The only voter confirms a round at once, and saves nothing by waiting.
+        if let Some(linger) = self.linger.as_mut().filter(|_| round.started < now) {
+            linger.served(round.batch.len(), self.waiting.len(), now);
+        }
+        let mut actions = vec![ReadAction::Serve { batch: round.batch, started: round.started }];
+        actions.extend(self.start(now));
+        actions
+    }
+
+    /// Fails an unconfirmed round, because the old leader may never respond.
+    pub(in crate::member) fn leader_changed(&mut self, now: Monotonic) -> Vec<ReadAction<W>> {
+        if self.defect.is(Defect::ReadNoLeaderRecheck)
+            && let Some(round) = self.round.take()
+        {
+            let mut actions = vec![ReadAction::Serve { batch: round.batch, started: now }];
+            actions.extend(self.start(now));
+            return actions;
+        }
+        self.fail(ApiError::LeaderChanged, now)
+    }
+
+    fn fail(&mut self, error: ApiError, now: Monotonic) -> Vec<ReadAction<W>> {
+        // A confirmed index stays valid across leader changes; it only has to be applied.
+        if self.round.as_ref().is_none_or(|round| round.confirmed.is_some()) {
+            return Vec::new();
+        }
+        let round = self.round.take().expect("checked above");
+        match error {
+            ApiError::Timeout => self.slow += 1,
+            _ => self.failed += 1,
+        }
+        let mut actions = vec![ReadAction::Fail(round.batch, error)];
+        actions.extend(self.start(now));
+        actions
+    }
+
+    /// Resends the request after the leader's first commit in its term.
+    pub(in crate::member) fn first_commit_in_term(
+        &mut self,
+        now: Monotonic,
+    ) -> Option<ReadAction<W>> {
+        let round = self.round.as_mut().filter(|round| round.confirmed.is_none())?;
+        if self.defect.is(Defect::ReadNoResend) {
+            return None;
+        }
+        round.retry_at = now.after(RETRY_INTERVAL);
+        Some(ReadAction::Ask)
+    }
+
+    /// Starts a round that has lingered, resends the request, or times the round out.
+    pub(in crate::member) fn deadline(
+        &mut self,
+        now: Monotonic,
+        out: &mut Outputs,
+    ) -> Vec<ReadAction<W>> {
+        let Some(round) = &mut self.round else { return Vec::from_iter(self.start(now)) };
+        if round.confirmed.is_some() {
+            return Vec::new();
+        }
+        if now >= round.fails_at {
+            out.push(Output::LogLine(LogLine::new(
+                Level::Warn,
+                "timed out waiting for read index response (local node might have slow network)",
+            )));
+            return self.fail(ApiError::Timeout, now);
+        }
+        if now >= round.retry_at {
+            round.retry_at = now.after(RETRY_INTERVAL);
+            if self.defect.is(Defect::ReadNoResend) {
+                return Vec::new();
+            }
+            out.push(Output::LogLine(LogLine::new(
+                Level::Warn,
+                "waiting for ReadIndex response took too long, retrying",
+            )));
+            return vec![ReadAction::Ask];
+        }
+        Vec::new()
+    }
+
+    pub(in crate::member) fn next_deadline(&self) -> Option<Monotonic> {
+        if self.round.is_none() && !self.waiting.is_empty() {
+            return self.linger.as_ref().and_then(Linger::deadline);
+        }
+        let round = self.round.as_ref().filter(|round| round.confirmed.is_none())?;
+        Some(round.retry_at.min(round.fails_at))
+    }
+
+    /// Drops a canceled reader.
+    pub(in crate::member) fn forget(&mut self, number: u64) {
+        if self.waiting.remove(&number).is_none()
+            && let Some(round) = &mut self.round
+        {
+            round.batch.remove(&number);
+        }
+    }
+
+    /// Removes all readers when the member stops.
+    pub(in crate::member) fn drain(&mut self) -> Vec<W> {
+        let mut all = self.round.take().map(|round| round.batch).unwrap_or_default();
+        all.append(&mut self.waiting);
+        all.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn at(ms: u64) -> Monotonic {
+        Monotonic::from_nanos(ms * 1_000_000)
+    }
+
+    fn words(actions: impl IntoIterator<Item = ReadAction<u32>>) -> String {
+        let word = |action| match action {
+            ReadAction::Ask => "ask".to_owned(),
+            ReadAction::Serve { batch, .. } => format!("serve {:?}", batch.values()),
+            ReadAction::Fail(batch, error) => format!("fail {:?} {error}", batch.values()),
+        };
+        actions.into_iter().map(word).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Registers a reader and tries to start a round.
+    fn join(reads: &mut Reads<u32>, reader: u32, now: Monotonic) -> (u64, Option<ReadAction<u32>>) {
+        (reads.register(reader), reads.start(now))
+    }
+
+    #[test]
+    fn readers_that_come_during_a_round_are_served_by_the_next() {
+        let (mut reads, mut out) =
+            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        assert_eq!(words(join(&mut reads, 1, at(0)).1), "ask");
+        reads.asked(100);
+        assert_eq!(words(join(&mut reads, 2, at(1)).1), "");
+        assert_eq!(words(reads.confirmed(100, 5, 4, at(2), &mut out)), "");
+        assert_eq!(words(reads.applied(5, at(3))), "serve [1]; ask");
+        reads.asked(101);
+        assert_eq!(words(reads.confirmed(101, 5, 5, at(4), &mut out)), "serve [2]");
+    }
+
+    #[test]
+    fn a_canceled_reader_is_not_served() {
+        let (mut reads, mut out) =
+            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let numbers: Vec<u64> = (1..=4).map(|reader| join(&mut reads, reader, at(0)).0).collect();
+        reads.asked(100);
+        reads.forget(numbers[2]);
+        assert_eq!(words(reads.confirmed(100, 5, 5, at(1), &mut out)), "serve [1]; ask");
+        reads.asked(101);
+        reads.forget(numbers[1]);
+        assert_eq!(words(reads.confirmed(101, 5, 5, at(2), &mut out)), "serve [4]");
+    }
+
+    #[test]
+    fn a_response_to_an_earlier_round_is_ignored() {
+        let (mut reads, mut out) =
+            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        let _ = join(&mut reads, 1, at(0));
+        reads.asked(100);
+        assert_eq!(words(reads.leader_changed(at(1))), "fail [1] etcdserver: leader changed");
+        let _ = join(&mut reads, 2, at(2));
+        reads.asked(101);
+        assert_eq!(words(reads.confirmed(100, 9, 9, at(3), &mut out)), "");
+    }
+
+    #[test]
+    fn an_unanswered_request_is_resent_after_the_first_commit_of_a_term() {
+        let (mut reads, mut out) =
+            (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
+        assert_eq!(words(reads.first_commit_in_term(at(0))), "", "nobody asked");
+        let _ = join(&mut reads, 1, at(0));
+        reads.asked(100);
+        assert_eq!(words(reads.first_commit_in_term(at(400))), "ask");
+        reads.asked(101);
+        assert_eq!(words(reads.deadline(at(899), &mut out)), "", "the interval begins anew");
+        assert_eq!(words(reads.confirmed(101, 5, 4, at(899), &mut out)), "");
+        assert_eq!(words(reads.first_commit_in_term(at(900))), "", "it is answered");
+        assert_eq!(words(reads.applied(5, at(900))), "serve [1]");
+    }
+
+    #[test]
+    fn a_request_is_resent_and_then_times_out() {
+        let (mut reads, mut out) = (Reads::new(SECOND, None, Planted::default()), Outputs::new());
+        let _ = join(&mut reads, 1, at(0));
+        reads.asked(100);
+        assert_eq!(words(reads.deadline(at(499), &mut out)), "");
+        assert_eq!(words(reads.deadline(at(500), &mut out)), "ask");
+        reads.asked(101);
+        assert_eq!(
+            words(reads.deadline(at(1000), &mut out)),
+            "fail [1] etcdserver: request timed out"
+        );
+        assert!(reads.next_deadline().is_none());
+    }
+
+    #[test]
+    fn a_lingering_round_starts_at_its_deadline() {
+        let mut reads = Reads::new(SECOND, Some(Linger::default()), Planted::default());
+        let mut out = Outputs::new();
+        (0..8).for_each(|reader| _ = reads.register(reader));
+        assert_eq!(words(reads.start(at(0))), "ask");
+        reads.asked(100);
+        reads.register(8);
+        let served = words(reads.confirmed(100, 5, 5, at(1), &mut out));
+        assert_eq!(served, "serve [0, 1, 2, 3, 4, 5, 6, 7]");
+        assert_eq!(reads.next_deadline(), Some(at(2)));
+        assert_eq!(words(reads.deadline(at(2), &mut out)), "ask");
+    }
+}

@@ -1,0 +1,497 @@
+//! Raft snapshots: taking them, sending them to lagging peers, and installing received ones
+//! (contract-cluster.md, sections 4.5 and 5.7).
+//!
+//! The log is compacted only up to an index that is durable in the database, and not while a peer
+//! is being sent a snapshot. At most one install runs at a time, and none while the database is
+//! being defragmented.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::consensus::Fatal;
+use crate::config::CompatVersion;
+use crate::id::MemberId;
+use crate::member::Server;
+use crate::member::clients::exports::Exports;
+use crate::member::io::{Note, Output, Outputs, PeerChange};
+use crate::membership::{Membership, check_downgrade};
+use crate::message::{RaftMessage, SnapshotMark};
+use crate::planted::Defect;
+use crate::proto::raftpb::ConfState;
+use crate::report::{Level, LogLine};
+use crate::state::{Proposal, Recovered};
+use crate::storage::database::{PinId, SnapshotTask};
+use crate::storage::snap::MembersImage;
+use crate::time::{Monotonic, Now};
+use crate::version::Version;
+
+/// Entries applied between compactions of the in-memory log, since etcd 3.6.
+const COMPACT_AFTER: u64 = 100;
+/// How long the log is retained after a snapshot was delivered, so that the peer can catch up.
+const HOLD_AFTER_SEND: Duration = Duration::from_secs(30);
+/// How long the database stays pinned for a snapshot that raft does not send.
+const OFFER_LIMIT: Duration = Duration::from_secs(30);
+/// How long sending may take.
+const SEND_LIMIT: Duration = Duration::from_secs(600);
+
+/// A database pin for a peer.
+#[derive(Debug)]
+struct Pin {
+    to: MemberId,
+    is_sent: bool,
+    until: Monotonic,
+    /// The membership in the pinned state. A receiver may prefer it to the database's.
+    membership: Membership,
+}
+
+/// A snapshot being saved.
+#[derive(Debug)]
+struct Saving {
+    mark: SnapshotMark,
+    /// The members at the mark; handed to the driver once the database covers the index.
+    members: Option<MembersImage>,
+}
+
+/// The member's snapshots.
+#[derive(Debug, Default)]
+pub(in crate::member) struct Snapshots {
+    /// Index of the last snapshot on disk.
+    saved: u64,
+    saving: Option<Saving>,
+    /// Take a snapshot as soon as any entry has been applied since the last one.
+    is_forced: bool,
+    pins: BTreeMap<PinId, Pin>,
+    /// Database pins for clients.
+    pub(in crate::member) exports: Exports,
+    last_pin: u64,
+    /// The log is kept for a peer until then.
+    hold_until: Option<Monotonic>,
+    /// The applied index at the last attempt to compact the log.
+    compacted_at: u64,
+    /// The last image of the members, with what it was made from.
+    members: Option<(Option<ConfState>, Membership, MembersImage)>,
+}
+
+impl Snapshots {
+    /// The members as of `mark`. They rarely change between snapshots, and are slow to encode.
+    fn members_at(&mut self, mark: &SnapshotMark, membership: &Membership) -> MembersImage {
+        self.members.take_if(|it| (&it.0, &it.1) != (&mark.conf_state, membership));
+        let (.., image) = self.members.get_or_insert_with(|| {
+            (mark.conf_state.clone(), membership.clone(), MembersImage::at(mark, membership))
+        });
+        image.clone()
+    }
+
+    /// `saved` is the index of the snapshot that the log follows at startup.
+    pub(in crate::member) fn new(saved: u64) -> Snapshots {
+        Snapshots { saved, compacted_at: saved, ..Snapshots::default() }
+    }
+
+    fn pin_for(&self, to: MemberId) -> Option<PinId> {
+        self.pins.iter().find(|(_, pin)| pin.to == to).map(|(id, _)| *id)
+    }
+
+    /// The newest snapshot's index, the total number of pins, and whether the log is retained.
+    pub(in crate::member) fn stats(&self, now: Monotonic) -> (u64, u64, bool) {
+        (self.saved, self.last_pin, self.holds_log(now))
+    }
+
+    /// Whether log compaction is suspended for a peer.
+    fn holds_log(&self, now: Monotonic) -> bool {
+        !self.pins.is_empty() || self.hold_until.is_some_and(|until| now < until)
+    }
+}
+
+impl Server {
+    /// Takes a snapshot if enough entries were applied since the last one, and compacts the log.
+    pub(in crate::member) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
+        if !self.persistence.has_database() {
+            return;
+        }
+        let is_replaying = self.applied.index() < self.persistence.consistent_index();
+        let since = self.applied.index().saturating_sub(self.snapshots.saved);
+        let is_enough =
+            since > self.config.snapshot_count || (self.snapshots.is_forced && since > 0);
+        let is_due = is_enough && !is_replaying;
+        if is_due && self.snapshots.saving.is_none() {
+            self.begin_saving(out);
+        }
+        self.save_covered(out);
+        let applied = self.applied.index().saturating_sub(self.snapshots.compacted_at);
+        if self.config.compat >= CompatVersion::V3_6 && applied > COMPACT_AFTER {
+            self.compact_log(self.applied.index(), now, out);
+        }
+    }
+
+    /// Forces a snapshot after the cluster version was lowered, so that the older binary replays no
+    /// entry that it does not understand.
+    pub(in crate::member) fn force_snapshot(
+        &mut self,
+        from: &Version,
+        to: &Version,
+        out: &mut Outputs,
+    ) {
+        if self.config.compat < CompatVersion::V3_6 {
+            return;
+        }
+        let line =
+            LogLine::new(Level::Info, "Cluster version downgrade detected, forcing snapshot")
+                .with("prev-cluster-version", from.to_string())
+                .with("new-cluster-version", to.to_string());
+        out.push(Output::LogLine(line));
+        self.snapshots.is_forced = true;
+    }
+
+    /// The highest etcd version required by an in-memory entry after the last snapshot.
+    pub(in crate::member) fn log_version(&self) -> Option<Version> {
+        let entries = self.consensus.entries_after(self.snapshots.saved);
+        entries.filter_map(Proposal::min_version).max()
+    }
+
+    fn begin_saving(&mut self, out: &mut Outputs) {
+        let mut line = LogLine::new(Level::Info, "triggering snapshot")
+            .with("local-member-id", self.id().to_string())
+            .with("local-member-applied-index", self.applied.index().to_string())
+            .with("local-member-snapshot-index", self.snapshots.saved.to_string())
+            .with("local-member-snapshot-count", self.config.snapshot_count.to_string());
+        if self.config.compat >= CompatVersion::V3_6 {
+            line = line.with("snapshot-forced", self.snapshots.is_forced.to_string());
+        }
+        self.snapshots.is_forced = false;
+        out.push(Output::LogLine(line));
+        let conf_state = Some(self.consensus.conf_state());
+        let mark =
+            SnapshotMark { index: self.applied.index(), term: self.applied.term(), conf_state };
+        assert!(mark.index > self.snapshots.saved, "a snapshot is newer than the last one");
+        assert!(mark.index <= self.consensus.commit(), "a snapshot holds only committed entries");
+        let members = Some(self.snapshots.members_at(&mark, &self.state.membership));
+        self.snapshots.saving = Some(Saving { mark, members });
+        if !self.config.defect().is(Defect::SnapRecordBeforeDb) {
+            self.write_changes(out);
+        }
+    }
+
+    /// Asks the driver to save the pending snapshot once the database covers it.
+    fn save_covered(&mut self, out: &mut Outputs) {
+        let durable = match self.config.defect().is(Defect::SnapRecordBeforeDb) {
+            true => self.applied.index(),
+            false => self.persistence.durable_index(),
+        };
+        if let Some(saving) = &mut self.snapshots.saving
+            && saving.mark.index <= durable
+            && let Some(members) = saving.members.take()
+        {
+            let mark = Box::new(saving.mark.clone());
+            out.push(Output::Snapshot(SnapshotTask::Save { mark, members }));
+        }
+    }
+
+    /// Compacts the log after a snapshot was saved.
+    pub(in crate::member) fn snapshot_saved(
+        &mut self,
+        mark: &SnapshotMark,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if self.snapshots.saving.take_if(|saving| saving.mark == *mark).is_none() {
+            return;
+        }
+        let defect = self.config.defect();
+        let is_early = defect.is(Defect::SnapRecordBeforeDb) || defect.is(Defect::RaftOldSnapshot);
+        let is_covered = mark.index <= self.persistence.durable_index();
+        assert!(is_covered || is_early, "the database covers a saved snapshot");
+        self.snapshots.saved = self.snapshots.saved.max(mark.index);
+        let text = match self.config.compat {
+            CompatVersion::V3_5 => "saved snapshot",
+            _ => "saved snapshot to disk",
+        };
+        let line = LogLine::new(Level::Info, text).with("snapshot-index", mark.index.to_string());
+        out.push(Output::LogLine(line));
+        self.compact_log(mark.index, now, out);
+    }
+
+    /// Compacts the log up to `index`, less the entries kept for slow followers.
+    fn compact_log(&mut self, index: u64, now: Now, out: &mut Outputs) {
+        self.snapshots.compacted_at = self.applied.index();
+        if self.snapshots.holds_log(now.monotonic) {
+            let text = "skip compaction since there is an inflight snapshot";
+            return self.log(Level::Info, text, out);
+        }
+        let kept = self.config.snapshot_catchup_entries;
+        if self.config.defect().is(Defect::RaftLogKept) {
+            return;
+        }
+        // After a crash, the member replays the entries that are not durable in its database.
+        let covered = index.min(self.persistence.durable_index());
+        if let Some(index) = self.consensus.compact_log(covered.saturating_sub(kept).max(1)) {
+            let level = match self.config.compat {
+                CompatVersion::V3_5 => Level::Info,
+                _ => Level::Debug,
+            };
+            out.push(Output::LogLine(
+                LogLine::new(level, "compacted Raft logs").with("compact-index", index.to_string()),
+            ));
+        }
+    }
+
+    /// Pins the database for peers that need a snapshot, and sends raft's snapshot messages.
+    pub(in crate::member) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
+        for to in self.consensus.take_wanted_snapshots() {
+            if self.persistence.has_database() && self.snapshots.pin_for(to).is_none() {
+                self.pin(to, now, out);
+            }
+        }
+        for (to, mut message) in self.consensus.take_snapshots() {
+            let Some(id) = self.snapshots.pin_for(to) else {
+                self.consensus.report_snapshot(to, false);
+                continue;
+            };
+            let pin = self.snapshots.pins.get_mut(&id).expect("found above");
+            pin.is_sent = true;
+            pin.until = now.monotonic.after(SEND_LIMIT);
+            if let Some(mark) = message.snapshot() {
+                let membership = pin.membership.clone();
+                let members = self.snapshots.members_at(&mark, &membership);
+                message.add_members(members.to_json());
+            }
+            out.push(Output::Snapshot(SnapshotTask::Send { to, message, pin: id }));
+        }
+    }
+
+    fn pin(&mut self, to: MemberId, now: Now, out: &mut Outputs) {
+        let id = self.pin_applied(out);
+        let until = now.monotonic.after(OFFER_LIMIT);
+        let membership = self.state.membership.clone();
+        self.snapshots.pins.insert(id, Pin { to, is_sent: false, until, membership });
+    }
+
+    /// Pins the database with everything applied so far.
+    pub(in crate::member) fn pin_applied(&mut self, out: &mut Outputs) -> PinId {
+        self.write_changes(out);
+        self.pin_written(out)
+    }
+
+    /// Pins the database as of the writes already issued.
+    pub(in crate::member) fn pin_written(&mut self, out: &mut Outputs) -> PinId {
+        self.snapshots.last_pin += 1;
+        let id = PinId(self.snapshots.last_pin);
+        out.push(Output::Snapshot(SnapshotTask::Pin(id)));
+        id
+    }
+
+    /// Offers raft the mark of a pinned database.
+    pub(in crate::member) fn snapshot_pinned(
+        &mut self,
+        id: PinId,
+        mark: &SnapshotMark,
+        out: &mut Outputs,
+    ) {
+        let Some(pin) = self.snapshots.pins.get(&id) else { return };
+        if !self.consensus.offer_snapshot(pin.to, mark) {
+            self.unpin(id, out);
+        }
+    }
+
+    fn unpin(&mut self, id: PinId, out: &mut Outputs) {
+        let pin = self.snapshots.pins.remove(&id).expect("a pin is released once");
+        self.consensus.withdraw_snapshot(pin.to);
+        out.push(Output::Snapshot(SnapshotTask::Unpin(id)));
+    }
+
+    /// Handles the outcome of sending a snapshot.
+    pub(in crate::member) fn snapshot_status(
+        &mut self,
+        peer: MemberId,
+        delivered: bool,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let sent = self.snapshots.pins.iter().find(|(_, pin)| pin.to == peer && pin.is_sent);
+        if let Some(id) = sent.map(|(id, _)| *id) {
+            self.unpin(id, out);
+            if delivered {
+                self.snapshots.hold_until = Some(now.monotonic.after(HOLD_AFTER_SEND));
+            }
+        }
+        self.consensus.report_snapshot(peer, delivered);
+    }
+
+    /// Releases pins that have timed out.
+    pub(in crate::member) fn snapshot_timers(&mut self, now: Now, out: &mut Outputs) {
+        let is_late = |pin: &Pin| now.monotonic >= pin.until;
+        let pins = &self.snapshots.pins;
+        if pins.is_empty() {
+            return;
+        }
+        let late: Vec<PinId> =
+            pins.iter().filter(|(_, pin)| is_late(pin)).map(|(id, _)| *id).collect();
+        for id in late {
+            let pin = &self.snapshots.pins[&id];
+            let (to, is_sent) = (pin.to, pin.is_sent);
+            self.unpin(id, out);
+            if is_sent {
+                self.consensus.report_snapshot(to, false);
+            }
+        }
+    }
+
+    /// Handles a peer's snapshot and its database.
+    pub(in crate::member) fn snapshot_arrived(
+        &mut self,
+        from: MemberId,
+        message: RaftMessage,
+        state: Recovered,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(snapshot) = message.snapshot() else { return };
+        let defect = self.config.defect();
+        let is_racing = self.waiting.tasks.is_defragmenting() && !defect.is(Defect::SnapDefragRace);
+        let is_busy = self.consensus.is_installing() || is_racing;
+        let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
+        if !self.persistence.has_database() || is_busy || is_foreign {
+            return;
+        }
+        // A snapshot older than the commit index is answered but has no effect.
+        let is_old = snapshot.index < self.consensus.commit();
+        let is_void = is_old && !defect.is(Defect::RaftOldSnapshot);
+        // The database may be newer than the snapshot, since it records its own index. An older one
+        // is rejected.
+        if !is_void && state.mark.index < snapshot.index {
+            let text = "database snapshot is older than its message";
+            return out.push(Output::LogLine(
+                LogLine::new(Level::Error, text)
+                    .with("consistent-index", state.mark.index.to_string())
+                    .with("snapshot-index", snapshot.index.to_string()),
+            ));
+        }
+        if let Err(Fatal(reason)) = self.consensus.step_snapshot(message) {
+            return self.panic(reason);
+        }
+        self.pump(now, out);
+        if let Some(mark) = self.consensus.take_accepted() {
+            assert!(mark.index >= self.applied.index(), "an install undoes no applied entry");
+            assert!(state.mark.index >= mark.index, "a snapshot's database covers its index");
+            self.install(&mark, state, now, out);
+        } else if is_old && !is_void {
+            self.install_old(&snapshot, state, now, out);
+        }
+    }
+
+    /// Planted defect: installs an outdated snapshot, which rolls back the state but not the log.
+    fn install_old(
+        &mut self,
+        mark: &SnapshotMark,
+        recovered: Recovered,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let reached = self.applied;
+        self.install(mark, recovered, now, out);
+        self.applied = reached;
+    }
+
+    /// Replaces the member's state with the leader's.
+    fn install(&mut self, mark: &SnapshotMark, recovered: Recovered, now: Now, out: &mut Outputs) {
+        let told = |text: &str, snapshots: &Snapshots, applied: u64| {
+            LogLine::new(Level::Info, text)
+                .with("current-snapshot-index", snapshots.saved.to_string())
+                .with("current-applied-index", applied.to_string())
+                .with("incoming-leader-snapshot-index", mark.index.to_string())
+                .with("incoming-leader-snapshot-term", mark.term.to_string())
+        };
+        let applied = self.applied.index();
+        out.push(Output::LogLine(told("applying snapshot", &self.snapshots, applied)));
+        let consistent = (recovered.mark.index, recovered.mark.term);
+        out.push(Output::LogLine(
+            LogLine::new(Level::Info, "restored mvcc store")
+                .with("consistent-index", consistent.0.to_string()),
+        ));
+        let before = self.persistence.consistent();
+        self.persistence.replaced(consistent);
+        if self.config.defect().is(Defect::SnapCiOverwrite) {
+            self.persistence.overwrite(before);
+            self.write_changes(out);
+            self.persistence.advance(consistent.0, consistent.1);
+        }
+        self.applied.skip_to(mark);
+        self.snapshots.saving = None;
+        // Tokens may have been invalidated by the entries that this member skipped.
+        self.logins.tokens.forget(None);
+        let mut recovered = recovered;
+        if self.config.defect().is(Defect::SnapAlarmsKept) {
+            recovered.state.alarms = self.state.alarms.clone();
+        }
+        self.adopt(recovered, now, out);
+        out.push(Output::LogLine(told("applied snapshot", &self.snapshots, applied)));
+        self.snapshots.saved = mark.index;
+        self.snapshots.compacted_at = mark.index;
+        let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);
+        self.read_actions(actions, now, out);
+    }
+
+    /// Adopts the state loaded from a database, at startup or from a snapshot.
+    pub(in crate::member) fn adopt(&mut self, recovered: Recovered, now: Now, out: &mut Outputs) {
+        for line in recovered.lines(self.identity) {
+            out.push(Output::LogLine(line));
+        }
+        let before = std::mem::replace(&mut self.state, recovered.state);
+        self.state.store.counts = before.store.counts.clone();
+        self.state.note_rows();
+        if let Some(version) = self.state.membership.cluster_version()
+            && let Err(stop) = check_downgrade(self.config.compat, version)
+        {
+            self.ending.stop_as(stop);
+        }
+        self.adopt_storage_version(recovered.storage_version, now);
+        self.adopt_peers(&before.membership, out);
+        let SnapshotMark { index, term, .. } = recovered.mark;
+        if index > 0 {
+            let (revision, digest) = (self.state.store.revision(), self.state.digest());
+            let (voters, learners) = self.consensus.configuration();
+            let is_known = |known: &ConfState| {
+                let ids = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect::<BTreeSet<u64>>();
+                let known_ids = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
+                known_ids(&known.voters) == ids(&voters)
+                    && known_ids(&known.learners) == ids(&learners)
+            };
+            if !recovered.mark.conf_state.as_ref().is_some_and(is_known) {
+                self.persistence.configured();
+            }
+            let note = Note::Loaded { index, term, revision, digest, voters, learners };
+            out.push(Output::Note(note));
+        }
+        self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
+        for user in self.state.auth.passwords_changed_since(&before.auth) {
+            self.logins.log_out(&user, self.state.auth.revision());
+        }
+        self.reauthorize_streams(out);
+        self.contenders_recheck(now, out);
+        self.observers_resync(now, out);
+        if let Some(revision) = self.state.store.compacting() {
+            let line = LogLine::new(Level::Info, "resume scheduled compaction")
+                .with("scheduled-compact-revision", revision.to_string());
+            out.push(Output::LogLine(line));
+        } else {
+            self.compacted(out);
+        }
+    }
+
+    /// Updates the transport's peers to match the current membership.
+    fn adopt_peers(&mut self, before: &crate::membership::Membership, out: &mut Outputs) {
+        let mut changes = Vec::new();
+        for id in self.peer_table.all().filter(|id| self.state.membership.get(*id).is_none()) {
+            changes.push(PeerChange::Remove(id));
+        }
+        for member in self.state.membership.members().filter(|member| member.id != self.id()) {
+            let (id, urls) = (member.id, member.peer_urls.clone());
+            let is_moved = before.get(id).is_none_or(|known| known.peer_urls != urls);
+            match self.peer_table.has(id) {
+                false => changes.push(PeerChange::Add { id, urls }),
+                true if is_moved => changes.push(PeerChange::Update { id, urls }),
+                true => {}
+            }
+        }
+        changes.into_iter().for_each(|change| self.change_peers(change, out));
+    }
+}

@@ -1,0 +1,556 @@
+//! The lock and election services, built on keys and leases as a client could build them
+//! (contract-api.md, section 10).
+//!
+//! Each contender has a key under a common prefix, attached to a lease, and waits until all older
+//! keys are deleted. The member sees this in its local state, which includes everything older than
+//! the contender's key. Before answering a contender that has waited, it confirms that state with a
+//! read index. Clients renew their own leases, also while waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::observers::Observers;
+use crate::api::{ApiError, CallError, Response};
+use crate::id::RequestId;
+use crate::lease::LeaseId;
+use crate::member::Server;
+use crate::member::apply::Answer;
+use crate::member::auth::callers::Owner;
+use crate::member::io::{Credentials, Outputs};
+use crate::member::server::{ProposalWaiter, ReadWaiter};
+use crate::proto::etcdserverpb as pb;
+use crate::proto::mvccpb::KeyValue;
+use crate::proto::{v3electionpb, v3lockpb};
+use crate::state::{Command, Proposal};
+use crate::storage::log::EntryKind;
+use crate::time::Now;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::request_op::Request as Op;
+use pb::response_op::Response as OpResponse;
+
+/// The TTL of the lease granted to a client that supplies none.
+const TTL_SECONDS: i64 = 60;
+
+/// What a client contends for.
+#[derive(Clone, Debug)]
+pub(in crate::member) enum Primitive {
+    Lock,
+    /// Leadership of an election, with the value to proclaim.
+    Election(Bytes),
+}
+
+/// A pending `Lock` or `Campaign` request.
+#[derive(Debug)]
+struct Contender {
+    credentials: Credentials,
+    owner: Owner,
+    primitive: Primitive,
+    name: Bytes,
+    lease: LeaseId,
+    key: Bytes,
+    /// The create revision of its key; 0 until the key exists.
+    created: i64,
+    header: Option<pb::ResponseHeader>,
+    /// The newest of the older keys, whose deletion the contender waits for.
+    behind: Option<Bytes>,
+    /// The key already existed, so another request may be waiting with it.
+    is_shared: bool,
+    /// The client canceled while the put of its key was in flight.
+    is_left: bool,
+}
+
+/// All contenders, by request ID.
+#[derive(Debug, Default)]
+pub(in crate::member) struct Contenders {
+    all: BTreeMap<RequestId, Contender>,
+    /// Waiting contenders, by the key whose deletion they wait for.
+    waiting: BTreeSet<(Bytes, RequestId)>,
+    pub observers: Observers,
+}
+
+/// What an entry was proposed for.
+#[derive(Debug)]
+pub(in crate::member) enum ContenderStep {
+    Grant(RequestId),
+    Enter(RequestId),
+    /// Updates a contender's key that already existed with another value.
+    Update(RequestId),
+    Unlock(RequestId),
+    /// Grants a lease to a leader that named none; holds the proclamation that follows.
+    GrantToProclaim(RequestId, Box<(Command, Credentials)>),
+    Proclaim(RequestId),
+    Resign(RequestId),
+}
+
+impl ContenderStep {
+    pub(in crate::member) fn client(&self) -> RequestId {
+        match self {
+            ContenderStep::Grant(id) | ContenderStep::Enter(id) | ContenderStep::Update(id) => *id,
+            ContenderStep::Unlock(id) | ContenderStep::Proclaim(id) | ContenderStep::Resign(id) => {
+                *id
+            }
+            ContenderStep::GrantToProclaim(id, _) => *id,
+        }
+    }
+
+    /// The client whose cancellation drops this step. Steps that lead to a new key are kept,
+    /// because that key must be deleted again.
+    pub(in crate::member) fn cancelled_with(&self) -> Option<RequestId> {
+        let is_kept = matches!(self, ContenderStep::Grant(_) | ContenderStep::Enter(_));
+        (!is_kept).then(|| self.client())
+    }
+}
+
+/// The key range of all contenders for `name`.
+pub(in crate::member) fn keys_of(name: &[u8]) -> (Bytes, Bytes) {
+    ([name, b"/"].concat().into(), [name, b"0"].concat().into())
+}
+
+/// Whether a key is in `keys_of(name)`. Called for every write, so it does not allocate.
+pub(super) fn is_key_of(name: &[u8], key: &[u8]) -> bool {
+    key.strip_prefix(name).is_some_and(|rest| rest.starts_with(b"/"))
+}
+
+/// A request for the oldest key under `name`, or the newest created before a revision.
+fn first_of(name: &[u8], before: Option<i64>) -> pb::RangeRequest {
+    let (key, range_end) = keys_of(name);
+    let order = match before {
+        None => pb::range_request::SortOrder::Ascend,
+        Some(_) => pb::range_request::SortOrder::Descend,
+    };
+    pb::RangeRequest {
+        key,
+        range_end,
+        limit: 1,
+        sort_order: order as i32,
+        sort_target: pb::range_request::SortTarget::Create as i32,
+        max_create_revision: before.map_or(0, |revision| revision - 1),
+        ..pb::RangeRequest::default()
+    }
+}
+
+/// Compares a key's create revision with `revision`; 0 means that the key does not exist.
+fn is_created_at(key: Bytes, revision: i64) -> pb::Compare {
+    pb::Compare {
+        result: CompareResult::Equal as i32,
+        target: CompareTarget::Create as i32,
+        key,
+        target_union: Some(TargetUnion::CreateRevision(revision)),
+        ..pb::Compare::default()
+    }
+}
+
+fn ops(all: impl IntoIterator<Item = Op>) -> Vec<pb::RequestOp> {
+    all.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect()
+}
+
+/// Deletes a key if its create revision is still `created`.
+fn leave(key: Bytes, created: i64) -> Command {
+    let delete = pb::DeleteRangeRequest { key: key.clone(), ..pb::DeleteRangeRequest::default() };
+    Command::Txn(pb::TxnRequest {
+        compare: vec![is_created_at(key, created)],
+        success: ops([Op::RequestDeleteRange(delete)]),
+        failure: Vec::new(),
+    })
+}
+
+/// Writes a new value if the key's create revision is still `created`.
+fn proclaim(key: Bytes, created: i64, value: Bytes, lease: LeaseId) -> Command {
+    let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
+    Command::Txn(pb::TxnRequest {
+        compare: vec![is_created_at(key, created)],
+        success: ops([Op::RequestPut(put)]),
+        failure: Vec::new(),
+    })
+}
+
+fn get_op(key: Bytes) -> Op {
+    Op::RequestRange(pb::RangeRequest { key, ..pb::RangeRequest::default() })
+}
+
+impl Server {
+    /// Starts a `Lock` or `Campaign` request.
+    pub(in crate::member) fn contend(
+        &mut self,
+        client: RequestId,
+        (name, lease): (Bytes, LeaseId),
+        primitive: Primitive,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let is_without = lease == 0;
+        let lease = if is_without { self.ids.next_lease_id() } else { lease };
+        let hex = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let key = [&keys_of(&name).0, hex.as_bytes()].concat().into();
+        let contender = Contender {
+            credentials: credentials.clone(),
+            owner: self.owner_of(credentials).unwrap_or_default(),
+            primitive,
+            name,
+            lease,
+            key,
+            created: 0,
+            header: None,
+            behind: None,
+            is_shared: false,
+            is_left: false,
+        };
+        self.concurrency.all.insert(client, contender);
+        if is_without {
+            let grant = pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: lease };
+            self.propose_step(ContenderStep::Grant(client), Command::LeaseGrant(grant), now, out);
+        } else {
+            self.enter(client, now, out);
+        }
+    }
+
+    /// Proposes a contender's step with its client's credentials.
+    fn propose_step(
+        &mut self,
+        purpose: ContenderStep,
+        command: Command,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let client = purpose.client();
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let credentials = contender.credentials.clone();
+        self.propose_step_as(purpose, command, &credentials, now, out);
+    }
+
+    /// Proposes a step with the given credentials.
+    pub(super) fn propose_step_as(
+        &mut self,
+        purpose: ContenderStep,
+        command: Command,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let (client, waiter) = (purpose.client(), ProposalWaiter::ContenderStep(purpose));
+        if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
+            self.contender_fail(client, error, out);
+        }
+    }
+
+    /// Handles a step that was applied or has failed.
+    pub(in crate::member) fn step_done(
+        &mut self,
+        purpose: ContenderStep,
+        answer: Answer,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let client = purpose.client();
+        let response = match self.completed(answer) {
+            Ok(response) => response,
+            Err(error) => return self.contender_fail(client, error, out),
+        };
+        match (purpose, response) {
+            (ContenderStep::Grant(_), _) => self.enter(client, now, out),
+            (ContenderStep::GrantToProclaim(_, next), _) => {
+                let (command, credentials) = *next;
+                self.propose_step_as(
+                    ContenderStep::Proclaim(client),
+                    command,
+                    &credentials,
+                    now,
+                    out,
+                );
+            }
+            (ContenderStep::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
+            (ContenderStep::Update(_), Response::Txn(txn)) if txn.succeeded => {
+                self.check_predecessor(client, now, out);
+            }
+            (ContenderStep::Unlock(_), Response::DeleteRange(deleted)) => {
+                let header = deleted.header;
+                self.reply(client, Ok(Response::Unlock(v3lockpb::UnlockResponse { header })), out);
+            }
+            (ContenderStep::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
+                let response = v3electionpb::ProclaimResponse { header: txn.header };
+                self.reply(client, Ok(Response::Proclaim(response)), out);
+            }
+            (ContenderStep::Resign(_), Response::Txn(txn)) => {
+                let response = v3electionpb::ResignResponse { header: txn.header };
+                self.reply(client, Ok(Response::Resign(response)), out);
+            }
+            _ => self.contender_fail(client, ApiError::ElectionNotLeader, out),
+        }
+    }
+
+    /// Creates the contender's key unless it exists.
+    fn enter(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        let Some(contender) = self.concurrency.all.get(&client) else { return };
+        let key = contender.key.clone();
+        let value = match &contender.primitive {
+            Primitive::Lock => Bytes::new(),
+            Primitive::Election(value) => value.clone(),
+        };
+        let lease = contender.lease;
+        let put = pb::PutRequest { key: key.clone(), value, lease, ..pb::PutRequest::default() };
+        let owner = match contender.primitive {
+            Primitive::Lock => Some(Op::RequestRange(first_of(&contender.name, None))),
+            Primitive::Election(_) => None,
+        };
+        let txn = pb::TxnRequest {
+            compare: vec![is_created_at(key.clone(), 0)],
+            success: ops([Op::RequestPut(put)].into_iter().chain(owner.clone())),
+            failure: ops([get_op(key)].into_iter().chain(owner)),
+        };
+        self.propose_step(ContenderStep::Enter(client), Command::Txn(txn), now, out);
+    }
+
+    /// Continues once the contender's key exists.
+    fn entered(&mut self, client: RequestId, txn: pb::TxnResponse, now: Now, out: &mut Outputs) {
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let own = match txn.responses.first().and_then(|first| first.response.as_ref()) {
+            Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
+            _ => None,
+        };
+        let revision = txn.header.as_ref().map_or(0, |header| header.revision);
+        contender.created = own.map_or(revision, |own| own.create_revision);
+        contender.is_shared = own.is_some();
+        contender.header = txn.header;
+        if contender.is_left {
+            return self.withdraw(client, now, out);
+        }
+        if let (Primitive::Election(value), Some(own)) = (&contender.primitive, own)
+            && own.value != *value
+        {
+            let command =
+                proclaim(contender.key.clone(), contender.created, value.clone(), contender.lease);
+            return self.propose_step(ContenderStep::Update(client), command, now, out);
+        }
+        self.check_predecessor(client, now, out);
+    }
+
+    /// Checks that the client may still read the other contenders' keys. As in etcd, a refused
+    /// client's key is kept, so a retry with a new token has the same place in the queue.
+    fn may_read_contenders(
+        &mut self,
+        client: RequestId,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), ApiError> {
+        let Some(contender) = self.concurrency.all.get(&client) else { return Ok(()) };
+        self.logins.touch(&contender.credentials, &self.state.auth, now, out);
+        self.may_observe(&contender.credentials, &contender.name)
+    }
+
+    /// Waits behind the preceding contender, or proceeds if there is none.
+    fn check_predecessor(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        if let Err(error) = self.may_read_contenders(client, now, out) {
+            return self.contender_fail(client, error, out);
+        }
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        let before = self.state.store.range(&first_of(&contender.name, Some(contender.created)));
+        let before = before.ok().and_then(|range| range.kvs.into_iter().next());
+        let has_waited = contender.behind.is_some();
+        match before {
+            Some(KeyValue { key, .. }) => {
+                contender.behind = Some(key.clone());
+                self.concurrency.waiting.insert((key, client));
+            }
+            None if has_waited => self.register_read(ReadWaiter::Contender(client), now, out),
+            None => self.win(client, out),
+        }
+    }
+
+    /// Continues once this member has applied the read index taken when the client became first.
+    pub(in crate::member) fn contender_confirmed(
+        &mut self,
+        client: RequestId,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if let Err(error) = self.may_read_contenders(client, now, out) {
+            return self.contender_fail(client, error, out);
+        }
+        let header = self.header(self.state.store.revision());
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        if let Primitive::Lock = contender.primitive {
+            let own =
+                pb::RangeRequest { key: contender.key.clone(), ..pb::RangeRequest::default() };
+            let own = self.state.store.range(&own);
+            if own.is_ok_and(|range| range.kvs.is_empty()) {
+                return self.contender_fail(client, ApiError::MutexSessionExpired, out);
+            }
+            contender.header = Some(header);
+        }
+        self.win(client, out);
+    }
+
+    fn win(&mut self, client: RequestId, out: &mut Outputs) {
+        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let Contender { key, header, name, lease, created: rev, .. } = contender;
+        let response = match contender.primitive {
+            Primitive::Lock => Response::Lock(v3lockpb::LockResponse { header, key }),
+            Primitive::Election(_) => {
+                let leader = Some(v3electionpb::LeaderKey { name, key, rev, lease });
+                Response::Campaign(v3electionpb::CampaignResponse { header, leader })
+            }
+        };
+        self.reply(client, Ok(response), out);
+    }
+
+    /// Fails the request with a relayed error, which keeps its text but loses its code.
+    pub(in crate::member) fn contender_fail(
+        &mut self,
+        client: RequestId,
+        error: ApiError,
+        out: &mut Outputs,
+    ) {
+        let contender = self.concurrency.all.remove(&client);
+        if contender.is_none_or(|contender| !contender.is_left) {
+            self.answer(client, Err(CallError::Relayed(error)), out);
+        }
+    }
+
+    /// Deletes the key of a client that has stopped waiting. A key that already existed is kept,
+    /// unless the client waited with it.
+    fn withdraw(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
+        let Some(contender) = self.concurrency.all.remove(&client) else { return };
+        let has_waited = contender.behind.is_some();
+        if let Some(behind) = contender.behind {
+            self.concurrency.waiting.remove(&(behind, client));
+        }
+        if has_waited || !contender.is_shared {
+            let command = leave(contender.key, contender.created);
+            let (id, caller) = (self.ids.next_id(), contender.owner.caller(&self.state.auth));
+            let data = Proposal { id, caller, command }.encode().into();
+            self.propose(id, EntryKind::Normal, data, ProposalWaiter::Unawaited, now, out);
+        }
+    }
+
+    /// Handles a contender's cancellation.
+    pub(in crate::member) fn contender_cancel(
+        &mut self,
+        client: RequestId,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(contender) = self.concurrency.all.get_mut(&client) else { return };
+        contender.is_left = true;
+        if contender.created > 0 {
+            self.withdraw(client, now, out);
+        }
+    }
+
+    /// Fails a contender whose read index request failed.
+    pub(in crate::member) fn contender_unconfirmed(
+        &mut self,
+        client: RequestId,
+        error: ApiError,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        self.withdraw(client, now, out);
+        self.contender_fail(client, error, out);
+    }
+
+    /// Wakes the contenders that wait for keys which the last entry deleted.
+    pub(in crate::member) fn contenders_advance(&mut self, now: Now, out: &mut Outputs) {
+        if self.concurrency.waiting.is_empty() {
+            return;
+        }
+        let changes = self.state.store.last_changes().iter();
+        let deleted = changes.filter(|change| change.is_delete()).map(|change| change.owned_key());
+        let mut free = Vec::new();
+        for key in deleted {
+            let from = self.concurrency.waiting.range((key.clone(), RequestId(0))..);
+            free.extend(from.take_while(|(behind, _)| *behind == key).cloned());
+        }
+        for next in free {
+            self.concurrency.waiting.remove(&next);
+            self.check_predecessor(next.1, now, out);
+        }
+    }
+
+    /// Rechecks all waiting contenders after the store was replaced.
+    pub(in crate::member) fn contenders_recheck(&mut self, now: Now, out: &mut Outputs) {
+        for (_, client) in std::mem::take(&mut self.concurrency.waiting) {
+            self.check_predecessor(client, now, out);
+        }
+    }
+
+    /// Fails all contenders when the member stops.
+    pub(in crate::member) fn contenders_fail(&mut self, error: ApiError, out: &mut Outputs) {
+        self.concurrency.waiting.clear();
+        for (client, contender) in std::mem::take(&mut self.concurrency.all) {
+            if !contender.is_left {
+                self.reply(client, Err(error), out);
+            }
+        }
+    }
+
+    /// `Unlock`: any client that knows the key may release the lock.
+    pub(in crate::member) fn unlock(
+        &mut self,
+        client: RequestId,
+        key: Bytes,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if key.is_empty() {
+            return self.contender_fail(client, ApiError::EmptyKey, out);
+        }
+        let delete = pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() };
+        let command = Command::DeleteRange(delete);
+        self.propose_step_as(ContenderStep::Unlock(client), command, credentials, now, out);
+    }
+
+    /// `Proclaim` if there is a value, otherwise `Resign`.
+    pub(in crate::member) fn proclaim_or_resign(
+        &mut self,
+        client: RequestId,
+        leader: Option<v3electionpb::LeaderKey>,
+        value: Option<Bytes>,
+        credentials: &Credentials,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        let Some(v3electionpb::LeaderKey { key, rev, lease, .. }) = leader else {
+            return self.contender_fail(client, ApiError::ElectionLeaderMissing, out);
+        };
+        if key.is_empty() {
+            return self.contender_fail(client, ApiError::EmptyKey, out);
+        }
+        let (purpose, command) = match value {
+            // Without a lease, the leader's key would never expire.
+            Some(value) if lease == 0 => {
+                let grant =
+                    pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: self.ids.next_lease_id() };
+                let next = Box::new((proclaim(key, rev, value, grant.id), credentials.clone()));
+                (ContenderStep::GrantToProclaim(client, next), Command::LeaseGrant(grant))
+            }
+            Some(value) => (ContenderStep::Proclaim(client), proclaim(key, rev, value, lease)),
+            None => (ContenderStep::Resign(client), leave(key, rev)),
+        };
+        self.propose_step_as(purpose, command, credentials, now, out);
+    }
+
+    /// The oldest key of an election.
+    pub(super) fn leader_of(&self, name: &[u8]) -> Option<KeyValue> {
+        self.state.store.range(&first_of(name, None)).ok()?.kvs.into_iter().next()
+    }
+
+    /// Answers `Leader` once its read index is applied.
+    pub(in crate::member) fn reply_with_leader(
+        &mut self,
+        client: RequestId,
+        name: &[u8],
+        out: &mut Outputs,
+    ) {
+        match self.leader_of(name) {
+            Some(kv) => {
+                let header = Some(self.header(self.state.store.revision()));
+                let response = v3electionpb::LeaderResponse { header, kv: Some(kv) };
+                self.reply(client, Ok(Response::Leader(response)), out);
+            }
+            None => self.contender_fail(client, ApiError::ElectionNoLeader, out),
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `Election.Observe`: streams an election's current leader and every later change
+//! (contract-api.md, section 10.3).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::concurrency::{is_key_of, keys_of};
+use crate::api::{ApiError, CallError};
+use crate::id::StreamId;
+use crate::member::Server;
+use crate::member::io::{Output, Outputs, StreamItem};
+use crate::member::server::ReadWaiter;
+use crate::proto::v3electionpb::LeaderResponse;
+use crate::time::Now;
+
+/// A client that observes an election.
+#[derive(Debug)]
+struct Observer {
+    /// The election; `None` until the request arrives.
+    name: Option<Bytes>,
+    /// Whether the observer's read index has been applied.
+    is_served: bool,
+    /// The create and mod revisions of the leader key last sent.
+    told: Option<(i64, i64)>,
+    /// The remaining flow-control window, in bytes. A blocked client later gets only the latest
+    /// change.
+    room: i64,
+}
+
+/// All observers, by stream.
+#[derive(Debug, Default)]
+pub(in crate::member) struct Observers(BTreeMap<StreamId, Observer>);
+
+impl Server {
+    pub(in crate::member) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
+        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let observer = Observer { name: None, is_served: false, told: None, room };
+        self.concurrency.observers.0.insert(id, observer);
+    }
+
+    /// Handles the request that names the election to observe.
+    pub(in crate::member) fn observe(
+        &mut self,
+        id: StreamId,
+        name: Bytes,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id)
+            && observer.name.is_none()
+        {
+            observer.name = Some(name);
+            self.register_read(ReadWaiter::Observer(id), now, out);
+        }
+    }
+
+    /// The key and range end of the election that a stream observes.
+    pub(in crate::member) fn observed_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
+        self.concurrency.observers.0.get(&id)?.name.as_deref().map(keys_of)
+    }
+
+    pub(in crate::member) fn observe_begin(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+            observer.is_served = true;
+            self.observe_send(id, now, out);
+        }
+    }
+
+    pub(in crate::member) fn observe_fail(
+        &mut self,
+        id: StreamId,
+        error: ApiError,
+        out: &mut Outputs,
+    ) {
+        if self.concurrency.observers.0.contains_key(&id) {
+            self.stream_close(id, out);
+            out.push(Output::StreamEnd { id, result: Err(CallError::Relayed(error)) });
+        }
+    }
+
+    pub(in crate::member) fn observe_window(
+        &mut self,
+        id: StreamId,
+        bytes: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+            observer.room = observer.room.saturating_add_unsigned(bytes);
+            self.observe_send(id, now, out);
+        }
+    }
+
+    pub(in crate::member) fn observe_close(&mut self, id: StreamId) {
+        self.concurrency.observers.0.remove(&id);
+    }
+
+    /// Sends the current leader key to a client, unless it was already sent.
+    fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
+        let Some(observer) = self.concurrency.observers.0.get(&id) else { return };
+        if !observer.is_served || observer.room <= 0 {
+            return;
+        }
+        let Some(name) = &observer.name else { return };
+        let Some(kv) = self.leader_of(name) else { return };
+        let known = Some((kv.create_revision, kv.mod_revision));
+        if observer.told == known {
+            return;
+        }
+        // The token must be valid for each new leader.
+        if observer.told.is_none_or(|(created, _)| created != kv.create_revision)
+            && let Some(credentials) = self.streams.credentials(id)
+        {
+            self.logins.touch(credentials, &self.state.auth, now, out);
+            if let Err(error) = self.may_observe(credentials, name) {
+                return self.observe_fail(id, error, out);
+            }
+        }
+        let header = Some(self.header(self.state.store.revision()));
+        let response = LeaderResponse { header, kv: Some(kv) };
+        let bytes = response.encoded_len() as u64;
+        if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
+            observer.told = known;
+            observer.room = observer.room.saturating_sub_unsigned(bytes);
+        }
+        let item = Box::new(StreamItem::Observe(response));
+        out.push(Output::StreamItem { id, item, bytes });
+    }
+
+    /// Notifies the observers of elections whose keys the last entry changed.
+    pub(in crate::member) fn observers_advance(&mut self, now: Now, out: &mut Outputs) {
+        if self.concurrency.observers.0.is_empty() {
+            return;
+        }
+        let changes = self.state.store.last_changes();
+        let concerns = |observer: &Observer| {
+            let is_changed =
+                |name: &[u8]| changes.iter().any(|change| is_key_of(name, change.key()));
+            observer.name.as_deref().is_some_and(is_changed)
+        };
+        let concerned =
+            self.concurrency.observers.0.iter().filter(|(_, observer)| concerns(observer));
+        let ids: Vec<StreamId> = concerned.map(|(id, _)| *id).collect();
+        for id in ids {
+            self.observe_send(id, now, out);
+        }
+    }
+
+    /// Updates all observers after the store was replaced.
+    pub(in crate::member) fn observers_resync(&mut self, now: Now, out: &mut Outputs) {
+        let ids: Vec<StreamId> = self.concurrency.observers.0.keys().copied().collect();
+        for id in ids {
+            self.observe_send(id, now, out);
+        }
+    }
+}

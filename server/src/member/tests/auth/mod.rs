@@ -1,0 +1,4 @@
+//! Tests of users and their permissions.
+
+mod permissions;
+pub(super) mod users;

@@ -1,0 +1,9 @@
+//! Tests of how requests are served: reads, transactions, renewals, locks and timeouts.
+
+mod concurrency;
+mod gathered;
+mod nested;
+mod ranges;
+mod read_index;
+mod renewals;
+mod timeouts;

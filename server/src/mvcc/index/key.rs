@@ -1,0 +1,32 @@
+//! A separator key in a branch node of the index. A search compares against many of them, so short
+//! ones are stored inline to avoid cache misses.
+
+use bytes::Bytes;
+
+/// The longest key that fits inline, with its length, in the size of a `Bytes`.
+const SHORT_BYTES: usize = 23;
+
+#[derive(Clone, Debug)]
+pub(in crate::mvcc) enum IndexKey {
+    Short(u8, [u8; SHORT_BYTES]),
+    Long(Bytes),
+}
+
+impl IndexKey {
+    pub(in crate::mvcc) fn new(key: &[u8]) -> IndexKey {
+        let mut short = [0; SHORT_BYTES];
+        let Some(room) = short.get_mut(..key.len()) else {
+            return IndexKey::Long(Bytes::copy_from_slice(key));
+        };
+        room.copy_from_slice(key);
+        IndexKey::Short(key.len() as u8, short)
+    }
+
+    #[inline]
+    pub(in crate::mvcc) fn bytes(&self) -> &[u8] {
+        match self {
+            IndexKey::Short(len, bytes) => &bytes[..usize::from(*len)],
+            IndexKey::Long(bytes) => bytes,
+        }
+    }
+}

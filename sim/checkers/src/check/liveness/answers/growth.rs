@@ -1,0 +1,46 @@
+//! A leader must accept a new member once it has been connected long enough to a majority of the
+//! enlarged voter set, even if other voters are down.
+
+use detsim_reports::record::{Call, History, Operation, Outcome, Severity, Time};
+
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+
+const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
+
+/// Checks the member additions that were sent to a leader.
+pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report) {
+    let is_addition =
+        |it: &&Operation| matches!(it.call, Call::MemberAdd { .. }) && it.outcome.is_some();
+    for operation in history.operations.iter().filter(is_addition) {
+        let Some(since) = may_grow_since(operation, health) else { continue };
+        let is_refused =
+            matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
+        if report.is_owed("cannot-grow", since.err())
+            && let (true, Ok(since)) = (is_refused, since)
+        {
+            let text = format!(
+                "{} through {}, which has led a majority for {} ms, is refused with {UNHEALTHY:?}",
+                describe::operation(operation),
+                describe::member(history, operation.member),
+                operation.invoked.since(since).as_millis()
+            );
+            report.find(Severity::Liveness, "cannot-grow", Evidence::of(&[operation]), text);
+        }
+    }
+}
+
+/// Since when the followers of the operation's member have been a majority of its voters plus one,
+/// if that is long enough. `None` unless it leads several voters.
+fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Exemption>> {
+    let mut voters = health.voters(operation.member, operation.completed);
+    let leader = *voters.first()?;
+    // Those that follow sort first, the longest first.
+    voters.sort_unstable();
+    let since = leader.max(*voters.get(voters.len().div_ceil(2))?);
+    let is_enough =
+        |since: Time| since.after(health.bounds.healthy_interval()) <= operation.invoked;
+    Some(since.and_then(|since| is_enough(since).then_some(since).ok_or(Exemption::NoQuorum)))
+}

@@ -1,0 +1,140 @@
+//! Detects hanging requests of every kind, even while unrelated faults are active: a member must
+//! answer within its bound once it has a working leader, and has had the time to catch up.
+//!
+//! This is a white-box check, since only internals show the leader. Also checked: a leader adds
+//! members when it may, and transfers leadership before a graceful stop; and a request is refused
+//! for its size, or for lack of space, only if that can be true. The latter needs no internals.
+
+mod growth;
+#[cfg(test)]
+mod tests;
+mod transfers;
+
+use std::time::Duration;
+
+use detsim_reports::record::{CheckReport, History, Internals, Operation, Outcome, Severity, Time};
+
+use crate::check::Checker;
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::fate::{TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal};
+use crate::check::support::replay::takes_space;
+use crate::model::Model;
+
+/// Checks that requests are answered in time.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::Answers);
+    refusals(history, health, &mut report);
+    let Some(internals) = internals else {
+        report.not_checked("answers: who leads, because the world shows no internals");
+        return report.finish();
+    };
+    for operation in &history.operations {
+        let Some(usual) = health.bounds.response(&operation.call) else { continue };
+        let (due, cause) = deadline(operation, usual, health);
+        let ended = operation.completed.min(history.ended);
+        let has_given_up = operation.outcome.as_ref().is_none_or(is_client_timeout);
+        let exemption = match due {
+            Some(due) if ended > due => None,
+            Some(_) if has_given_up => cause.or(health.grant(Exemption::ClientTimeout)),
+            // A response that came in the usual time has needed no exemption.
+            Some(_) => cause.filter(|_| ended > operation.invoked.after(usual)),
+            None => cause,
+        };
+        if report.is_owed("hangs", exemption)
+            && let Some(due) = due.filter(|due| ended > *due || has_given_up)
+        {
+            hangs(history, operation, due, &mut report);
+        }
+    }
+    report.summarize("hangs", "requests that a member with a working leader had to answer");
+    growth::check(history, health, &mut report);
+    transfers::check(history, internals, health, &mut report);
+    report.finish()
+}
+
+/// Checks that a cluster over its quota still serves reads and requests that free space, and that
+/// only large requests are too large.
+fn refusals(history: &History, health: &Health<'_>, report: &mut Report) {
+    for operation in &history.operations {
+        let call = &operation.call;
+        let (rule, is_justified, what) = match &operation.outcome {
+            Some(outcome) if is_no_space_error(outcome) && Model::covers(call) => {
+                ("needs-no-space", takes_space(call), "for lack of space, and needs none")
+            }
+            Some(Outcome::Fail(text)) if text == TOO_LARGE => {
+                let is_large = health.bounds.may_be_too_large(call);
+                ("not-too-large", is_large, "as too large, and is below the limit")
+            }
+            _ => continue,
+        };
+        report.count(&[rule], 1);
+        if !is_justified {
+            let member = describe::member(history, operation.member);
+            let text =
+                format!("{} through {member} is refused {what}", describe::operation(operation));
+            report.find(Severity::Liveness, rule, Evidence::of(&[operation]), text);
+        }
+    }
+}
+
+/// When a request must have been answered, if ever; and the exemption that has postponed or waived
+/// its deadline, if any. `usual` is its response time.
+fn deadline(
+    operation: &Operation,
+    usual: Duration,
+    health: &Health<'_>,
+) -> (Option<Time>, Option<Exemption>) {
+    let Operation { call, invoked, completed, .. } = operation;
+    let bounds = &health.bounds;
+    if let Some(exemption) = health.competing_change(operation) {
+        return (None, Some(exemption));
+    }
+    let disconnection = health.disconnection(operation);
+    // The first span without a working leader explains why earlier ones were too short.
+    let mut cause = None;
+    for span in health.spans_from(operation.member, *invoked) {
+        if let Err(exemption) = span.term {
+            cause.get_or_insert(exemption);
+            continue;
+        }
+        if span.since > *completed {
+            break;
+        }
+        let may_be_lost = *invoked < span.reliable_since && is_proposal(call);
+        // Only its client ends a membership change that was lost.
+        let is_endless = may_be_lost && call.is_membership_change();
+        if let Some(exemption) = health.grant(Exemption::MembershipChange).filter(|_| is_endless) {
+            return (None, Some(exemption));
+        }
+        let caught_up = span.since.after(bounds.catch_up());
+        let lost = if may_be_lost { bounds.lost_proposal() } else { Duration::ZERO };
+        let due = caught_up.max(*invoked).after(usual + lost);
+        if let Some(window) = disconnection.filter(|window| window.from <= due) {
+            return (None, cause.or(Some(window.exemption)));
+        }
+        if due < span.until {
+            return (Some(due), cause);
+        }
+    }
+    // Two spans with different leaders may follow each other directly.
+    (None, cause.or(Some(Exemption::NoLeader)))
+}
+
+fn hangs(history: &History, operation: &Operation, due: Time, report: &mut Report) {
+    let text = format!(
+        "{} through {} has no answer {} ms after it was sent: its member has a working leader, and \
+         nothing between them and the client is broken",
+        describe::operation(operation),
+        describe::member(history, operation.member),
+        due.min(operation.completed).since(operation.invoked).as_millis()
+    );
+    let evidence = Evidence { at: due, ..Evidence::of(&[operation]) };
+    report.find(Severity::Liveness, "hangs", evidence, text);
+}

@@ -1,0 +1,79 @@
+//! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
+
+use detsim_reports::record::{FaultKind, History, Internals, Mark, RaftRole, Severity, Time};
+
+use crate::check::exemptions::Exemption;
+use crate::check::health::{Health, Scope, Window};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+
+/// Checks each member that was asked to stop while it led several voters.
+pub(super) fn check(
+    history: &History,
+    internals: &Internals,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    for (member, asked) in stops(history) {
+        let voters = health.voters(member, asked);
+        let Some(ended) = end_of(history, member, asked).filter(|_| voters.len() > 1) else {
+            continue;
+        };
+        let states = || internals.raft.iter().filter(|state| state.at <= ended);
+        let Some(led) = states().rfind(|it| it.member == member && it.at < asked) else { continue };
+        let has_successor = states().any(|it| it.role == RaftRole::Leader && it.term > led.term);
+        let mut own = states().filter(|it| it.member == member && it.at >= asked);
+        let is_deposed = own.any(|state| state.role != RaftRole::Leader);
+        // An event in the meantime may have aborted the transfer.
+        let intervenes = |it: &&Window| {
+            let is_own = it.exemption == Exemption::MemberDown && it.scope == Scope::Member(member);
+            it.from >= asked && it.impairs() && !is_own && !matches!(it.scope, Scope::Link(None, _))
+        };
+        let aborted = health.during(asked, ended).find(intervenes).map(|it| it.exemption);
+        let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader));
+        let exemption = obstacle(voters, asked, health).or(aborted).filter(|_| !has_successor);
+        if report.is_owed("no-successor", exemption) && !has_successor {
+            let text = format!(
+                "{} led when it was asked to stop, and ended {} ms later without a successor, \
+                 though all voters followed it",
+                describe::member(history, member),
+                ended.since(asked).as_millis()
+            );
+            let evidence = Evidence::internal(vec![member], ended);
+            report.find(Severity::Liveness, "no-successor", evidence, text);
+        }
+    }
+    report.summarize("no-successor", "leadership transfers before a graceful stop");
+}
+
+/// Why the transferee may be unable to take over: the leader picks the voter that has been
+/// connected longest, which may be impaired, or not have caught up.
+fn obstacle(
+    voters: Vec<Result<Time, Exemption>>,
+    asked: Time,
+    health: &Health<'_>,
+) -> Option<Exemption> {
+    let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Exemption>>() {
+        Ok(since) => since,
+        Err(exemption) => return Some(exemption),
+    };
+    let leader = since[0];
+    since.sort_unstable();
+    let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());
+    (caught_up > asked).then_some(Exemption::NoQuorum)
+}
+
+/// Who was asked to stop, and when.
+fn stops(history: &History) -> impl Iterator<Item = (usize, Time)> {
+    history.incidents.iter().flat_map(|incident| {
+        let stops = incident.faults().filter(|fault| fault.kind == FaultKind::Stop);
+        stops.flat_map(|fault| &fault.members).map(|member| (*member, incident.at))
+    })
+}
+
+/// When the member's process first exited at or after `asked`.
+fn end_of(history: &History, member: usize, asked: Time) -> Option<Time> {
+    let later = history.incidents.iter().filter(|incident| incident.at >= asked);
+    let ended = later.filter(|incident| incident.marks.contains(&Mark::Ended(member)));
+    ended.map(|incident| incident.at).next()
+}

@@ -1,0 +1,65 @@
+//! `expect reads-succeed`: a linearizable read fails only around an election, or around a restart
+//! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
+
+use detsim_reports::record::{History, Mark, Operation, Outcome};
+
+use crate::check::support::describe;
+use crate::check::support::fate::{Fate, fate, is_linearizable_read};
+
+/// Describes the first linearizable read that failed for no such reason. Reads that are still
+/// open, or that precede their member's first successful one, do not count.
+pub fn unexplained_failure(history: &History) -> Option<String> {
+    let reads = || history.operations.iter().filter(|it| is_linearizable_read(&it.call));
+    let is_explained = |failed: &Operation| {
+        let served = || {
+            reads().filter(|it| it.member == failed.member).filter_map(|it| match &it.outcome {
+                Some(Outcome::Ok(reply)) => Some((it, reply.header.raft_term)),
+                _ => None,
+            })
+        };
+        let before = served().rfind(|(it, _)| it.completed <= failed.invoked);
+        let Some((before, old_term)) = before else { return true };
+        let after = served().find(|(it, _)| it.invoked >= failed.completed);
+        let Some((after, new_term)) = after else { return false };
+        let outage = before.invoked..=after.completed;
+        let mut incidents = history.incidents.iter().filter(|it| outage.contains(&it.at));
+        old_term < new_term || incidents.any(|it| it.marks.contains(&Mark::Started(failed.member)))
+    };
+    let has_failed =
+        |it: &&Operation| it.outcome.is_some() && matches!(fate(it), Fate::Failed | Fate::Unknown);
+    let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
+    let (read, member) = (describe::operation(failed), describe::member(history, failed.member));
+    Some(format!("{read}: no election and no restart of {member} explains that it failed"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::script::{Script, found_one, get};
+
+    /// A read fails between two that succeed; the last is in a term that is `terms` later.
+    fn outage(terms: u64, restart: Option<(u64, usize)>) -> Option<String> {
+        let mut script = Script::new();
+        script.ok(10, 11, get("a"), 1, found_one(None));
+        let failed = script.invoke(20, get("a"));
+        script.unknown(failed, 30);
+        assert!(unexplained_failure(&script.history).is_some(), "it has not recovered");
+        script.ok(40, 41, get("a"), 1, found_one(None));
+        if let Some(Outcome::Ok(reply)) = &mut script.history.operations[2].outcome {
+            reply.header.raft_term += terms;
+        }
+        if let Some((at, member)) = restart {
+            script.incident(at, member, &[Mark::Started(member)]);
+        }
+        unexplained_failure(&script.history)
+    }
+
+    #[test]
+    fn only_an_election_or_a_restart_of_its_member_explains_a_failed_read() {
+        assert_eq!(outage(1, None), None);
+        assert_eq!(outage(0, Some((35, 0))), None);
+        for restart in [None, Some((35, 1)), Some((50, 0))] {
+            assert!(outage(0, restart).is_some(), "{restart:?}");
+        }
+    }
+}

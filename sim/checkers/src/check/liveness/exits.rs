@@ -1,0 +1,88 @@
+//! A process must not exit by itself, unless the scenario expects it or the exit matches a cause
+//! that the harness has made: the error that was injected, and no other. A panic is never excused.
+
+use detsim_reports::record::{CheckReport, ExitCause, History, Mark, ProcessExit, Severity};
+
+use crate::check::Checker;
+use crate::check::exemptions::Exemption;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+
+/// Why a joining member exits if no peer responds, or if the one that does has another member list.
+const JOIN_ERRORS: [&str; 3] = [
+    "cannot fetch cluster info from peer urls",
+    "member count is unequal",
+    "no match found for existing member",
+];
+
+/// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
+const STORAGE_ERRORS: [&str; 16] = [
+    "wal",
+    "walpb",
+    "unexpected eof",
+    "unexpected block type",
+    "proto",
+    "snap",
+    "snapshot",
+    "backend",
+    "database",
+    "version mismatch",
+    "checksum",
+    "file size too small",
+    "page",
+    "pages",
+    "bucket",
+    "unexpected fault address",
+];
+
+/// How a removed member ends if it was not ready yet, and so cannot stop in order.
+const REMOVAL_ERRORS: [&str; 3] = ["permanently removed", "server is stopping", "server stopped"];
+
+/// The error of a file that takes no more writes after a disk error that the process survived.
+const EARLIER_ERROR: &str = "an earlier write or sync failed";
+
+/// Checks every exit.
+pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
+    let mut report = Report::new(Checker::Process);
+    let marks = history.incidents.iter().flat_map(|incident| &incident.marks);
+    let started = marks.filter(|mark| matches!(mark, Mark::Started(_))).count();
+    report.count(&["panic"], started);
+    report.count(&["unexpected-exit"], started.saturating_sub(history.exits.len()));
+    for exit in &history.exits {
+        let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
+        let (rule, how) = match report.is_owed("unexpected-exit", exemption) {
+            _ if exit.panicked => ("panic", "panics"),
+            true if !exit.expected => ("unexpected-exit", "exits by itself"),
+            _ => continue,
+        };
+        let name = describe::member(history, exit.member);
+        let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
+        report.find(Severity::Crash, rule, Evidence::internal(vec![exit.member], exit.at), text);
+    }
+    report.finish()
+}
+
+/// The exemption for the first of an exit's possible causes that explains it, if one does.
+pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
+    // Whole words, so that no path or flag is mistaken for an error.
+    let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
+    let reason = format!(" {reason} ");
+    let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));
+    let of_disk = |error| (Exemption::DiskError, says(&[error, EARLIER_ERROR]));
+    exit.causes.iter().find_map(|cause| {
+        let (exemption, is_explained) = match cause {
+            ExitCause::IoError => of_disk("input/output error"),
+            ExitCause::NoSpace => of_disk("no space left on device"),
+            ExitCause::ReadOnly => of_disk("read-only"),
+            ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
+            ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
+            ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),
+        };
+        is_explained.then_some(exemption)
+    })
+}
+
+/// Whether a process exited because it could not join, which it does before it writes anything.
+pub fn is_join_error(reason: &str) -> bool {
+    JOIN_ERRORS.iter().any(|error| reason.contains(error))
+}

@@ -1,0 +1,280 @@
+//! Once faults are healed, the cluster must recover within a bound: operations on every surviving
+//! member succeed, none stays unanswered, there is a leader, the term is stable, and every survivor
+//! applies the committed entries. This holds in each quiet period of a run.
+//!
+//! Nothing is required if the survivors are not a connected quorum; the history then lists none.
+
+mod space;
+#[cfg(test)]
+mod tests;
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+
+use detsim_reports::record::{
+    Call, CheckReport, History, Internals, Operation, Outcome, QuietPeriod, RaftRole, RaftState,
+    Severity, Time,
+};
+
+use self::space::SpaceEstimate;
+use crate::check::Checker;
+use crate::check::bounds::TERMS_MAX;
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::fate::{
+    Fate, TOO_LARGE, fate, is_client_timeout, is_no_space_error, is_timeout,
+};
+use crate::model::Model;
+
+/// The rules about a quiet period as a whole.
+const OF_PERIODS: [&str; 3] = ["no-leader", "election-storm", "lagging"];
+
+/// Checks what happens after healing.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::Recovery);
+    operations(history, internals, health, &mut report);
+    if health.quiet_periods().is_empty() {
+        report
+            .not_checked("recovery: the run did not end healed, with members that must provide it");
+    }
+    let within = health.bounds.recovery();
+    for period in health.quiet_periods() {
+        let recovery = Recovery { history, health, period, due: period.healed.after(within) };
+        if recovery.due > period.until {
+            OF_PERIODS.iter().for_each(|rule| report.exempt(rule, Exemption::Unhealed));
+            report.not_checked(format!(
+                "recovery: the run ended {} ms after healing, before the bound of {} ms",
+                period.until.since(period.healed).as_millis(),
+                within.as_millis()
+            ));
+            continue;
+        }
+        recovery.unanswered(&mut report);
+        recovery.unasked(&mut report);
+        match internals {
+            Some(internals) => {
+                recovery.leadership(&internals.raft, &mut report);
+                recovery.lag(internals, &mut report);
+            }
+            None => report.not_checked(
+                "recovery: who leads and how far members have applied, because the world shows no \
+                 internals",
+            ),
+        }
+    }
+    report.summarize("not-serving", "operations required to succeed after recovery was due");
+    report.summarize("no-leader", "quiet periods required to have a leader");
+    report.summarize("lagging", "survivors required to reach the committed index");
+    report.finish()
+}
+
+/// Operations through survivors succeed once recovery is due.
+fn operations(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    // Computed only after a quota error, because it scans the whole history.
+    let space = LazyCell::new(|| SpaceEstimate::of(history, internals));
+    let may_be_full = |at: Time| space.bytes_at(at) >= history.settings.quota_bytes;
+    for operation in &history.operations {
+        let Operation { call, invoked, completed, .. } = operation;
+        let (Some(outcome), Some(_)) = (&operation.outcome, health.bounds.response(call)) else {
+            continue;
+        };
+        let period = health.quiet_period(operation.member, *invoked).filter(|period| {
+            period.healed.after(health.bounds.recovery()) <= *invoked && *completed <= period.until
+        });
+        let Some(period) = period else {
+            report.exempt("not-serving", Exemption::Unhealed);
+            continue;
+        };
+        let failure = failure(operation, health);
+        let cause = match failure {
+            None => None,
+            Some(_) if is_no_space_error(outcome) => {
+                may_be_full(*invoked).then_some(Exemption::Quota)
+            }
+            Some(_) if matches!(call, Call::MoveLeader { .. }) => Some(Exemption::LeaderTransfer),
+            Some(_) => health.competing_change(operation).or_else(|| {
+                let is_impatient = completed.since(*invoked) < health.bounds.patience(call);
+                (is_client_timeout(outcome) && is_impatient).then_some(Exemption::ClientTimeout)
+            }),
+        };
+        if report.is_owed("not-serving", cause.and_then(|cause| health.grant(cause)))
+            && let Some(reason) = failure
+        {
+            let text = format!(
+                "{} through {}, {} ms after healing, ends with {reason:?}",
+                describe::operation(operation),
+                describe::member(history, operation.member),
+                invoked.since(period.healed).as_millis()
+            );
+            report.find(Severity::Liveness, "not-serving", Evidence::of(&[operation]), text);
+        }
+    }
+}
+
+/// The error of an operation that the cluster failed to serve. The model knows which refusals of
+/// keys and leases are answers; of other calls, only a timeout is certainly none.
+fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str> {
+    let outcome @ (Outcome::Fail(text) | Outcome::Unknown(text)) = operation.outcome.as_ref()?
+    else {
+        return None;
+    };
+    let is_answer = match fate(operation) {
+        Fate::Refused(_) => true,
+        _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
+        _ => !Model::covers(&operation.call) && !is_timeout(outcome),
+    };
+    (!is_answer).then_some(text)
+}
+
+/// One quiet period that outlasts the recovery bound.
+struct Recovery<'a> {
+    history: &'a History,
+    health: &'a Health<'a>,
+    period: &'a QuietPeriod,
+    /// The recovery deadline.
+    due: Time,
+}
+
+impl Recovery<'_> {
+    fn is_survivor(&self, member: usize) -> bool {
+        self.period.survivors.contains(&member)
+    }
+
+    fn has_happened(&self, at: Time) -> bool {
+        at <= self.period.until
+    }
+
+    /// No operation waits for longer than the recovery bound once recovery is due, and earlier ones
+    /// end within the period.
+    fn unanswered(&self, report: &mut Report) {
+        let (QuietPeriod { healed, until, .. }, bounds) = (self.period, &self.health.bounds);
+        for operation in &self.history.operations {
+            let Operation { call, invoked, completed, member, .. } = operation;
+            let is_early = *invoked < self.due;
+            let is_open = if is_early { completed > until } else { invoked <= until };
+            let bound = bounds.response(call).filter(|_| is_open && self.is_survivor(*member));
+            let Some(bound) = bound else { continue };
+            let may_be_lost = is_early && call.is_membership_change();
+            let exemption = (self.health.dead_connection(operation, *until))
+                .or_else(|| self.health.competing_change(operation))
+                .or_else(|| self.health.grant(Exemption::MembershipChange).filter(|_| may_be_lost));
+            let waited = (*completed).min(*until).since(*invoked.max(healed));
+            let allowed = bounds.recovery() + bound - bounds.round();
+            if report.is_owed("unanswered", exemption) && waited > allowed {
+                let text = format!(
+                    "{} through {} has no answer after {} ms without a fault",
+                    describe::operation(operation),
+                    describe::member(self.history, *member),
+                    waited.as_millis()
+                );
+                let at = (*completed).min(*until);
+                let evidence = Evidence { at, ..Evidence::of(&[operation]) };
+                report.find(Severity::Liveness, "unanswered", evidence, text);
+            }
+        }
+    }
+
+    /// Notes the survivors that nobody asked anything.
+    fn unasked(&self, report: &mut Report) {
+        let operations = self.history.operations.iter();
+        let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
+        let asked: BTreeSet<usize> = due.map(|operation| operation.member).collect();
+        for &member in self.period.survivors.iter().filter(|member| !asked.contains(member)) {
+            report.not_checked(format!(
+                "recovery: whether {} serves, because it got no request after recovery was due",
+                describe::member(self.history, member)
+            ));
+        }
+    }
+
+    /// There is a leader, and the term is stable. The leader need not be a survivor: a member with
+    /// a damaged disk is allowed to refuse to start, but may have started anyway.
+    fn leadership(&self, states: &[RaftState], report: &mut Report) {
+        let mut led: BTreeSet<usize> = BTreeSet::new();
+        let mut has_led = false;
+        let mut terms: BTreeSet<u64> = BTreeSet::new();
+        let mut is_due = false;
+        let states = states.iter().filter(|state| self.has_happened(state.at));
+        for state in states.filter(|state| self.is_survivor(state.member)) {
+            if !is_due && state.at >= self.due {
+                is_due = true;
+                has_led |= !led.is_empty();
+            }
+            if state.role == RaftRole::Leader || state.leader != 0 {
+                led.insert(state.member);
+            } else {
+                led.remove(&state.member);
+            }
+            if is_due {
+                has_led |= !led.is_empty();
+                terms.insert(state.term);
+            }
+        }
+        has_led |= !led.is_empty();
+        report.count(&["no-leader", "election-storm"], 1);
+        let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
+        if !has_led {
+            let text = format!(
+                "none of the survivors leads or has a leader at any time from {} ms after healing \
+                 to the end",
+                self.health.bounds.recovery().as_millis()
+            );
+            report.find(Severity::Liveness, "no-leader", evidence(), text);
+        }
+        if terms.len() > TERMS_MAX {
+            let text = format!(
+                "{} terms are seen after recovery was due, up to term {}",
+                terms.len(),
+                terms.last().copied().unwrap_or(0)
+            );
+            report.find(Severity::Liveness, "election-storm", evidence(), text);
+        }
+    }
+
+    /// Every survivor has applied all entries committed at least one recovery bound before the end.
+    fn lag(&self, internals: &Internals, report: &mut Report) {
+        let until = self.period.until;
+        let before = until.before(self.health.bounds.recovery());
+        let committed = internals.committed.iter().filter(|entry| entry.at <= before);
+        let Some(last) = committed.max_by_key(|entry| entry.index) else { return };
+        let mut logged = internals.committed.iter().filter(|entry| self.has_happened(entry.at));
+        if logged.any(|entry| entry.cluster != last.cluster) {
+            report.not_checked(
+                "recovery: how far members have applied, because there are two clusters",
+            );
+            return;
+        }
+        for &member in &self.period.survivors {
+            let applied = internals.applied.iter().filter(|applied| applied.member == member);
+            let applied = applied.filter(|applied| self.has_happened(applied.at));
+            let reached = applied.map(|applied| applied.index).max().unwrap_or(0);
+            if reached < last.index {
+                let text = format!(
+                    "{} has applied up to index {reached}; index {} was committed {} ms before the \
+                     end of the healed run",
+                    describe::member(self.history, member),
+                    last.index,
+                    until.since(last.at).as_millis()
+                );
+                report.find(
+                    Severity::Liveness,
+                    "lagging",
+                    Evidence::internal(vec![member], until),
+                    text,
+                );
+            }
+        }
+        report.count(&["lagging"], self.period.survivors.len());
+    }
+}

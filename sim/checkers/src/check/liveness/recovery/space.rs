@@ -1,0 +1,146 @@
+//! An upper bound on the database space that a history's puts can take.
+//!
+//! Compaction frees superseded versions, and defragmentation shrinks the file to what is left. One
+//! full member blocks writes for the whole cluster, so space counts as reclaimed only once every
+//! member is defragmented and no alarm remains. It does not count if a member installed a snapshot
+//! meanwhile, since that member then has the sender's file at its earlier size.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Alarm, AlarmEntry, Blob, Body, Call, History, Internals, Operation, Outcome, Time,
+};
+
+use crate::check::bounds::row_bytes;
+use crate::check::support::fate::{Fate, fate, is_no_space_error};
+use crate::check::support::steps::{deletions, each_attempt};
+use crate::model::Span;
+
+/// The database bytes taken by actual and possible puts.
+pub(super) struct SpaceEstimate {
+    all: u64,
+    /// When space was reclaimed, and the bytes that remain.
+    left: Option<(Time, u64)>,
+}
+
+impl SpaceEstimate {
+    pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
+        let left = internals.and_then(|internals| made(history, internals));
+        let left = left.map(|(since, revision)| {
+            let replaced = replaced(history, revision);
+            let is_gone = |put: &Operation, key: &Blob| {
+                matches!(fate(put), Fate::Answered(_)) && put.completed <= replaced[key]
+            };
+            (since, bytes(history, is_gone))
+        });
+        SpaceEstimate { all: bytes(history, |_, _| false), left }
+    }
+
+    /// The largest possible database size for a request invoked at `at`.
+    pub fn bytes_at(&self, at: Time) -> u64 {
+        self.left.filter(|(since, _)| *since <= at).map_or(self.all, |(_, left)| left)
+    }
+}
+
+/// The space taken by all puts, except those for which `is_gone` holds.
+fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 {
+    let mut bytes: u64 = 0;
+    for operation in &history.operations {
+        let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);
+        if is_refused || !matches!(fate(operation), Fate::Answered(_) | Fate::Unknown) {
+            continue;
+        }
+        each_attempt(&operation.call, &mut |attempt| {
+            if !is_gone(operation, &attempt.put.key) {
+                let content = attempt.put.key.0.len() + attempt.put.value.0.len();
+                bytes = bytes.saturating_add(row_bytes(content));
+            }
+        });
+    }
+    bytes
+}
+
+/// For each key that may have been put, the invocation time of the last write that replaced its
+/// value at or below `revision`. Transactions are ignored.
+fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
+    let mut replaced = BTreeMap::new();
+    for operation in &history.operations {
+        each_attempt(&operation.call, &mut |attempt| {
+            replaced.entry(&attempt.put.key).or_insert(Time::ZERO);
+        });
+    }
+    for operation in answered(history) {
+        let is_by_then = matches!(fate(operation), Fate::Answered(reply)
+            if reply.header.revision <= revision);
+        let spans = match &operation.call {
+            _ if !is_by_then => continue,
+            Call::Put(put) => vec![Span::One(&put.key)],
+            Call::DeleteRange(_) => {
+                let deleted = deletions(&operation.call).into_iter();
+                deleted.map(|delete| Span::new(&delete.key, &delete.range_end)).collect()
+            }
+            _ => continue,
+        };
+        for bounds in spans.into_iter().filter_map(Span::bounds) {
+            for (_, at) in replaced.range_mut::<Blob, _>(bounds) {
+                *at = operation.invoked.max(*at);
+            }
+        }
+    }
+    replaced
+}
+
+fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
+    history.operations.iter().filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))))
+}
+
+/// When the space freed by the last compaction counts as reclaimed, and that compaction's revision.
+fn made(history: &History, internals: &Internals) -> Option<(Time, i64)> {
+    let compactions = answered(history).rev().filter_map(|operation| match operation.call {
+        Call::Compact { revision, physical: true } => Some((operation.completed, revision)),
+        _ => None,
+    });
+    for (compacted, revision) in compactions {
+        let rewritten = |member: usize| {
+            let mut later = answered(history).filter(|it| it.invoked >= compacted);
+            later.find(|it| it.member == member && it.call == Call::Defragment)
+        };
+        let ends = (0..history.members.len()).map(|it| Some(rewritten(it)?.completed));
+        if let Some(ends) = ends.collect::<Option<Vec<Time>>>() {
+            let last = ends.into_iter().max()?;
+            let since = disarmed(history, last)?;
+            return (!has_installed(internals, compacted, since)).then_some((since, revision));
+        }
+    }
+    None
+}
+
+/// When every NOSPACE alarm raised before `after` had been disarmed.
+fn disarmed(history: &History, after: Time) -> Option<Time> {
+    let mut active: Option<Vec<AlarmEntry>> = None;
+    for operation in answered(history).filter(|it| it.invoked >= after) {
+        match (&operation.call, &operation.outcome, &mut active) {
+            (Call::AlarmList, Some(Outcome::Ok(reply)), None) => {
+                let Body::Alarms(alarms) = &reply.body else { continue };
+                let full = alarms.iter().filter(|it| it.alarm == Alarm::NoSpace);
+                active = Some(full.cloned().collect());
+            }
+            (Call::AlarmDisarm(entry), _, Some(active)) => active.retain(|it| it != entry),
+            _ => continue,
+        }
+        if active.as_ref().is_some_and(Vec::is_empty) {
+            return Some(operation.completed);
+        }
+    }
+    None
+}
+
+/// Whether a member installed a snapshot in this interval, shown by a jump in its applied index.
+fn has_installed(internals: &Internals, from: Time, to: Time) -> bool {
+    let mut last: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+    internals.applied.iter().any(|applied| {
+        let before = last.insert((applied.member, applied.incarnation), applied.index);
+        let is_gap = before.is_some_and(|before| applied.index > before + 1);
+        is_gap && (from..=to).contains(&applied.at)
+    })
+}

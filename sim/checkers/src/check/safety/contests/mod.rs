@@ -1,0 +1,246 @@
+//! Locks and elections ("contests") that follow etcd's recipe: contenders put leased keys under one
+//! prefix, and the one with the smallest create revision is the owner. That create revision is its
+//! fencing token.
+//!
+//! The guarantees are stated in revisions: each revision has one owner, tokens increase, an ended
+//! token never comes back, and a write fenced by an ended token fails. Leases and clocks cannot
+//! prevent two clients from both believing they are the owner; such overlaps are only counted.
+//!
+//! Contests are recognised by their keys: `name/` followed by the lease id in hexadecimal. Those
+//! with empty values are locks, the others elections. The verdict depends on the revisions in
+//! replies and events.
+
+mod beliefs;
+mod facts;
+#[cfg(test)]
+mod tests;
+
+use detsim_reports::record::{Blob, CheckReport, History, Operation, Time};
+use detsim_reports::words::counted;
+
+use self::facts::{Facts, Tenure, Vacancy};
+use crate::check::Checker;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+use crate::check::support::fate::is_one_cluster;
+
+/// The kind of contest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::check) enum Kind {
+    /// Contender keys have empty values.
+    Lock,
+    /// Contender keys hold the proclaimed values.
+    Election,
+}
+
+/// An observed fencing token.
+#[derive(Clone, Debug)]
+pub(in crate::check) struct Token<'a> {
+    /// The prefix of the contest.
+    pub contest: Blob,
+    /// The contender's key.
+    pub key: Blob,
+    pub create_revision: i64,
+    pub shown_by: &'a Operation,
+}
+
+/// All tokens of contests of a kind that a history shows.
+pub(super) fn tokens(history: &History, kind: Kind) -> Vec<Token<'_>> {
+    Facts::of(history, kind).tenures.into_iter().filter_map(token).collect()
+}
+
+fn token(tenure: Tenure<'_>) -> Option<Token<'_>> {
+    let shown_by = tenure.shown_by()?;
+    let Tenure { prefix: contest, key, create_revision, .. } = tenure;
+    Some(Token { contest, key, create_revision, shown_by })
+}
+
+/// Rule names for one kind of contest.
+struct Rules {
+    /// A write fenced by an ended token succeeded.
+    stale: &'static str,
+    /// There are two owners at one revision.
+    two: &'static str,
+    contest: &'static str,
+}
+
+impl Kind {
+    fn rules(self) -> Rules {
+        match self {
+            Kind::Lock => {
+                Rules { stale: "stale-fenced-write", two: "two-holders", contest: "lock" }
+            }
+            Kind::Election => {
+                Rules { stale: "stale-proclaim", two: "two-leaders", contest: "election" }
+            }
+        }
+    }
+}
+
+/// Checks every contest of a kind.
+pub(in crate::check) fn check(history: &History, kind: Kind) -> CheckReport {
+    let checker = match kind {
+        Kind::Lock => Checker::Locks,
+        Kind::Election => Checker::Elections,
+    };
+    let mut report = Report::new(checker);
+    let rules = kind.rules();
+    if !is_one_cluster(history) {
+        report.not_checked("contests: several clusters answered, each with revisions of its own");
+        return report.finish();
+    }
+    let facts = Facts::of(history, kind);
+    for tenure in &facts.tenures {
+        ended(tenure, &facts, &rules, &mut report);
+        alone(tenure, &facts, &rules, &mut report);
+    }
+    shared(&facts, &rules, &mut report);
+    grows(&facts, &rules, &mut report);
+    let fenced: usize = facts.tenures.iter().map(|tenure| tenure.fenced.len()).sum();
+    report.checked(
+        crate::check::rules::TOKENS,
+        facts.tenures.len(),
+        &format!("tokens of {}s", rules.contest),
+    );
+    report.checked(
+        &[rules.two],
+        facts.vacancies.len(),
+        "responses that showed no earlier contender",
+    );
+    report.checked(&[rules.stale], fenced, "writes admitted by a fencing token");
+    let seen = beliefs::count(history, &facts);
+    if seen.overlaps + seen.unfenced > 0 {
+        report.not_checked(format!(
+            "{} two clients believed they held the same {}, and {} came \
+             after their writer's token had ended: leases and clocks cannot prevent this",
+            counted(seen.overlaps, "times"),
+            rules.contest,
+            counted(seen.unfenced, "unfenced writes")
+        ));
+    }
+    report.finish()
+}
+
+/// Checks that an ended token never reappears and admits no write.
+fn ended(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
+    let Some((end, shown_by)) = facts.end_of(tenure) else { return };
+    let late = |(revision, _): &&(i64, &Operation)| *revision >= end;
+    if let Some((revision, operation)) = tenure.fenced.iter().find(late) {
+        let text = format!(
+            "{} let a write through at revision {revision}, although its token {} had ended by \
+             revision {end}: {}",
+            describe::operation(operation),
+            tenure.create_revision,
+            describe::operation(shown_by)
+        );
+        report.safety(rules.stale, Evidence::of(&[shown_by, operation]), text);
+    }
+    if let Some((revision, operation)) = tenure.present.iter().find(late) {
+        let text = format!(
+            "{} shows {:?} with token {} at revision {revision}, although it had ended by \
+             revision {end}: {}",
+            describe::operation(operation),
+            tenure.key,
+            tenure.create_revision,
+            describe::operation(shown_by)
+        );
+        report.safety("came-back", Evidence::of(&[shown_by, operation]), text);
+    }
+}
+
+/// Checks mutual exclusion: a token that a read proved absent is not seen then or later.
+fn alone(tenure: &Tenure<'_>, facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
+    let create = tenure.create_revision;
+    let excludes = |vacancy: &&Vacancy<'_>| {
+        vacancy.prefix == tenure.prefix
+            && vacancy.revision >= create
+            && (vacancy.from..=vacancy.to).contains(&create)
+    };
+    let Some(vacancy) = facts.vacancies.iter().filter(excludes).min_by_key(|v| v.revision) else {
+        return;
+    };
+    let evidence = |operation| Evidence::of(&[vacancy.operation, operation]);
+    let late = |(revision, _): &&(i64, &Operation)| *revision >= vacancy.revision;
+    if let Some((revision, operation)) = tenure.fenced.iter().find(late) {
+        let text = format!(
+            "{} let a write through at revision {revision} by token {create}, although the {} had \
+             passed on by revision {}: {}",
+            describe::operation(operation),
+            rules.contest,
+            vacancy.revision,
+            describe::operation(vacancy.operation)
+        );
+        report.safety(rules.stale, evidence(operation), text);
+    }
+    if let Some((revision, operation)) = tenure.present.iter().find(late) {
+        let text = format!(
+            "{} saw no contender with a token from {} to {} at revision {}, yet {} shows {:?} \
+             with token {create} at revision {revision}",
+            describe::operation(vacancy.operation),
+            vacancy.from,
+            vacancy.to,
+            vacancy.revision,
+            describe::operation(operation),
+            tenure.key
+        );
+        report.safety(rules.two, evidence(operation), text);
+    }
+}
+
+/// Checks that no two contenders share a token.
+fn shared(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
+    let mut tenures: Vec<&Tenure<'_>> = facts.tenures.iter().collect();
+    tenures.sort_by_key(|tenure| (&tenure.prefix, tenure.create_revision));
+    for pair in tenures.windows(2) {
+        let [one, other] = pair else { continue };
+        if one.prefix == other.prefix && one.create_revision == other.create_revision {
+            let operations: Vec<&Operation> =
+                [one, other].into_iter().filter_map(|tenure| tenure.shown_by()).collect();
+            let text = format!(
+                "{:?} and {:?} contend for one {} with the same token {}",
+                one.key, other.key, rules.contest, one.create_revision
+            );
+            report.safety("shared-token", Evidence::of(&operations), text);
+        }
+    }
+}
+
+/// Checks that a new token exceeds the revision of every reply received before it was requested.
+fn grows(facts: &Facts<'_>, rules: &Rules, report: &mut Report) {
+    let mut seen: Vec<(Time, i64, &Operation)> = facts.seen.clone();
+    seen.sort_by_key(|(completed, ..)| *completed);
+    let mut newest: Option<(i64, &Operation)> = None;
+    let mut seen = seen.into_iter().peekable();
+    let mut entered: Vec<(&Operation, i64)> = facts.entered.clone();
+    entered.sort_by_key(|(operation, _)| operation.invoked);
+    for (operation, token) in entered {
+        while let Some((_, revision, by)) =
+            seen.next_if(|(completed, ..)| *completed < operation.invoked)
+        {
+            if newest.is_none_or(|(newest, _)| revision > newest) {
+                newest = Some((revision, by));
+            }
+        }
+        if let Some((revision, by)) = newest.filter(|(newest, _)| *newest >= token) {
+            let text = format!(
+                "{} entered a {} with token {token} after {} had been answered at revision \
+                 {revision}",
+                describe::operation(operation),
+                rules.contest,
+                describe::operation(by)
+            );
+            report.safety("token-went-back", Evidence::of(&[by, operation]), text);
+        }
+    }
+}
+
+/// The contest's prefix, if `key` is a contender key for this lease.
+fn prefix_of(key: &Blob, lease: i64) -> Option<Blob> {
+    if lease == 0 {
+        return None;
+    }
+    let sign = if lease < 0 { "-" } else { "" };
+    let end = format!("/{sign}{:x}", lease.unsigned_abs());
+    let name = key.0.strip_suffix(end.as_bytes())?;
+    Some(Blob(key.0[..=name.len()].into()))
+}

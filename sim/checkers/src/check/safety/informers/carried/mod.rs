@@ -1,0 +1,309 @@
+//! Checks informer caches carried over to a cluster restored from a snapshot. Such a cache may hold
+//! changes that the snapshot lacks. If it resumes at a revision the new cluster has not reached, it
+//! silently skips the revisions in between; if it resumes later, it holds data that the new cluster
+//! never had. If the restore bumped the revision and compacted everything below it, the watch must
+//! be refused and the client must relist.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_reports::record::{
+    Body, Call, CheckReport, ClientId, History, OpId, Operation, Outcome, Range, Severity, Time,
+    Watch, WatchMessage, Watched,
+};
+
+use super::cache::{Cache, Listing};
+use super::{begins, difference, due, goes_on, informers, is_certain};
+use crate::check::Checker;
+use crate::check::exemptions::Exemption;
+use crate::check::report::{Evidence, Report};
+use crate::check::rules;
+use crate::check::safety::linearizability::Timeline;
+use crate::check::support::describe;
+use crate::check::support::eras::{Owners, begun_at};
+
+/// Follows every informer through all clusters of a run. `timelines` has one entry per cluster.
+pub(in crate::check) fn check(
+    history: &History,
+    owners: &Owners<'_>,
+    timelines: &[Option<&Timeline>],
+) -> CheckReport {
+    let mut received: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+    for watched in &history.watched {
+        received.entry(watched.op).or_default().push(watched);
+    }
+    let certain = |timeline: &&Timeline| is_certain(timeline, history);
+    let mut judge = Judge {
+        history,
+        owners,
+        timelines: timelines.iter().map(|timeline| timeline.filter(certain)).collect(),
+        received,
+        tally: Tally::default(),
+        report: Report::new(Checker::Informers),
+    };
+    for (client, operations) in &informers(history) {
+        judge.informer(*client, operations);
+    }
+    judge.finish()
+}
+
+#[derive(Default)]
+struct Tally {
+    carried: usize,
+    refused: usize,
+    listed: usize,
+    compared: usize,
+}
+
+/// A cache, and the cluster it currently follows.
+struct TrackedCache<'a> {
+    cache: Cache<'a>,
+    era: usize,
+    /// The cluster that it was listed from.
+    listed_in: usize,
+}
+
+struct Judge<'a> {
+    history: &'a History,
+    owners: &'a Owners<'a>,
+    /// Timelines by era; `None` where the order is not certain.
+    timelines: Vec<Option<&'a Timeline>>,
+    received: BTreeMap<OpId, Vec<&'a Watched>>,
+    tally: Tally,
+    report: Report,
+}
+
+/// A list in progress, with its era.
+type Pages<'a> = Option<(usize, Listing<'a>)>;
+
+impl<'a> Judge<'a> {
+    fn informer(&mut self, client: ClientId, operations: &[&'a Operation]) {
+        let mut pages: Pages<'a> = None;
+        let mut known: Option<TrackedCache<'a>> = None;
+        let mut refused: Option<(Time, &'a Operation)> = None;
+        for operation in operations {
+            let era = self.owners.era(operation);
+            match &operation.call {
+                Call::Range(range) => {
+                    page(range, operation, era, &mut pages);
+                    let is_whole = pages.as_ref().is_some_and(|(_, list)| list.is_complete);
+                    if is_whole && refused.take().is_some() {
+                        self.tally.listed += 1;
+                    }
+                }
+                Call::Watch(watch) => {
+                    let begun = pages.take_if(|(_, listing)| begins(watch, listing));
+                    known = match begun {
+                        Some((era, listing)) => {
+                            Some(TrackedCache { cache: Cache::of(listing), era, listed_in: era })
+                        }
+                        None => known.filter(|known| goes_on(watch, &known.cache)),
+                    };
+                    let Some(before) = known.take() else { continue };
+                    let is_refused = self.refusal(operation);
+                    known = self.watch(watch, operation, era, before, is_refused);
+                    refused = is_refused.map(|at| (at, *operation)).or(refused);
+                }
+                _ => {}
+            }
+        }
+        if let Some((at, operation)) = refused {
+            self.owes_a_list(client, at, operation, operations);
+        }
+    }
+
+    /// When the watch was cancelled because of a compaction, if it was.
+    fn refusal(&self, operation: &Operation) -> Option<Time> {
+        let gone =
+            |watched: &&&Watched| watched.message.canceled && watched.message.compact_revision > 0;
+        self.received.get(&operation.id)?.iter().find(gone).map(|watched| watched.at)
+    }
+
+    /// Resumes a cache with a watch. Returns the cache if it is still usable.
+    fn watch(
+        &mut self,
+        watch: &Watch,
+        operation: &'a Operation,
+        era: usize,
+        mut known: TrackedCache<'a>,
+        refused: Option<Time>,
+    ) -> Option<TrackedCache<'a>> {
+        let messages = self.received.remove(&operation.id).unwrap_or_default();
+        let created = messages.iter().find(|watched| watched.message.created);
+        let is_new = known.era < era;
+        if let (true, Some(created)) = (is_new, created) {
+            self.tally.carried += 1;
+            if refused.is_some() {
+                self.tally.refused += 1;
+                return None;
+            }
+            if self.is_ahead(watch, operation, era, &created.message)
+                || self.is_overlooked(watch, operation, era, &messages)
+            {
+                return None;
+            }
+            if self.is_compacted(watch, era) {
+                // The watch ended before the compaction error arrived, so the cache has not
+                // resumed.
+                return Some(known);
+            }
+        }
+        if created.is_some() {
+            known.era = era;
+        }
+        known.cache.operation = operation;
+        let is_carried = known.listed_in < known.era;
+        for watched in &messages {
+            // The per-cluster check reports messages that are wrong in themselves.
+            if known.cache.receive(&watched.message).is_err() {
+                if is_carried {
+                    self.differs(operation, &known, "the events contradict it".to_owned());
+                }
+                return None;
+            }
+        }
+        (!is_carried || self.fits(operation, &known)).then_some(known)
+    }
+
+    /// Reports a watch that resumes at a revision its cluster has not reached.
+    fn is_ahead(
+        &mut self,
+        watch: &Watch,
+        operation: &Operation,
+        era: usize,
+        created: &WatchMessage,
+    ) -> bool {
+        let known = watch.start_revision - 1;
+        let Some(begun) = begun_at(self.history, era).filter(|begun| known > *begun) else {
+            return false;
+        };
+        if created.revision >= known {
+            return false;
+        }
+        let text = format!(
+            "{} resumes with a cache that is at revision {known}, and is accepted by a restored \
+             cluster that began at revision {begun} and is at {}: it waits for revisions that \
+             others have had",
+            describe::operation(operation),
+            created.revision
+        );
+        self.report.safety("ahead-of-cluster", Evidence::of(&[operation]), text);
+        true
+    }
+
+    /// Whether the restore compacted the watch's start revision.
+    fn is_compacted(&self, watch: &Watch, era: usize) -> bool {
+        let begun =
+            begun_at(self.history, era).filter(|_| self.history.restored[era - 1].bumped > 0);
+        begun.is_some_and(|begun| watch.start_revision <= begun)
+    }
+
+    /// Reports a watch that is served although the restore compacted its start revision.
+    fn is_overlooked(
+        &mut self,
+        watch: &Watch,
+        operation: &Operation,
+        era: usize,
+        messages: &[&Watched],
+    ) -> bool {
+        let is_served =
+            messages.iter().any(|it| it.message.progress || !it.message.events.is_empty());
+        let begun =
+            begun_at(self.history, era).filter(|_| is_served && self.is_compacted(watch, era));
+        let Some(begun) = begun else { return false };
+        let text = format!(
+            "{} is served from revision {}, although all below revision {begun} was compacted with \
+             the restore",
+            describe::operation(operation),
+            watch.start_revision
+        );
+        self.report.safety("not-refused", Evidence::of(&[operation]), text);
+        true
+    }
+
+    /// Whether a carried cache holds what its new cluster holds.
+    fn fits(&mut self, operation: &Operation, known: &TrackedCache<'a>) -> bool {
+        let Some(timeline) = self.timelines.get(known.era).copied().flatten() else { return true };
+        if known.cache.known > timeline.model.revision() {
+            return true;
+        }
+        let Some(store) = due(timeline, &known.cache) else { return true };
+        self.tally.compared += 1;
+        match difference(&known.cache.content, &store) {
+            Some(difference) => {
+                self.differs(operation, known, difference);
+                false
+            }
+            None => true,
+        }
+    }
+
+    fn differs(&mut self, operation: &Operation, known: &TrackedCache<'_>, difference: String) {
+        let text = format!(
+            "{} resumes with a cache of another cluster, which at revision {} is not what the \
+             restored one holds: {difference}",
+            describe::operation(operation),
+            known.cache.known
+        );
+        self.report.safety("stale-cache", Evidence::of(&[operation]), text);
+    }
+
+    /// Checks that a refused informer relists once the cluster has healed.
+    fn owes_a_list(
+        &mut self,
+        client: ClientId,
+        at: Time,
+        operation: &Operation,
+        operations: &[&Operation],
+    ) {
+        let within = Duration::from_millis(self.history.settings.recovery_within_ms);
+        let due = self.history.healed.map(|healed| at.max(healed).after(within));
+        let is_due = due.is_some_and(|due| operations.iter().any(|it| it.invoked >= due));
+        if !self.report.is_owed("not-listed-again", (!is_due).then_some(Exemption::Unhealed)) {
+            return;
+        }
+        let text = format!(
+            "{} was refused because history is gone, and client {} has not listed again within {} \
+             ms",
+            describe::operation(operation),
+            client.0,
+            self.history.settings.recovery_within_ms
+        );
+        self.report.find(Severity::Liveness, "not-listed-again", Evidence::of(&[operation]), text);
+    }
+
+    fn finish(mut self) -> CheckReport {
+        let tally = self.tally;
+        self.report.checked(
+            rules::CARRIED_CACHES,
+            tally.carried,
+            "caches carried to a restored cluster",
+        );
+        self.report.note(tally.refused, "of them refused, because history is gone there");
+        self.report.checked(&["not-listed-again"], tally.listed, "lists after a refusal");
+        self.report.checked(
+            &["stale-cache"],
+            tally.compared,
+            "times a carried cache was checked against the state",
+        );
+        self.report.finish()
+    }
+}
+
+/// Adds a page to the list it continues, or starts a new list. A list never spans clusters.
+fn page<'a>(range: &Range, operation: &'a Operation, era: usize, pages: &mut Pages<'a>) {
+    let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
+    let Body::Range(body) = &reply.body else { return };
+    let is_next =
+        pages.as_ref().is_some_and(|(of, list)| *of == era && list.is_continued_by(range));
+    if !is_next {
+        *pages = Listing::begin(range, reply.header.revision, operation).map(|list| (era, list));
+    }
+    let added = pages.as_mut().map(|(_, list)| list.add(&body.kvs, body.more, operation));
+    if let Some(Err(_)) = added {
+        *pages = None;
+    }
+}

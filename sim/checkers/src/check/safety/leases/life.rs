@@ -1,0 +1,300 @@
+//! The lifetime of one lease according to the history: its certain and possible renewals, its
+//! possible revokes, and the replies that show it alive or gone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_reports::record::{
+    Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply,
+};
+
+use super::{Signs, is_refused, leases_of};
+use crate::check::support::fate::{Fate, fate, is_linearizable_read};
+use crate::model::Refusal;
+
+/// A reply that shows that a lease exists.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseObservation<'a> {
+    pub operation: &'a Operation,
+    pub what: &'static str,
+    /// The evidence is a key attached to the lease.
+    pub is_of_key: bool,
+}
+
+/// An answer that shows that a lease is gone.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct End<'a> {
+    pub operation: &'a Operation,
+    pub what: &'static str,
+    /// A leader change cannot undo this end.
+    pub is_definite: bool,
+}
+
+/// A lease from an acknowledged grant on, until its id may have been granted again.
+#[derive(Debug)]
+pub(super) struct Life<'a> {
+    pub id: i64,
+    pub ttl: Duration,
+    /// The grant, and the renewals that were acknowledged.
+    pub renewals: Vec<&'a Operation>,
+    /// Invocation and completion times of unacknowledged renewals, which may have taken effect.
+    doubtful: Vec<(Time, Time)>,
+    /// Invocation times of the revokes that may have taken effect.
+    pub revokes: Vec<Time>,
+    pub ends: Vec<End<'a>>,
+    pub signs: Vec<LeaseObservation<'a>>,
+    /// The lease id was granted only once.
+    pub is_only: bool,
+}
+
+impl Life<'_> {
+    /// The latest time at which a request invoked before `sign` can have renewed the lease; `None`
+    /// if there is no bound. A member keeps trying a renewal for `timeout` after `healed`, or after
+    /// its client has given up.
+    pub fn last_renewal_before(
+        &self,
+        sign: &Operation,
+        healed: Time,
+        timeout: Duration,
+    ) -> Option<Time> {
+        let asked = sign.invoked;
+        let others = self.renewals.iter().filter(|op| op.invoked <= asked && op.id != sign.id);
+        let sure = others.map(|op| op.completed);
+        let doubtful = self.doubtful.iter().filter(|(invoked, _)| *invoked <= asked);
+        let latest = |(_, completed): &(Time, Time)| {
+            // A paused or partitioned member resumes the renewal after healing.
+            (*completed).max(healed).after(timeout)
+        };
+        sure.chain(doubtful.map(latest)).max().filter(|&last| last != Time::NEVER)
+    }
+}
+
+/// Every lifetime that begins with an acknowledged grant, unless an earlier grant of the same id
+/// may take effect during or after it.
+pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
+    let grants = grants(history);
+    let mut by_id = collect(history);
+    let mut lives = Vec::new();
+    for (id, granted) in &grants {
+        let about = by_id.remove(id).unwrap_or_default();
+        for (place, operation) in granted.iter().enumerate() {
+            let is_alone = granted[..place].iter().all(|earlier| acknowledged(earlier).is_some());
+            if let Some((_, ttl_s)) = acknowledged(operation).filter(|_| is_alone) {
+                let next = granted.get(place + 1).copied();
+                let ttl = Duration::from_secs(ttl_s.max(0) as u64);
+                let mut life = life(*id, ttl, operation, next, &about);
+                life.is_only = granted.len() == 1;
+                lives.push(life);
+            }
+        }
+    }
+    lives
+}
+
+/// Grants that were acknowledged or may have taken effect, by lease id, in invocation order.
+fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
+    let mut grants: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
+    for operation in &history.operations {
+        let Call::LeaseGrant { id, .. } = operation.call else { continue };
+        match (acknowledged(operation), fate(operation)) {
+            (Some((id, _)), _) => grants.entry(id).or_default().push(operation),
+            (None, Fate::Unknown) if id != 0 => grants.entry(id).or_default().push(operation),
+            _ => {}
+        }
+    }
+    grants
+}
+
+fn acknowledged(operation: &Operation) -> Option<(i64, i64)> {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) => match reply.body {
+            Body::LeaseGrant { id, ttl_s } => Some((id, ttl_s)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The evidence about one lease id.
+#[derive(Default)]
+struct LeaseEvidence<'a> {
+    renewals: Vec<&'a Operation>,
+    doubtful: Vec<&'a Operation>,
+    revokes: Vec<&'a Operation>,
+    ends: Vec<End<'a>>,
+    signs: Vec<LeaseObservation<'a>>,
+}
+
+fn life<'a>(
+    id: i64,
+    ttl: Duration,
+    grant: &'a Operation,
+    next: Option<&'a Operation>,
+    about: &LeaseEvidence<'a>,
+) -> Life<'a> {
+    let until = next.map_or(Time::NEVER, |next| next.invoked);
+    let within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
+    let mut renewals = vec![grant];
+    renewals.extend(about.renewals.iter().copied().filter(|op| within(op)));
+    let mut ends: Vec<End<'a>> =
+        about.ends.iter().copied().filter(|end| within(end.operation)).collect();
+    if let Some(again) =
+        next.filter(|next| acknowledged(next).is_some() && next.invoked >= grant.completed)
+    {
+        ends.push(End { operation: again, what: "succeeded once more", is_definite: true });
+    }
+    Life {
+        id,
+        ttl,
+        renewals,
+        doubtful: about.doubtful.iter().map(|op| (op.invoked, op.completed)).collect(),
+        revokes: about.revokes.iter().map(|op| op.invoked).collect(),
+        ends,
+        signs: about.signs.iter().copied().filter(|sign| within(sign.operation)).collect(),
+        is_only: false,
+    }
+}
+
+fn collect(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
+    let mut about: BTreeMap<i64, LeaseEvidence<'_>> = BTreeMap::new();
+    for operation in &history.operations {
+        match operation.call {
+            Call::LeaseKeepAlive { id } => renewal(operation, about.entry(id).or_default()),
+            Call::LeaseTimeToLive { id, .. } => look(operation, about.entry(id).or_default()),
+            Call::LeaseRevoke { id } => revoke(operation, about.entry(id).or_default()),
+            Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
+                let what = "was refused because it exists";
+                about.entry(id).or_default().signs.push(LeaseObservation {
+                    operation,
+                    what,
+                    is_of_key: false,
+                });
+            }
+            _ => {}
+        }
+        missing(operation, &mut about);
+    }
+    let mut signs: Signs<'_> = BTreeMap::new();
+    for operation in &history.operations {
+        attached(operation, &mut signs);
+        seen(operation, &mut signs);
+    }
+    for (id, signs) in signs {
+        about.entry(id).or_default().signs.extend(signs);
+    }
+    about
+}
+
+fn renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) => match reply.body {
+            Body::LeaseKeepAlive { ttl_s: 0, .. } => about.ends.push(End {
+                operation,
+                what: "found nothing to renew",
+                is_definite: true,
+            }),
+            _ => {
+                about.renewals.push(operation);
+                about.signs.push(LeaseObservation {
+                    operation,
+                    what: "renewed it",
+                    is_of_key: false,
+                });
+            }
+        },
+        _ => about.doubtful.push(operation),
+    }
+}
+
+fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+    let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
+    match reply.body {
+        Body::LeaseTimeToLive { ttl_s: ..0, .. } => {
+            about.ends.push(End { operation, what: "says that it is gone", is_definite: false })
+        }
+        _ => about.signs.push(LeaseObservation {
+            operation,
+            what: "reports its TTL",
+            is_of_key: false,
+        }),
+    }
+}
+
+fn revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+    match fate(operation) {
+        Fate::Refused(Refusal::LeaseNotFound) => {
+            let what = "found nothing to revoke";
+            about.ends.push(End { operation, what, is_definite: true });
+        }
+        Fate::Answered(_) => {
+            about.revokes.push(operation);
+            about.ends.push(End { operation, what: "revoked it", is_definite: true });
+        }
+        Fate::Unknown => about.revokes.push(operation),
+        Fate::Refused(_) | Fate::Failed => {}
+    }
+}
+
+/// Records the end of a lease if a write that names only that lease failed with `LeaseNotFound`.
+fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence<'a>>) {
+    if !is_refused(operation, Refusal::LeaseNotFound) {
+        return;
+    }
+    if let [id] = leases_of(&operation.call)[..] {
+        let what = "was refused because it is gone";
+        about.entry(id).or_default().ends.push(End { operation, what, is_definite: true });
+    }
+}
+
+/// Records a lease as alive if a put attached a key to it.
+fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
+    let Fate::Answered(reply) = fate(operation) else { return };
+    let mut note = |lease: i64| {
+        if lease != 0 {
+            let sign =
+                LeaseObservation { operation, what: "attached a key to it", is_of_key: false };
+            signs.entry(lease).or_default().push(sign);
+        }
+    };
+    match (&operation.call, &reply.body) {
+        (Call::Put(put), _) => note(put.lease),
+        (Call::Txn(txn), Body::Txn(reply)) => {
+            let ops = if reply.succeeded { &txn.success } else { &txn.failure };
+            for op in ops {
+                if let TxnOp::Put(put) = op {
+                    note(put.lease);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Records a lease as alive if a linearizable read of the current revision returned one of its
+/// keys.
+fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
+    let Fate::Answered(reply) = fate(operation) else { return };
+    if !is_linearizable_read(&operation.call) {
+        return;
+    }
+    let mut note = |kvs: &[KeyValue]| {
+        for kv in kvs.iter().filter(|kv| kv.lease != 0) {
+            let sign = LeaseObservation { operation, what: "shows a key of it", is_of_key: true };
+            signs.entry(kv.lease).or_default().push(sign);
+        }
+    };
+    match (&operation.call, &reply.body) {
+        (Call::Range(range), Body::Range(body)) if range.revision == 0 => note(&body.kvs),
+        (Call::Txn(txn), Body::Txn(reply)) => {
+            let ops = if reply.succeeded { &txn.success } else { &txn.failure };
+            for pair in ops.iter().zip(&reply.responses) {
+                if let (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) = pair
+                    && range.revision == 0
+                {
+                    note(&reply.kvs);
+                }
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,272 @@
+//! Checks leases. A lease does not expire until its TTL has passed since the last acknowledged
+//! renewal; it expires within a bound once a leader can serve; it never comes back; its keys are
+//! deleted with it in one revision; and its reported TTL is correct.
+//!
+//! The verdict depends only on the history. A renewal counts from its invocation for the earliest
+//! expiry, and from its completion for the latest. An end is definite only if the reply went
+//! through the log or waited for it: a TTL of -1 only means that the lease has expired on the
+//! leader's clock, which a leader change may undo.
+//!
+//! Not checked: expiry while no leader can serve, and leases whose grant was not acknowledged.
+
+mod clocks;
+mod keys;
+mod life;
+mod terms;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_reports::record::{
+    Blob, Body, Call, CheckReport, History, Operation, Outcome, Severity, Txn, TxnOp,
+};
+
+use self::clocks::Clocks;
+use self::keys::Keys;
+use self::life::{End, LeaseObservation, Life};
+use self::terms::Terms;
+use crate::check::Checker;
+use crate::check::bounds::CLOCK_RESOLUTION;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::rules;
+use crate::check::support::describe;
+use crate::check::support::fate::{Fate, fate, is_one_cluster};
+use crate::model::Refusal;
+
+/// Checks every lease.
+pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckReport {
+    let mut report = Report::new(Checker::Leases);
+    if !is_one_cluster(history) {
+        report.not_checked("leases: several clusters answered, each with leases of its own");
+        return report.finish();
+    }
+    let lives = life::lives(history);
+    if lives.is_empty() {
+        return report.finish();
+    }
+    let (clocks, terms) = (Clocks::of(history), Terms::of(history, health));
+    let attachments = keys::attachments(history);
+    let (mut renewals, mut ends) = (0, 0);
+    for life in &lives {
+        renewals += life.renewals.len();
+        ends += life.ends.len();
+        early(life, &clocks, &terms, &mut report);
+        late(life, health, &mut report);
+        resurrected(life, &terms, health, &mut report);
+        check_replies(life, (&clocks, &terms, health), &attachments, &mut report);
+    }
+    report.note(lives.len(), "leases");
+    report.note(renewals, "acknowledged grants and renewals that leases must outlast");
+    report.note(ends, "answers that a lease is gone");
+    report.summarize(
+        "expired-late",
+        "answers that a lease exists, checked against its expiry deadline",
+    );
+    if health.stable_since(history.ended).is_err() && health.quiet_periods().is_empty() {
+        report.not_checked(
+            "whether leases end in time: the run did not end healed, with a quorum that can serve",
+        );
+    }
+    let keys = Keys::of(history);
+    keys.check(&lives, &mut report);
+    report.finish()
+}
+
+/// Checks that the lease does not expire early.
+fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
+    for end in &life.ends {
+        let operation = end.operation;
+        if life.revokes.iter().any(|&invoked| invoked <= operation.completed) {
+            continue;
+        }
+        let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
+        let newest = before.clone().max_by_key(|op| op.invoked);
+        let last = before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| op.invoked);
+        // An earlier renewal that the leader must know still holds.
+        let is_stale = last.map(|op| op.id) != newest.map(|op| op.id);
+        report.is_owed("expired-early", terms.stale.filter(|_| is_stale));
+        let Some(last) = last else { continue };
+        let ttl = clocks.at_least(life.ttl, last.invoked, operation.completed);
+        let lasts_until = last.invoked.after(ttl);
+        if operation.completed < lasts_until {
+            let text = format!(
+                "lease {} was gone {} ms after {} was invoked, which gave it {} s: {} {}",
+                life.id,
+                operation.completed.since(last.invoked).as_millis(),
+                describe::operation(last),
+                life.ttl.as_secs(),
+                describe::operation(operation),
+                end.what
+            );
+            report.safety("expired-early", Evidence::of(&[last, operation]), text);
+        }
+    }
+}
+
+/// Checks that an unrenewed lease expires once a leader serves.
+fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
+    let bounds = &health.bounds;
+    let lasts = life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal();
+    for sign in &life.signs {
+        let asked = sign.operation.invoked;
+        let stable = health.stable_since(sign.operation.completed);
+        let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
+        else {
+            continue;
+        };
+        let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
+        let Some(renewed) = renewed else { continue };
+        let by = renewed.max(stable).after(lasts);
+        if asked > by {
+            let text = format!(
+                "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
+                 had to be gone",
+                life.id,
+                life.ttl.as_secs(),
+                renewed.0 / 1_000_000,
+                describe::operation(sign.operation),
+                sign.what,
+                asked.since(by).as_millis()
+            );
+            let evidence = Evidence::of(&[sign.operation]);
+            report.find(Severity::Liveness, "expired-late", evidence, text);
+        }
+    }
+}
+
+/// Checks that an ended lease does not come back.
+fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut Report) {
+    let knows_all = |end: &&End<'_>| {
+        let before = life.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
+        before.into_iter().all(|op| terms.is_known(op, end.operation))
+    };
+    let definite = life.ends.iter().filter(|end| end.is_definite).filter(knows_all);
+    let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
+    report.count(&["resurrected"], 1);
+    for sign in life.signs.iter().filter(|it| it.operation.invoked > end.operation.completed) {
+        // Since 3.7 a leader renews a lease it knows without waiting to apply committed entries,
+        // so a renewal may succeed after the lease has ended.
+        let is_renewal = matches!(sign.operation.call, Call::LeaseKeepAlive { .. });
+        let has_applied = health.stable_since(sign.operation.completed).is_ok_and(|(_, stable)| {
+            stable.max(end.operation.completed).after(health.bounds.round())
+                < sign.operation.invoked
+        });
+        let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
+        if !report.is_owed(rule, terms.stale.filter(|_| is_renewal && !has_applied)) {
+            continue;
+        }
+        let text = format!(
+            "lease {} was gone: {} {}; later {} {}",
+            life.id,
+            describe::operation(end.operation),
+            end.what,
+            describe::operation(sign.operation),
+            sign.what
+        );
+        report.safety(rule, Evidence::of(&[end.operation, sign.operation]), text);
+    }
+}
+
+/// Checks the TTLs and keys that replies report for the lease.
+fn check_replies(
+    life: &Life<'_>,
+    known: (&Clocks, &Terms, &Health<'_>),
+    attachments: &BTreeSet<(i64, &Blob)>,
+    report: &mut Report,
+) {
+    for sign in &life.signs {
+        let operation = sign.operation;
+        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
+        let granted = life.ttl.as_secs() as i64;
+        let has_ttl =
+            matches!(reply.body, Body::LeaseKeepAlive { .. } | Body::LeaseTimeToLive { .. });
+        report.count(rules::TTLS, usize::from(has_ttl));
+        let wrong = match &reply.body {
+            Body::LeaseKeepAlive { ttl_s, .. } if *ttl_s != granted => {
+                Some(("wrong-ttl", format!("{ttl_s} s instead of {granted} s")))
+            }
+            Body::LeaseTimeToLive { granted_ttl_s, .. } if *granted_ttl_s != granted => {
+                Some(("wrong-ttl", format!("{granted_ttl_s} s granted instead of {granted} s")))
+            }
+            Body::LeaseTimeToLive { ttl_s, .. } => remaining(life, known, operation, *ttl_s),
+            _ => None,
+        };
+        if let Some((rule, text)) = wrong {
+            let text = format!("{} says {text}", describe::operation(operation));
+            report.safety(rule, Evidence::of(&[operation]), text);
+        }
+        if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
+            for key in keys.iter().filter(|key| !attachments.contains(&(life.id, *key))) {
+                let text = format!(
+                    "{} names {key:?}, which was never attached to it",
+                    describe::operation(operation)
+                );
+                report.safety("foreign-key", Evidence::of(&[operation]), text);
+            }
+        }
+    }
+}
+
+/// Checks the remaining TTL, which is rounded down to whole seconds. A leader change resets a lease
+/// to its full TTL plus an election timeout, so it never shortens the lease.
+fn remaining(
+    life: &Life<'_>,
+    (clocks, terms, health): (&Clocks, &Terms, &Health<'_>),
+    operation: &Operation,
+    ttl_s: i64,
+) -> Option<(&'static str, String)> {
+    let most = life.ttl + health.bounds.lease_extension();
+    if ttl_s > most.as_secs() as i64 {
+        return Some(("ttl-too-long", format!("{ttl_s} s remain of {} s", life.ttl.as_secs())));
+    }
+    let before = life.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
+    let last = before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| op.invoked)?;
+    let ttl = clocks.at_least(life.ttl, last.invoked, operation.completed);
+    let least = last.invoked.after(ttl).since(operation.completed);
+    (ttl_s + 1 < least.as_secs() as i64).then(|| {
+        let text = format!(
+            "{ttl_s} s remain, although {} left at least {} ms",
+            describe::operation(last),
+            least.as_millis()
+        );
+        ("ttl-too-short", text)
+    })
+}
+
+/// The leases to which a request's puts attach keys, in whichever branch.
+fn leases_of(call: &Call) -> Vec<i64> {
+    fn walk(ops: &[TxnOp], into: &mut Vec<i64>) {
+        for op in ops {
+            match op {
+                TxnOp::Put(put) if put.lease != 0 => into.push(put.lease),
+                TxnOp::Txn(Txn { success, failure, .. }) => {
+                    walk(success, into);
+                    walk(failure, into);
+                }
+                _ => {}
+            }
+        }
+    }
+    let mut leases = Vec::new();
+    match call {
+        Call::Put(put) if put.lease != 0 => leases.push(put.lease),
+        Call::Txn(txn) => {
+            walk(&txn.success, &mut leases);
+            walk(&txn.failure, &mut leases);
+        }
+        _ => {}
+    }
+    leases.sort_unstable();
+    leases.dedup();
+    leases
+}
+
+/// Whether an operation was refused for this reason.
+fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
+    fate(operation) == Fate::Refused(refusal)
+}
+
+/// Observations by lease id.
+type Signs<'a> = BTreeMap<i64, Vec<LeaseObservation<'a>>>;

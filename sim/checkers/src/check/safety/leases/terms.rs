@@ -1,0 +1,63 @@
+//! Which renewals a leader must know. A leader answers keep-alive and time-to-live requests without
+//! a quorum, so a deposed leader may still answer, unaware of later terms.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{Call, History, Operation, Outcome, Time};
+
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::support::fate::{is_linearizable_read, is_write};
+
+/// The terms that clients observed.
+pub(super) struct Terms {
+    /// Per reply term, the latest invocation time of an operation that needed a quorum.
+    agreed: BTreeMap<u64, Time>,
+    /// The highest term in any reply.
+    newest: u64,
+    /// The exemption for what a leader need not know, unless the run does without it.
+    pub stale: Option<Exemption>,
+}
+
+/// The term in the reply's header; 0 if there is no reply.
+fn term(operation: &Operation) -> u64 {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) => reply.header.raft_term,
+        _ => 0,
+    }
+}
+
+impl Terms {
+    pub fn of(history: &History, health: &Health<'_>) -> Terms {
+        let stale = health.grant(Exemption::StaleLeader);
+        let mut terms = Terms { agreed: BTreeMap::new(), newest: 0, stale };
+        for operation in &history.operations {
+            let term = term(operation);
+            terms.newest = terms.newest.max(term);
+            let needs_quorum = is_write(&operation.call) || is_linearizable_read(&operation.call);
+            if term > 0 && needs_quorum {
+                let last = terms.agreed.entry(term).or_default();
+                *last = operation.invoked.max(*last);
+            }
+        }
+        terms
+    }
+
+    /// Whether the member that served `answer` must have known of an earlier grant or renewal.
+    pub fn is_known(&self, renewal: &Operation, answer: &Operation) -> bool {
+        let is_alone =
+            matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
+        !is_alone || self.stale.is_none() || self.is_in(renewal, term(answer))
+    }
+
+    /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply
+    /// carries the term in which the request arrived, although a later leader may have served it.
+    fn is_in(&self, renewal: &Operation, latest: u64) -> bool {
+        let had_quorum = || {
+            let agreed = self.agreed.range(..=latest).map(|(_, last)| *last).max();
+            latest >= self.newest || agreed.is_some_and(|last| renewal.completed <= last)
+        };
+        let is_answered_early = matches!(renewal.call, Call::LeaseKeepAlive { .. });
+        term(renewal) <= latest && (!is_answered_early || had_quorum())
+    }
+}

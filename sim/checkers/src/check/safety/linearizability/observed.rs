@@ -1,0 +1,296 @@
+//! Observations that guide the search through operations of unknown outcome: the changes seen at
+//! each revision in replies and watch events, and the revisions at which a key cannot have changed,
+//! because a later read returned an older version or an unfiltered watch got no event. They do not
+//! affect the verdict: if no order fits them, the search is repeated without them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_reports::record::{
+    Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, TxnOpReply, TxnReply, UNRECORDED,
+    Watch, WatchMessage,
+};
+
+use super::items::puts;
+use crate::check::safety::watch::delivered_up_to;
+use crate::check::support::unrecorded::is_consistent_with;
+use crate::model::{Change, Model, Span};
+
+/// Observed changes, by revision and key. `None` is a delete.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observed {
+    seen: BTreeMap<i64, BTreeMap<Blob, Option<Seen>>>,
+    newest: i64,
+    /// For each revision, pairs of keys in the order in which a watch got their events.
+    orders: BTreeMap<i64, BTreeSet<(Blob, Blob)>>,
+    /// For each key, the revisions in which it did not change.
+    unchanged: BTreeMap<Blob, RevisionRanges>,
+    /// Per watched key and range end, the revisions whose events were all delivered.
+    delivered: BTreeMap<(Blob, Blob), RevisionRanges>,
+    /// The revision at which a key was seen to take a value; `None` if there are several.
+    values: BTreeMap<Blob, BTreeMap<Blob, Option<i64>>>,
+    /// How many puts tried to write each value to a key; `None` counts `ignore_value` puts.
+    asked: BTreeMap<Blob, BTreeMap<Option<Blob>, usize>>,
+}
+
+/// A set of revisions, as inclusive ranges that are neither overlapping nor adjacent.
+#[derive(Clone, Debug, Default)]
+struct RevisionRanges(BTreeMap<i64, i64>);
+
+impl RevisionRanges {
+    fn add(&mut self, mut first: i64, mut last: i64) {
+        if first > last {
+            return;
+        }
+        while let Some((&from, &to)) = self.0.range(..=last.saturating_add(1)).next_back()
+            && to.saturating_add(1) >= first
+        {
+            (first, last) = (first.min(from), last.max(to));
+            self.0.remove(&from);
+        }
+        self.0.insert(first, last);
+    }
+
+    fn holds(&self, revision: i64) -> bool {
+        self.0.range(..=revision).next_back().is_some_and(|(_, last)| *last >= revision)
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Seen {
+    kv: KeyValue,
+    /// The value was left out.
+    is_stripped: bool,
+}
+
+impl Observed {
+    /// Collects the observations of a history.
+    pub fn of(history: &History) -> Observed {
+        let mut observed = Observed::default();
+        let mut watches: BTreeMap<OpId, (&Watch, i64)> = BTreeMap::new();
+        for operation in &history.operations {
+            puts(&operation.call, &mut |put| observed.asked(put));
+            if let Some(Outcome::Ok(reply)) = &operation.outcome {
+                observed.newest = observed.newest.max(reply.header.revision);
+                observed.body(&reply.body);
+                if let (Call::Range(range), Body::Range(body)) = (&operation.call, &reply.body) {
+                    let at =
+                        if range.revision > 0 { range.revision } else { reply.header.revision };
+                    body.kvs.iter().for_each(|kv| observed.unchanged(kv, at));
+                }
+            }
+            if let Call::Watch(watch) = &operation.call
+                && !watch.no_put
+                && !watch.no_delete
+            {
+                watches.insert(operation.id, (watch, watch.start_revision));
+            }
+        }
+        for watched in &history.watched {
+            for event in &watched.message.events {
+                if event.is_delete {
+                    observed.note(event.kv.mod_revision, &event.kv.key, None);
+                } else {
+                    observed.key_value(&event.kv, false);
+                }
+                if let Some(previous) = &event.prev_kv {
+                    observed.key_value(previous, false);
+                    observed.unchanged(previous, event.kv.mod_revision - 1);
+                }
+            }
+            for pair in watched.message.events.windows(2) {
+                let (first, second) = (&pair[0].kv, &pair[1].kv);
+                if first.mod_revision == second.mod_revision {
+                    let order = observed.orders.entry(first.mod_revision).or_default();
+                    order.insert((first.key.clone(), second.key.clone()));
+                }
+            }
+            if watched.message.progress {
+                observed.newest = observed.newest.max(watched.message.revision);
+            }
+            if let Some((watch, next)) = watches.get_mut(&watched.op) {
+                observed.note_delivered(watch, next, &watched.message);
+            }
+        }
+        observed
+    }
+
+    /// The highest revision observed.
+    pub fn newest(&self) -> i64 {
+        self.newest
+    }
+
+    /// Whether a change was observed at this revision.
+    pub fn shows(&self, revision: i64) -> bool {
+        self.seen.contains_key(&revision)
+    }
+
+    /// A key that was put at the revision, if one was seen.
+    pub fn put_at(&self, revision: i64) -> Option<&Blob> {
+        let keys = self.seen.get(&revision)?;
+        keys.iter().find(|(_, seen)| seen.is_some()).map(|(key, _)| key)
+    }
+
+    /// Whether the model's newest revision makes every change observed at that revision, and none
+    /// that is ruled out.
+    pub fn agrees(&self, model: &Model) -> bool {
+        let revision = model.revision();
+        let changes = model.changes_at(revision);
+        let place = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
+        let mut orders = self.orders.get(&revision).into_iter().flatten();
+        if changes.iter().any(|change| self.rules_out(change, revision))
+            || orders.any(|(first, second)| place(first) > place(second))
+        {
+            return false;
+        }
+        let Some(keys) = self.seen.get(&revision) else { return true };
+        keys.iter().all(|(key, seen)| {
+            let mut of_key = changes.iter().filter(|change| change.kv.key == *key);
+            of_key.any(|change| match seen {
+                None => change.is_delete,
+                Some(Seen { kv, is_stripped: false }) => {
+                    !change.is_delete && is_consistent_with(&change.kv, kv)
+                }
+                Some(Seen { kv, is_stripped: true }) => {
+                    let stripped = KeyValue { value: Blob::default(), ..change.kv.clone() };
+                    !change.is_delete && is_consistent_with(&stripped, kv)
+                }
+            })
+        })
+    }
+
+    /// Whether this change cannot have come at this revision.
+    fn rules_out(&self, change: &Change, revision: i64) -> bool {
+        let key = &change.kv.key;
+        if self.seen.get(&revision).is_some_and(|keys| keys.contains_key(key)) {
+            return false;
+        }
+        let is_untold = || {
+            self.delivered.iter().any(|((start, end), delivered)| {
+                Span::new(start, end).holds(key) && delivered.holds(revision)
+            })
+        };
+        let is_elsewhere = || {
+            let known = self.values.get(key).and_then(|values| values.get(&change.kv.value));
+            !change.is_delete && matches!(known, Some(Some(_))) && self.is_put_once(&change.kv)
+        };
+        let is_unchanged = self.unchanged.get(key).is_some_and(|it| it.holds(revision));
+        is_unchanged || is_elsewhere() || is_untold()
+    }
+
+    /// Whether only one put can have given the key its value.
+    fn is_put_once(&self, kv: &KeyValue) -> bool {
+        self.asked.get(&kv.key).is_some_and(|asked| {
+            !asked.contains_key(&None) && asked.get(&Some(kv.value.clone())) == Some(&1)
+        })
+    }
+
+    fn asked(&mut self, put: &Put) {
+        let value = (!put.ignore_value).then(|| put.value.clone());
+        *self.asked.entry(put.key.clone()).or_default().entry(value).or_default() += 1;
+    }
+
+    /// Records that a key read at revision `at` has not changed since its mod revision.
+    fn unchanged(&mut self, kv: &KeyValue, at: i64) {
+        self.unchanged.entry(kv.key.clone()).or_default().add(kv.mod_revision + 1, at);
+    }
+
+    /// Records that a watch has received all events from `next` up to the end of this message.
+    fn note_delivered(&mut self, watch: &Watch, next: &mut i64, message: &WatchMessage) {
+        if message.created && *next == 0 {
+            *next = message.revision + 1;
+        }
+        let Some(last) = delivered_up_to(message) else { return };
+        if *next > 0 && last >= *next {
+            let watched = (watch.key.clone(), watch.range_end.clone());
+            self.delivered.entry(watched).or_default().add(*next, last);
+            *next = last + 1;
+        }
+    }
+
+    fn body(&mut self, body: &Body) {
+        match body {
+            Body::Range(reply) => self.key_values(&reply.kvs, true),
+            Body::Put { prev_kv: Some(kv) } => self.key_value(kv, false),
+            Body::DeleteRange { prev_kvs, .. } => self.key_values(prev_kvs, false),
+            Body::Txn(reply) => self.txn(reply),
+            _ => {}
+        }
+    }
+
+    fn txn(&mut self, reply: &TxnReply) {
+        for response in &reply.responses {
+            match response {
+                TxnOpReply::Range { reply, .. } => self.key_values(&reply.kvs, true),
+                TxnOpReply::Put { prev_kv: Some(kv), .. } => self.key_value(kv, false),
+                TxnOpReply::Put { prev_kv: None, .. } => {}
+                TxnOpReply::DeleteRange { prev_kvs, .. } => self.key_values(prev_kvs, false),
+                TxnOpReply::Txn(reply) => self.txn(reply),
+            }
+        }
+    }
+
+    fn key_values(&mut self, kvs: &[KeyValue], may_be_stripped: bool) {
+        for kv in kvs {
+            self.key_value(kv, may_be_stripped);
+        }
+    }
+
+    /// Records a pair. An empty value in a range reply may be due to `keys_only`.
+    fn key_value(&mut self, kv: &KeyValue, may_be_stripped: bool) {
+        let is_stripped = may_be_stripped && kv.value.is_empty();
+        self.note(kv.mod_revision, &kv.key, Some(Seen { kv: kv.clone(), is_stripped }));
+    }
+
+    /// Records a change. The first observation wins; later ones add what it omits.
+    fn note(&mut self, revision: i64, key: &Blob, seen: Option<Seen>) {
+        self.newest = self.newest.max(revision);
+        if let Some(Seen { kv, is_stripped: false }) = &seen {
+            let values = self.values.entry(key.clone()).or_default();
+            let known = values.entry(kv.value.clone()).or_insert(Some(revision));
+            *known = known.filter(|known| *known == revision);
+        }
+        let keys = self.seen.entry(revision).or_default();
+        match keys.get_mut(key) {
+            None => {
+                keys.insert(key.clone(), seen);
+            }
+            Some(known) => {
+                let (Some(known), Some(seen)) = (known, seen) else { return };
+                if known.is_stripped && !seen.is_stripped {
+                    (known.kv.value, known.is_stripped) = (seen.kv.value, false);
+                }
+                if known.kv.version == UNRECORDED {
+                    known.kv.version = seen.kv.version;
+                }
+                if known.kv.create_revision == UNRECORDED {
+                    known.kv.create_revision = seen.kv.create_revision;
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn adjacent_or_overlapping_stretches_are_merged() {
+        let mut stretches = RevisionRanges::default();
+        for (first, last) in [(10, 12), (20, 25), (5, 4), (13, 13), (18, 22), (1, 3)] {
+            stretches.add(first, last);
+        }
+        let all: Vec<(i64, i64)> = stretches.0.clone().into_iter().collect();
+        assert_eq!(all, [(1, 3), (10, 13), (18, 25)]);
+        stretches.add(2, 30);
+        assert_eq!(stretches.0.into_iter().collect::<Vec<_>>(), [(1, 30)]);
+    }
+
+    #[test]
+    fn a_stretch_holds_its_first_and_last_revision() {
+        let mut stretches = RevisionRanges::default();
+        stretches.add(5, 7);
+        let held: Vec<i64> = (4..9).filter(|at| stretches.holds(*at)).collect();
+        assert_eq!(held, [5, 6, 7]);
+    }
+}

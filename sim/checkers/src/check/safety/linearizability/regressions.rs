@@ -1,0 +1,56 @@
+//! Operations that are answered from an older revision than one that had returned before they were
+//! invoked. No order explains them, so they need no search, which would stop at the first and may
+//! run out of steps before it.
+
+use detsim_reports::record::{History, Operation};
+use detsim_reports::words;
+
+use super::items::{Claim, Item};
+use crate::check::report::{Evidence, Violation};
+use crate::check::support::describe;
+use crate::check::support::fate::is_write;
+
+/// One violation for each such operation. `required` is in the order of invocation.
+pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {
+    let mut by_return: Vec<&Item<'_>> = required.iter().collect();
+    by_return.sort_by_key(|item| item.returned);
+    let mut by_return = by_return.into_iter().peekable();
+    let mut newest: Option<(i64, &Operation)> = None;
+    let mut found = Vec::new();
+    for item in required {
+        while let Some(earlier) = by_return.next_if(|it| it.returned < item.invoked) {
+            if newest.is_none_or(|(revision, _)| reached(earlier) > revision) {
+                newest = earlier.operation.map(|operation| (reached(earlier), operation));
+            }
+        }
+        if let (Some((revision, earlier)), Some(later), Claim::Reply(reply)) =
+            (newest, item.operation, item.claim)
+            && item.met.1 < revision
+        {
+            // A read is merely stale as long as the cluster still has what it missed.
+            let is_lost = is_write(&later.call)
+                || history.has_lost_quorum_data(earlier.invoked, later.completed);
+            found.push(Violation {
+                rule: if is_lost { "lost-write" } else { "stale-read" },
+                evidence: Evidence::of(&[earlier, later]),
+                explanation: format!(
+                    "{} returned revision {}, though {} had reached revision {revision}, {} before \
+                     it was invoked",
+                    describe::operation(later),
+                    reply.header.revision,
+                    describe::operation(earlier),
+                    words::duration(later.invoked.0 - earlier.completed.0)
+                ),
+            });
+        }
+    }
+    found
+}
+
+/// The lowest revision that the store can have had after an operation.
+fn reached(item: &Item<'_>) -> i64 {
+    match item.claim {
+        Claim::Reply(reply) if item.met.0 == item.met.1 => reply.header.revision,
+        _ => item.met.0,
+    }
+}

@@ -1,0 +1,533 @@
+//! The linearizability search of Wing, Gong and Lowe: depth first over the operations that real
+//! time allows next, lifting placed operations out of a list of calls and returns, and memoizing
+//! visited states.
+//!
+//! Three rules prune it. A matching operation that changes nothing is placed at once. A reply fixes
+//! the revision it ran at, so the state never advances past a revision that an unplaced operation
+//! needs. An operation of unknown outcome is tried only to fill a missing revision, or to change a
+//! lease or compaction that blocks a candidate; the likeliest is tried first.
+//!
+//! The set of placed operations and the state are each identified by a 128-bit hash sum.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_reports::record::{Blob, LongestOrder, Time};
+
+use super::items::{Claim, Item, Items, puts, resource, touches};
+use super::observed::Observed;
+use crate::check::support::agreement::{Disagreement, disagreement};
+use crate::check::support::fate::is_linearizable_read;
+use crate::model::{Mark, Model};
+use crate::objects::Calls;
+
+/// How a search ended.
+pub(super) enum Found {
+    /// A linearization, as indexes into `required` followed by `optional`.
+    Order(Vec<usize>),
+    /// No linearization exists. The obstacle stopped the longest attempt.
+    Nothing(Obstacle),
+    /// The step budget ran out.
+    OutOfSteps,
+}
+
+/// Where the best attempt ended.
+#[derive(Clone, Debug)]
+pub(super) struct Obstacle {
+    /// The number of operations placed.
+    pub placed: usize,
+    /// The index in `required` of the operation that had to come next; `None` if all were placed
+    /// but an observation remained unexplained.
+    pub item: Option<usize>,
+    /// Why the operation could not be placed.
+    pub mismatch: Disagreement,
+    /// The operation that was placed last, if any.
+    pub last: Option<usize>,
+}
+
+/// Searches for an order of the items that explains every reply, in at most `steps` steps.
+pub(super) fn search(
+    items: &Items<'_>,
+    model: Model,
+    observed: Option<&Observed>,
+    steps: &mut u64,
+) -> Found {
+    Search::new(items, model, observed).run(steps)
+}
+
+/// The longest order of items that have no complete one, as indexes like those of `Found::Order`.
+///
+/// `search` gives up before it passes a revision that a later operation needs, though the
+/// operations up to that one may well have an order. This goes on until real time requires it.
+pub(super) fn longest(
+    items: &Items<'_>,
+    model: Model,
+    mut steps: u64,
+) -> Option<LongestOrder<usize>> {
+    let mut search = Search { longest: Some(Vec::new()), ..Search::new(items, model, None) };
+    let is_proven = match search.run(&mut steps) {
+        Found::Order(_) => return None,
+        Found::Nothing(_) => true,
+        Found::OutOfSteps => false,
+    };
+    Some(LongestOrder { placed: search.longest?, blocked: search.obstacle?.item?, is_proven })
+}
+
+/// A placed operation.
+struct Step {
+    item: usize,
+    mark: Mark,
+    /// The hash sums before this step.
+    sums: (u128, u128),
+}
+
+/// A state with several continuations.
+struct Choice {
+    /// The length of the path to this state.
+    steps: usize,
+    due: usize,
+    /// A stack of untried continuations.
+    untried: Vec<usize>,
+}
+
+struct Search<'a> {
+    items: &'a Items<'a>,
+    observed: Option<&'a Observed>,
+    model: Model,
+    /// Calls and returns of the unplaced required items.
+    calls: Calls,
+    /// Required items, sorted by the highest revision at which they can run.
+    by_due: Vec<usize>,
+    /// All before this in `by_due` are placed.
+    due: usize,
+    is_placed: Vec<bool>,
+    /// Optional items that may put a key.
+    putters: BTreeMap<&'a Blob, Vec<usize>>,
+    /// Required items not yet placed.
+    left: usize,
+    path: Vec<Step>,
+    choices: Vec<Choice>,
+    /// Hash sums of the placed operations and of their effects.
+    sums: (u128, u128),
+    visited: BTreeSet<(u128, u128)>,
+    obstacle: Option<Obstacle>,
+    /// The path to the obstacle, if the search is for the longest order.
+    longest: Option<Vec<usize>>,
+}
+
+impl<'a> Search<'a> {
+    fn new(items: &'a Items<'a>, model: Model, observed: Option<&'a Observed>) -> Search<'a> {
+        let count = items.required.len();
+        debug_assert!(items.required.iter().all(|item| !matches!(item.claim, Claim::None)));
+        let intervals = items.required.iter().map(|item| (item.invoked.0, item.returned.0));
+        let mut by_due: Vec<usize> = (0..count).collect();
+        by_due.sort_by_key(|&item| items.required[item].met.1);
+        let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
+        for (place, item) in items.optional.iter().enumerate() {
+            puts(&item.call, &mut |put| {
+                putters.entry(&put.key).or_default().push(count + place);
+            });
+        }
+        Search {
+            items,
+            observed,
+            model,
+            calls: Calls::new(intervals),
+            by_due,
+            due: 0,
+            is_placed: vec![false; count + items.optional.len()],
+            putters,
+            left: count,
+            path: Vec::with_capacity(count),
+            choices: Vec::new(),
+            sums: (0, 0),
+            visited: BTreeSet::new(),
+            obstacle: None,
+            longest: None,
+        }
+    }
+
+    fn item(&self, item: usize) -> &'a Item<'a> {
+        let count = self.items.required.len();
+        match item.checked_sub(count) {
+            Some(place) => &self.items.optional[place],
+            None => &self.items.required[item],
+        }
+    }
+
+    fn run(&mut self, steps: &mut u64) -> Found {
+        loop {
+            let mut next = Vec::new();
+            if self.is_alive() {
+                self.place_all_without_effect(steps);
+                if self.is_done() {
+                    return Found::Order(self.path.iter().map(|step| step.item).collect());
+                }
+                if self.visited.insert(self.sums) {
+                    next = self.continuations(steps);
+                }
+            }
+            if *steps == 0 {
+                return Found::OutOfSteps;
+            }
+            match next.pop() {
+                Some(item) => {
+                    if !next.is_empty() {
+                        let (steps, due) = (self.path.len(), self.due);
+                        self.choices.push(Choice { steps, due, untried: next });
+                    }
+                    self.place(item);
+                }
+                None => {
+                    if !self.go_back() {
+                        let obstacle =
+                            self.obstacle.clone().expect("the first state has an obstacle");
+                        return Found::Nothing(obstacle);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Whether the state has not yet passed a revision that an unplaced operation needs.
+    fn is_alive(&mut self) -> bool {
+        let alive = self.due_revision() >= self.model.revision();
+        if !alive {
+            let item = self.by_due[self.due];
+            if self.obstacle.as_ref().is_none_or(|known| known.placed < self.path.len()) {
+                self.note_obstacle(Some(item), self.passed_over(item));
+            }
+        }
+        alive
+    }
+
+    /// Why a required item has no place, now that the state has passed its revision.
+    fn passed_over(&self, item: usize) -> Disagreement {
+        let Item { call, claim, met: (_, high), .. } = &self.items.required[item];
+        if let Claim::Reply(reply) = claim
+            && is_linearizable_read(call)
+            && self.model.refusals(call).is_empty()
+            && *high > 0
+            && let Some(found) = disagreement(call, &self.model.read_at(call, *high), reply)
+        {
+            return found;
+        }
+        let revision = self.model.revision();
+        let text = format!("it follows revision {high}, but revision {revision} must precede it");
+        Disagreement { rule: "wrong-revision", text }
+    }
+
+    /// The highest revision that the state may reach before more required items are placed.
+    fn due_revision(&mut self) -> i64 {
+        let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
+        let is_settled =
+            |it: &usize| self.is_placed[*it] || self.items.required[*it].met.1 < passed;
+        while self.by_due.get(self.due).is_some_and(is_settled) {
+            self.due += 1;
+        }
+        self.by_due.get(self.due).map_or(i64::MAX, |&item| self.items.required[item].met.1)
+    }
+
+    fn is_done(&self) -> bool {
+        let wanted = self.observed.map_or(i64::MIN, Observed::newest);
+        self.left == 0 && self.model.revision() >= wanted
+    }
+
+    /// The required items that real time allows next, and the earliest of their return times.
+    fn callable(&self) -> (Vec<usize>, Time) {
+        let mut items = Vec::new();
+        let until = self.calls.next(&mut items);
+        (items.into_iter().map(|item| item as usize).collect(), Time(until))
+    }
+
+    /// Places matching items that change nothing, until none is left.
+    fn place_all_without_effect(&mut self, steps: &mut u64) {
+        loop {
+            let mut progress = false;
+            for item in self.callable().0 {
+                if !self.may_meet(item) {
+                    continue;
+                }
+                *steps = steps.saturating_sub(1);
+                let mark = self.model.mark();
+                let fits = self.try_apply(item).is_none();
+                let is_idle = self.model.mark() == mark;
+                if !is_idle {
+                    self.model.undo(mark);
+                } else if fits {
+                    self.lift(item, mark, false);
+                    progress = true;
+                }
+            }
+            if !progress {
+                return;
+            }
+        }
+    }
+
+    fn may_meet(&self, item: usize) -> bool {
+        let (low, high) = self.item(item).met;
+        (low..=high).contains(&self.model.revision())
+    }
+
+    /// Applies an item and returns any mismatch with its observed outcome.
+    fn try_apply(&mut self, item: usize) -> Option<Disagreement> {
+        let item = self.item(item);
+        let result = self.model.apply(&item.call);
+        item.mismatch(&self.model, &result)
+    }
+
+    /// The state-changing items that can be placed next; the best is last.
+    fn continuations(&mut self, steps: &mut u64) -> Vec<usize> {
+        let (callable, until) = self.callable();
+        let mut quiet = Vec::new();
+        let mut loud = Vec::new();
+        let mut objecting = Vec::new();
+        for &item in &callable {
+            if !self.may_meet(item) {
+                continue;
+            }
+            *steps = steps.saturating_sub(1);
+            match self.effect(item) {
+                Effect::Contradicts => objecting.push(item),
+                Effect::Nothing => {}
+                Effect::Quiet => quiet.push(item),
+                Effect::Revision => loud.push(item),
+            }
+        }
+        // A reply that is wrong at its own revision does not become right at a later one.
+        let revision = self.model.revision();
+        let wrong = objecting.iter().copied().find(|&item| self.item(item).met.1 == revision);
+        if let Some(item) = wrong.filter(|_| quiet.is_empty() && self.longest.is_none()) {
+            loud.clear();
+            self.note_stuck(&[item]);
+        } else if quiet.is_empty() && loud.is_empty() {
+            self.note_stuck(&callable);
+        }
+        let by_return = |items: &mut Vec<usize>| {
+            items.sort_by_key(|&item| std::cmp::Reverse(self.items.required[item].returned));
+        };
+        by_return(&mut loud);
+        by_return(&mut quiet);
+        let mut next = self.optional_continuations(&objecting, until, steps);
+        next.append(&mut loud);
+        next.append(&mut quiet);
+        next
+    }
+
+    /// What placing an item would do. Leaves the state as it is.
+    fn effect(&mut self, item: usize) -> Effect {
+        let mark = self.model.mark();
+        let objects = self.try_apply(item).is_some();
+        let effect = if objects {
+            Effect::Contradicts
+        } else if self.model.mark() == mark {
+            Effect::Nothing
+        } else if self.model.revision() == mark.revision() {
+            Effect::Quiet
+        } else if self.observed.is_none_or(|observed| observed.agrees(&self.model)) {
+            Effect::Revision
+        } else {
+            Effect::Contradicts
+        };
+        self.model.undo(mark);
+        effect
+    }
+
+    /// Optional items that can fill a missing revision or unblock one of the mismatching items in
+    /// `objecting`. The likeliest is last.
+    fn optional_continuations(
+        &mut self,
+        objecting: &[usize],
+        until: Time,
+        steps: &mut u64,
+    ) -> Vec<usize> {
+        let next_revision = self.model.revision() + 1;
+        let limit = match self.left {
+            0 => self.observed.map_or(i64::MIN, Observed::newest),
+            _ => self.due_revision(),
+        };
+        let is_missing = next_revision <= limit;
+        let mut wanting = objecting.to_vec();
+        let mut loud = Vec::new();
+        if is_missing {
+            for item in self.may_take_revision(next_revision) {
+                match self.optional_effect(item, until, steps) {
+                    Effect::Contradicts => wanting.push(item),
+                    Effect::Nothing | Effect::Quiet => {}
+                    Effect::Revision => loud.push(item),
+                }
+            }
+        }
+        let mut next = self.quiet_helpers(&wanting, until, steps);
+        loud.sort_by_key(|&item| self.likelihood(item, until));
+        next.append(&mut loud);
+        next
+    }
+
+    /// Optional items that may explain a missing revision. If a put was observed there, only those
+    /// that can put its key.
+    fn may_take_revision(&self, revision: i64) -> Vec<usize> {
+        let count = self.items.required.len();
+        match self.observed.and_then(|observed| observed.put_at(revision)) {
+            Some(key) => self.putters.get(key).cloned().unwrap_or_default(),
+            None => (count..count + self.items.optional.len()).collect(),
+        }
+    }
+
+    /// Optional items that take no revision and change a resource that a `wanting` item uses.
+    fn quiet_helpers(&mut self, wanting: &[usize], until: Time, steps: &mut u64) -> Vec<usize> {
+        if wanting.is_empty() {
+            return Vec::new();
+        }
+        let count = self.items.required.len();
+        let mut quiet = Vec::new();
+        for item in count..count + self.items.optional.len() {
+            let Some(resource) = resource(&self.item(item).call) else { continue };
+            let is_wanted = wanting.iter().any(|&other| touches(&self.item(other).call, resource));
+            if is_wanted && self.optional_effect(item, until, steps) == Effect::Quiet {
+                quiet.push(item);
+            }
+        }
+        quiet.sort_by_key(|&item| self.likelihood(item, until));
+        quiet
+    }
+
+    /// An optional item's priority; higher is tried sooner. Overdue lease expiries come first, by
+    /// deadline; then operations, most recently invoked first; then expiries that are not yet due.
+    fn likelihood(&self, item: usize, until: Time) -> (u8, u64) {
+        let item = self.item(item);
+        match item.operation {
+            None if item.due <= until => (2, u64::MAX - item.due.0),
+            None => (0, u64::MAX - item.due.0),
+            Some(_) => (1, item.invoked.0),
+        }
+    }
+
+    /// Like `effect`, but a refused item gives `Contradicts` and an unavailable one `Nothing`.
+    fn optional_effect(&mut self, item: usize, until: Time, steps: &mut u64) -> Effect {
+        if self.is_placed[item] || self.item(item).invoked > until {
+            return Effect::Nothing;
+        }
+        *steps = steps.saturating_sub(1);
+        if self.model.refusals(&self.item(item).call).is_empty() {
+            self.effect(item)
+        } else {
+            Effect::Contradicts
+        }
+    }
+
+    /// Places an item that changes the state.
+    fn place(&mut self, item: usize) {
+        let mark = self.model.mark();
+        let mismatch = self.try_apply(item);
+        assert!(mismatch.is_none(), "only what fits is placed");
+        self.lift(item, mark, true);
+    }
+
+    /// Takes an item out of the list.
+    fn lift(&mut self, item: usize, mark: Mark, has_effect: bool) {
+        self.path.push(Step { item, mark, sums: self.sums });
+        self.is_placed[item] = true;
+        self.sums.0 = self.sums.0.wrapping_add(mix(item as u64, 0));
+        if has_effect {
+            let state = (self.model.revision() as u64) << 24 ^ self.model.lease_steps() as u64;
+            self.sums.1 = self.sums.1.wrapping_add(mix(item as u64, state.wrapping_add(1)));
+        }
+        if item < self.items.required.len() {
+            self.left -= 1;
+            self.calls.lift(item as u32);
+        }
+    }
+
+    /// Takes the last step back.
+    fn unlift(&mut self) {
+        let step = self.path.pop().expect("there is a step to take back");
+        self.model.undo(step.mark);
+        self.is_placed[step.item] = false;
+        self.sums = step.sums;
+        if step.item < self.items.required.len() {
+            self.left += 1;
+            self.calls.put_back(step.item as u32);
+        }
+    }
+
+    /// Backtracks to the last choice and places its next continuation. False if none is left.
+    fn go_back(&mut self) -> bool {
+        let Some(mut choice) = self.choices.pop() else { return false };
+        while self.path.len() > choice.steps {
+            self.unlift();
+        }
+        self.due = choice.due;
+        let item = choice.untried.pop().expect("a choice is kept while it has continuations");
+        if !choice.untried.is_empty() {
+            self.choices.push(choice);
+        }
+        self.place(item);
+        true
+    }
+
+    /// No required item can go next: records the one that returns first as the obstacle.
+    fn note_stuck(&mut self, callable: &[usize]) {
+        let urgent = callable.iter().min_by_key(|&&item| self.items.required[item].returned);
+        let Some(&item) = urgent else {
+            let text = "a revision was seen that nothing explains".to_owned();
+            self.note_obstacle(None, Disagreement { rule: "wrong-revision", text });
+            return;
+        };
+        let revision = self.model.revision();
+        let (low, high) = self.item(item).met;
+        let mismatch = if high < revision {
+            self.passed_over(item)
+        } else if low > revision {
+            let text = format!(
+                "it follows revision {low}, but no write that can precede it explains revision {}",
+                revision + 1
+            );
+            Disagreement { rule: "wrong-revision", text }
+        } else {
+            let mark = self.model.mark();
+            let mismatch = self.try_apply(item);
+            self.model.undo(mark);
+            mismatch.unwrap_or(Disagreement {
+                rule: "wrong-reply",
+                text: "it fits here, but nothing after it does".to_owned(),
+            })
+        };
+        self.note_obstacle(Some(item), mismatch);
+    }
+
+    fn note_obstacle(&mut self, item: Option<usize>, mismatch: Disagreement) {
+        let placed = self.path.len();
+        if self.obstacle.as_ref().is_none_or(|known| known.placed < placed) {
+            let last = self.path.last().map(|step| step.item);
+            self.obstacle = Some(Obstacle { placed, item, mismatch, last });
+            if let Some(longest) = &mut self.longest {
+                longest.clear();
+                longest.extend(self.path.iter().map(|step| step.item));
+            }
+        }
+    }
+}
+
+/// What placing an operation does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// The result contradicts the history.
+    Contradicts,
+    Nothing,
+    /// Changes leases or the compact revision, without a new revision.
+    Quiet,
+    /// Creates a revision.
+    Revision,
+}
+
+/// Hashes two numbers to 128 bits.
+fn mix(a: u64, b: u64) -> u128 {
+    const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+    let mut x = (u128::from(a) << 64 | u128::from(b)).wrapping_add(SPREAD);
+    for _ in 0..2 {
+        x = (x ^ (x >> 61)).wrapping_mul(SPREAD | 1);
+        x ^= x >> 67;
+    }
+    x
+}

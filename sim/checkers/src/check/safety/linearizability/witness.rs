@@ -1,0 +1,549 @@
+//! The raft log as a witness of linearizability. The log claims an order of effects; this verifies
+//! the claim in one pass: the model applies the entries one by one, every reply must be the
+//! model's, and the resulting order must respect real time.
+//!
+//! Writes are placed in log order. A read, or a request refused without an entry, goes into the
+//! first gap between entries where the state matches its outcome and that follows all operations
+//! that returned before its invocation. The first such gap is always optimal. If there is none, the
+//! claim is refuted, and the search decides whether another order exists.
+
+use std::cmp::Reverse;
+
+use detsim_reports::record::{
+    Body, Call, Command, Committed, History, Internals, OpId, Operation, Reply, Time,
+};
+use detsim_reports::words;
+
+use super::timeline::{Basis, Timeline};
+use crate::check::report::{Evidence, Violation};
+use crate::check::support::agreement::{Disagreement, disagreement};
+use crate::check::support::describe;
+use crate::check::support::fate::{Fate, fate, is_linearizable_read, is_write};
+use crate::check::support::replay::Replay;
+use crate::check::support::steps::has_changes;
+use crate::model::{Model, Refusal};
+
+/// The result of verifying the log.
+pub(super) struct WitnessResult {
+    /// The order that the log claims.
+    pub timeline: Timeline,
+    /// Contradictions of that order; empty if it is verified.
+    pub violations: Vec<Violation>,
+    /// Operations that were placed in the order.
+    pub placed: usize,
+    /// Log entries applied.
+    pub entries: usize,
+}
+
+/// Verifies the log's order. `Err` explains why the log is unusable as a witness.
+pub(super) fn verify(history: &History, internals: &Internals) -> Result<WitnessResult, String> {
+    let entries = usable(history, internals)?;
+    let mut pass = Pass::new(history, entries, Replay::new(history, internals));
+    pass.link();
+    pass.sort_unlogged();
+    pass.settle(0);
+    for (place, entry) in entries.iter().enumerate() {
+        pass.apply(place, entry);
+        pass.settle(place + 1);
+    }
+    pass.flush();
+    pass.real_time();
+    if pass.violations.is_empty() {
+        pass.timeline.basis = Basis::Witness;
+    }
+    Ok(WitnessResult {
+        timeline: pass.timeline,
+        violations: pass.violations,
+        placed: pass.order.len(),
+        entries: entries.len(),
+    })
+}
+
+/// The committed log, if it belongs to a single cluster and is complete from its first entry.
+fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Committed], String> {
+    let entries = internals.committed.as_slice();
+    let Some(first) = entries.first() else {
+        return Err("no log was recorded".to_owned());
+    };
+    if entries.iter().any(|entry| entry.cluster != first.cluster) {
+        return Err("the run holds several clusters, each with a log of its own".to_owned());
+    }
+    for (place, entry) in entries.iter().enumerate() {
+        if entry.index != place as u64 + 1 {
+            return Err(format!("the log holds no entry {}", place + 1));
+        }
+        if entry.op.is_some_and(|op| op.0 as usize >= history.operations.len()) {
+            return Err(format!("entry {} belongs to an unknown operation", entry.index));
+        }
+    }
+    Ok(entries)
+}
+
+/// An operation's position in the final order: entry number `gap` itself, or the gap before it.
+#[derive(Clone, Copy)]
+struct Placed {
+    gap: usize,
+    is_entry: bool,
+    op: OpId,
+    invoked: Time,
+    returned: Time,
+}
+
+/// An operation to place in a gap: a read, or a request refused without an entry.
+#[derive(Clone, Copy)]
+struct UnloggedOp<'a> {
+    operation: &'a Operation,
+    claim: Claim<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Claim<'a> {
+    Reply(&'a Reply),
+    Refusal(Refusal),
+}
+
+struct Pass<'a> {
+    history: &'a History,
+    entries: &'a [Committed],
+    replay: Replay<'a>,
+    timeline: Timeline,
+    violations: Vec<Violation>,
+    /// For each gap, the earliest return time among the operations of later entries.
+    latest: Vec<Time>,
+    /// The latest invocation time among the operations of applied entries.
+    earliest: Time,
+    /// Reads, by the revision that they claim, the next one last.
+    reads: Vec<UnloggedOp<'a>>,
+    /// Refused requests by invocation, the next one last.
+    refused: Vec<UnloggedOp<'a>>,
+    /// Operations ready to place, by invocation, each with its mismatch in the last gap tried.
+    open: Vec<(UnloggedOp<'a>, Option<Disagreement>)>,
+    /// All unlogged operations by return; those before `next_return` are settled.
+    by_return: Vec<&'a Operation>,
+    next_return: usize,
+    is_settled: Vec<bool>,
+    order: Vec<Placed>,
+    /// The entry of each operation, if any.
+    entry_of: Vec<Option<usize>>,
+}
+
+impl UnloggedOp<'_> {
+    /// The reply's revision; 0 for a refusal.
+    fn revision(&self) -> i64 {
+        match self.claim {
+            Claim::Reply(reply) => reply.header.revision,
+            Claim::Refusal(_) => 0,
+        }
+    }
+}
+
+impl<'a> Pass<'a> {
+    fn new(history: &'a History, entries: &'a [Committed], replay: Replay<'a>) -> Pass<'a> {
+        let mut latest = vec![Time::NEVER; entries.len() + 1];
+        for (place, entry) in entries.iter().enumerate().rev() {
+            let returned =
+                entry.op.map_or(Time::NEVER, |op| returned(&history.operations[op.0 as usize]));
+            latest[place] = latest[place + 1].min(returned);
+        }
+        Pass {
+            history,
+            entries,
+            replay,
+            timeline: Timeline::new(Model::new(&history.settings), Basis::Log),
+            violations: Vec::new(),
+            latest,
+            earliest: Time::ZERO,
+            reads: Vec::new(),
+            refused: Vec::new(),
+            open: Vec::new(),
+            by_return: Vec::new(),
+            next_return: 0,
+            is_settled: vec![false; history.operations.len()],
+            order: Vec::with_capacity(history.operations.len()),
+            entry_of: vec![None; history.operations.len()],
+        }
+    }
+
+    fn operation(&self, op: OpId) -> &'a Operation {
+        &self.history.operations[op.0 as usize]
+    }
+
+    fn violate(&mut self, rule: &'static str, operations: &[&Operation], explanation: String) {
+        self.violations.push(Violation { rule, evidence: Evidence::of(operations), explanation });
+    }
+
+    /// Matches writes to log entries, and reports duplicate, premature and missing entries.
+    fn link(&mut self) {
+        for (place, entry) in self.entries.iter().enumerate() {
+            let Some(op) = entry.op else { continue };
+            let operation = self.operation(op);
+            if let Some(first) = self.entry_of[op.0 as usize].replace(place) {
+                let first = self.entries[first].index;
+                let text = format!(
+                    "{} is in the log twice, as entries {first} and {}",
+                    describe::operation(operation),
+                    entry.index
+                );
+                self.violate("double-write", &[operation], text);
+            }
+            if operation.invoked > entry.at {
+                let text = format!(
+                    "{} was applied as entry {} before it was invoked",
+                    describe::operation(operation),
+                    entry.index
+                );
+                self.violate("future-write", &[operation], text);
+            }
+        }
+        for operation in &self.history.operations {
+            if self.entry_of[operation.id.0 as usize].is_none()
+                && is_write(&operation.call)
+                && matches!(fate(operation), Fate::Answered(_))
+            {
+                let text = format!(
+                    "{} was acknowledged but is not in the log",
+                    describe::operation(operation)
+                );
+                self.violate("lost-write", &[operation], text);
+            }
+        }
+    }
+
+    /// Collects and sorts the operations to place in gaps.
+    fn sort_unlogged(&mut self) {
+        for operation in &self.history.operations {
+            if self.entry_of[operation.id.0 as usize].is_some() {
+                continue;
+            }
+            let is_read = is_linearizable_read(&operation.call);
+            match fate(operation) {
+                Fate::Answered(reply) if is_read => {
+                    self.reads.push(UnloggedOp { operation, claim: Claim::Reply(reply) });
+                    self.by_return.push(operation);
+                }
+                Fate::Refused(refusal) if is_read || is_write(&operation.call) => {
+                    if !refusal.is_static() {
+                        self.refused.push(UnloggedOp { operation, claim: Claim::Refusal(refusal) });
+                        self.by_return.push(operation);
+                    } else if !self.timeline.model.refusals(&operation.call).contains(&refusal) {
+                        self.refused_without_reason(operation, refusal);
+                    }
+                }
+                _ => {}
+            }
+        }
+        let by =
+            |unlogged: &UnloggedOp<'_>| Reverse((unlogged.revision(), unlogged.operation.invoked));
+        self.reads.sort_by_key(by);
+        self.refused.sort_by_key(by);
+        self.by_return.sort_by_cached_key(|operation| operation.completed);
+    }
+
+    fn refused_without_reason(&mut self, operation: &Operation, refusal: Refusal) {
+        let text = format!(
+            "{} was refused without reason: {}",
+            describe::operation(operation),
+            refusal.text()
+        );
+        self.violate("wrong-reply", &[operation], text);
+    }
+
+    fn push(&mut self, operation: &Operation, gap: usize, is_entry: bool) {
+        self.order.push(Placed {
+            gap,
+            is_entry,
+            op: operation.id,
+            invoked: operation.invoked,
+            returned: returned(operation),
+        });
+    }
+
+    /// Applies an entry and compares the result with its operation's outcome.
+    fn apply(&mut self, place: usize, entry: &'a Committed) {
+        let before = self.timeline.model.revision();
+        let result = self.replay.apply(&mut self.timeline.model, entry);
+        let revision = self.timeline.model.revision();
+        if revision != before {
+            self.close_revision(place);
+        }
+        if let Some(op) = entry.op {
+            let operation = self.operation(op);
+            self.earliest = self.earliest.max(operation.invoked);
+            self.push(operation, place, true);
+            self.outcome_fits(operation, entry, result);
+        } else if let Command::Client(call) = &entry.command
+            && is_write(call)
+            && !matches!(call, Call::Compact { .. })
+        {
+            let text =
+                format!("entry {} ({}) belongs to no operation", entry.index, describe::call(call));
+            self.violate("unowed-write", &[], text);
+        }
+        self.timeline.note(self.earliest, self.earliest);
+    }
+
+    fn outcome_fits(
+        &mut self,
+        operation: &'a Operation,
+        entry: &Committed,
+        result: Option<Result<crate::model::Answer, Refusal>>,
+    ) {
+        let Some(result) = result else {
+            if matches!(fate(operation), Fate::Answered(_)) && is_write(&operation.call) {
+                let text = format!(
+                    "{} is entry {}, which had no effect",
+                    describe::operation(operation),
+                    entry.index
+                );
+                self.violate("lost-write", &[operation], text);
+            }
+            return;
+        };
+        let Command::Client(call) = &entry.command else { return };
+        if !is_same_request(call, &operation.call) {
+            let text = format!(
+                "{} is entry {} as {}",
+                describe::operation(operation),
+                entry.index,
+                describe::call(call)
+            );
+            self.violate("altered-write", &[operation], text);
+        }
+        let found = match (fate(operation), result) {
+            (Fate::Unknown, _) => None,
+            (Fate::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
+            (Fate::Answered(_), Err(refusal)) => Some(Disagreement {
+                rule: "wrong-reply",
+                text: format!("it was answered instead of refused: {}", refusal.text()),
+            }),
+            (Fate::Refused(refusal), Err(expected)) if refusal == expected => None,
+            (Fate::Refused(refusal), Err(_))
+                if self.timeline.model.refusals(call).contains(&refusal) =>
+            {
+                None
+            }
+            (Fate::Refused(refusal), Err(expected)) => Some(Disagreement {
+                rule: "wrong-reply",
+                text: format!("it says {:?} instead of {:?}", refusal.text(), expected.text()),
+            }),
+            (Fate::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
+            (Fate::Refused(_) | Fate::Failed, Ok(_)) => Some(Disagreement {
+                rule: "failed-write-applied",
+                text: "the client received an error, but it took effect".to_owned(),
+            }),
+            (Fate::Failed, Err(_)) => None,
+        };
+        if let Some(found) = found {
+            let text = format!(
+                "{} is entry {}: {}",
+                describe::operation(operation),
+                entry.index,
+                found.text
+            );
+            self.violate(found.rule, &[operation], text);
+        }
+    }
+
+    /// Places the unlogged operations that fit into the gap before entry `gap`.
+    fn settle(&mut self, gap: usize) {
+        let revision = self.timeline.model.revision();
+        let latest = self.latest[gap];
+        let before = self.open.len();
+        while let Some(unlogged) = self.reads.pop_if(|unlogged| unlogged.revision() <= revision) {
+            self.open.push((unlogged, None));
+        }
+        while let Some(unlogged) =
+            self.refused.pop_if(|unlogged| unlogged.operation.invoked <= latest)
+        {
+            self.open.push((unlogged, None));
+        }
+        if self.open.len() > before {
+            self.open.sort_by_key(|(unlogged, _)| unlogged.operation.invoked);
+        }
+        for (unlogged, mut mismatch) in std::mem::take(&mut self.open) {
+            let operation = unlogged.operation;
+            if operation.invoked <= latest.min(self.first_return()) {
+                mismatch = self.mismatch(unlogged);
+                if mismatch.is_none() {
+                    self.place_in_gap(operation, gap);
+                    continue;
+                }
+            }
+            match unlogged.claim {
+                Claim::Refusal(refusal) if operation.completed < self.earliest => {
+                    self.is_settled[operation.id.0 as usize] = true;
+                    self.refused_without_reason(operation, refusal);
+                }
+                _ => self.open.push((unlogged, mismatch)),
+            }
+        }
+    }
+
+    /// The earliest return time among unsettled unlogged operations.
+    fn first_return(&mut self) -> Time {
+        while let Some(operation) = self.by_return.get(self.next_return) {
+            if !self.is_settled[operation.id.0 as usize] {
+                return operation.completed;
+            }
+            self.next_return += 1;
+        }
+        Time::NEVER
+    }
+
+    /// Places an unlogged operation in this gap.
+    fn place_in_gap(&mut self, operation: &Operation, gap: usize) {
+        self.is_settled[operation.id.0 as usize] = true;
+        self.push(operation, gap, false);
+    }
+
+    /// Why the present state does not fit the outcome, if it does not.
+    fn mismatch(&self, unlogged: UnloggedOp<'_>) -> Option<Disagreement> {
+        let model = &self.timeline.model;
+        let call = &unlogged.operation.call;
+        let refusals = model.refusals(call);
+        let text = match (unlogged.claim, refusals.first()) {
+            (Claim::Reply(reply), None) => {
+                return disagreement(call, &model.read_at(call, model.revision()), reply);
+            }
+            (Claim::Reply(_), Some(refusal)) => {
+                format!("it was answered instead of refused: {}", refusal.text())
+            }
+            (Claim::Refusal(refusal), _) if refusals.contains(&refusal) => return None,
+            (Claim::Refusal(refusal), _) => {
+                format!("it was refused without reason: {}", refusal.text())
+            }
+        };
+        Some(Disagreement { rule: "wrong-reply", text })
+    }
+
+    /// The entry at `place` has advanced the revision. Unplaced reads of the old revision go into
+    /// its last gap if their content is right, so that `real_time` reports them.
+    fn close_revision(&mut self, place: usize) {
+        for (unlogged, mismatch) in std::mem::take(&mut self.open) {
+            let Claim::Reply(reply) = unlogged.claim else {
+                self.open.push((unlogged, mismatch));
+                continue;
+            };
+            let call = &unlogged.operation.call;
+            let mismatch = mismatch.or_else(|| {
+                let expected = self.timeline.model.read_at(call, reply.header.revision);
+                disagreement(call, &expected, reply)
+            });
+            match mismatch {
+                None => self.place_in_gap(unlogged.operation, place),
+                Some(mismatch) => self.give_up(unlogged.operation, &mismatch),
+            }
+        }
+    }
+
+    /// Reports an unlogged operation that fits no gap.
+    fn give_up(&mut self, operation: &Operation, found: &Disagreement) {
+        self.is_settled[operation.id.0 as usize] = true;
+        let text = format!("{}: {}", describe::operation(operation), found.text);
+        self.violate(found.rule, &[operation], text);
+    }
+
+    /// Reports the unlogged operations still unplaced at the end of the log.
+    fn flush(&mut self) {
+        for (unlogged, mismatch) in std::mem::take(&mut self.open) {
+            let found = mismatch.unwrap_or(Disagreement {
+                rule: "real-time-order",
+                text: "it must follow another operation that could not be placed".to_owned(),
+            });
+            self.give_up(unlogged.operation, &found);
+        }
+        let newest = self.timeline.model.revision();
+        for unlogged in std::mem::take(&mut self.reads) {
+            let text = format!(
+                "{} was answered at revision {}, but the log reaches only {newest}",
+                describe::operation(unlogged.operation),
+                unlogged.revision()
+            );
+            self.violate("wrong-revision", &[unlogged.operation], text);
+        }
+    }
+
+    /// Checks that no operation is ordered after one that was invoked after it returned.
+    fn real_time(&mut self) {
+        let mut order = std::mem::take(&mut self.order);
+        order.sort_by_key(|placed| (placed.gap, placed.is_entry, placed.invoked));
+        let mut last: Option<Placed> = None;
+        let mut blamed: Option<OpId> = None;
+        for &placed in &order {
+            if let Some(last) = last
+                && placed.returned < last.invoked
+                && blamed != Some(last.op)
+            {
+                blamed = Some(last.op);
+                self.out_of_time(last, placed);
+            }
+            if last.is_none_or(|last| placed.invoked > last.invoked) {
+                last = Some(placed);
+            }
+        }
+        self.order = order;
+    }
+
+    /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
+    fn out_of_time(&mut self, first: Placed, second: Placed) {
+        let (early, late) = (self.operation(first.op), self.operation(second.op));
+        let is_read = |it: &Operation| {
+            self.entry_of[it.id.0 as usize].is_none() && is_linearizable_read(&it.call)
+        };
+        let gap = words::duration(first.invoked.0 - second.returned.0);
+        let late_text = describe::operation(late);
+        let early_text = describe::operation(early);
+        let (rule, text) = match (is_read(early), is_read(late)) {
+            (true, _) => (
+                "stale-read",
+                format!(
+                    "{early_text} does not see {late_text}, which had returned {gap} before \
+                     it was invoked"
+                ),
+            ),
+            (false, true) => (
+                "future-read",
+                format!(
+                    "{late_text} sees {early_text}, which was invoked {gap} after it had \
+                     returned"
+                ),
+            ),
+            (false, false) => (
+                "real-time-order",
+                format!(
+                    "{early_text} takes effect before {late_text}, which had returned {gap} \
+                     before it was invoked"
+                ),
+            ),
+        };
+        self.violate(rule, &[late, early], text);
+    }
+}
+
+/// Whether a write's reply shows that it changed nothing.
+fn is_without_effect(body: &Body) -> bool {
+    match body {
+        Body::DeleteRange { deleted, .. } => *deleted == 0,
+        Body::Txn(reply) => !has_changes(reply),
+        _ => false,
+    }
+}
+
+/// The time by which an operation must have taken effect. A failed operation has no effect, so its
+/// entry may be applied arbitrarily late.
+fn returned(operation: &Operation) -> Time {
+    match fate(operation) {
+        Fate::Unknown | Fate::Failed => Time::NEVER,
+        Fate::Answered(_) | Fate::Refused(_) => operation.completed,
+    }
+}
+
+/// Whether the logged request equals the client's, except for a server-chosen lease id.
+fn is_same_request(logged: &Call, asked: &Call) -> bool {
+    match (logged, asked) {
+        (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: asked }) => {
+            ttl_s == asked
+        }
+        _ => logged == asked,
+    }
+}

@@ -1,0 +1,309 @@
+//! Compares a run in which a member crashed with the same run without the crash.
+//!
+//! Up to the crash, the runs must have identical requests, replies, and committed and applied
+//! entries; otherwise the harness is not deterministic. Entries applied before the crash are
+//! committed and must survive it: reapplying one yields the same state; keys are unchanged at the
+//! end unless a later request explains the change; and membership matches the uninterrupted run
+//! unless a request changed it. In-flight requests may be lost, and the runs may then diverge.
+//!
+//! The comparison uses only the two records, regardless of which checkers the script selects.
+
+mod keys;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Applied, Call, Finding, Internals, OpId, Operation, Outcome, RaftEvent, RunRecord, Severity,
+    Time,
+};
+use detsim_reports::words;
+
+use self::keys::Touched;
+use crate::check::support::describe;
+use crate::check::support::eras::{self, Owners};
+use crate::check::support::replay::Replay;
+use crate::check::white_box::replicas;
+use crate::model::Model;
+
+/// The checker name in findings.
+pub const NAME: &str = "uninterrupted";
+
+/// The crash-free reference run.
+pub struct Uninterrupted<'a> {
+    record: &'a RunRecord,
+    /// The model of each cluster, if its log is complete.
+    models: Vec<Option<Model>>,
+    /// The first state recorded after each entry, by era, cluster and index.
+    applied: BTreeMap<(usize, u64, u64), Applied>,
+}
+
+impl<'a> Uninterrupted<'a> {
+    /// Indexes the reference run.
+    pub fn new(record: &'a RunRecord) -> Uninterrupted<'a> {
+        let (history, internals) = (&record.history, &record.internals);
+        let owners = Owners::of(history, Some(internals));
+        let mut applied = BTreeMap::new();
+        for it in &internals.applied {
+            let key = (owners.member(it.member, it.at), it.cluster, it.index);
+            applied.entry(key).or_insert(*it);
+        }
+        let models = if history.restored.is_empty() {
+            vec![model(record, internals)]
+        } else {
+            let eras = eras::eras(history, Some(internals));
+            let known = eras.iter().map(|era| {
+                let whole = era.whole_internals().filter(|_| era.unknown.is_none());
+                whole.and_then(|internals| model(record, internals))
+            });
+            known.collect()
+        };
+        Uninterrupted { record, models, applied }
+    }
+
+    /// Compares the reference with a run that crashed at `until`.
+    pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        findings.extend(self.before(other, until).map(|what| {
+            let what = format!("{what}: until then the runs are identical");
+            finding("another-run", Severity::Harness, what, Vec::new(), until)
+        }));
+        let after = [
+            ("state-differs", self.states(other, until)),
+            ("key-differs", self.keys(other, until)),
+            ("members-differ", self.members(other, until)),
+        ];
+        let at = other.history.ended;
+        findings.extend(after.into_iter().filter_map(|(rule, differs)| {
+            let (what, members) = differs?;
+            Some(finding(rule, Severity::Safety, what, members, at))
+        }));
+        findings
+    }
+
+    /// The first difference before the crash.
+    fn before(&self, other: &RunRecord, until: Time) -> Option<String> {
+        let (ours, theirs) = (&self.record.history, &other.history);
+        let asked = |it: &&Operation| it.invoked < until;
+        let mut others = theirs.operations.iter().take_while(asked);
+        for operation in ours.operations.iter().take_while(asked) {
+            let Some(same) = others.next() else {
+                return Some(format!("{} was not invoked", describe::operation(operation)));
+            };
+            if !is_alike(operation, same, until) {
+                return Some(format!(
+                    "{} ended as `{}` without the crash, and with it {} as `{}`",
+                    describe::operation(operation),
+                    words::outcome(operation),
+                    describe::operation(same),
+                    words::outcome(same)
+                ));
+            }
+        }
+        if let Some(more) = others.next() {
+            return Some(format!("{} was invoked only with the crash", describe::operation(more)));
+        }
+        let mut watched = theirs.watched.iter().filter(|it| it.at < until);
+        let expected = ours.watched.iter().filter(|it| it.at < until);
+        for message in expected {
+            if watched.next() != Some(message) {
+                return Some(format!("op {} received other events", message.op.0));
+            }
+        }
+        if let Some(extra) = watched.next() {
+            return Some(format!("op {} received additional messages", extra.op.0));
+        }
+        let mut committed = other.internals.committed.iter().filter(|it| it.at < until);
+        for entry in self.record.internals.committed.iter().filter(|it| it.at < until) {
+            if committed.next() != Some(entry) {
+                return Some(format!(
+                    "entry {} ({}) was not committed",
+                    entry.index,
+                    describe::command(&entry.command)
+                ));
+            }
+        }
+        let extra = committed.next()?;
+        let command = describe::command(&extra.command);
+        Some(format!("entry {} ({command}) was committed only with the crash", extra.index))
+    }
+
+    /// Finds a member that applies an entry from before the crash and reaches a different state.
+    fn states(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+        let owners = Owners::of(&other.history, Some(&other.internals));
+        let again = other.internals.applied.iter().filter(|it| it.at >= until);
+        for it in again {
+            let key = (owners.member(it.member, it.at), it.cluster, it.index);
+            let Some(first) = self.applied.get(&key).filter(|first| first.at < until) else {
+                continue;
+            };
+            let is_same =
+                (first.term, first.revision, first.digest) == (it.term, it.revision, it.digest);
+            if !is_same {
+                let differs = replicas::difference(&other.history, &other.internals, (first, it));
+                let what = format!(
+                    "entry {} had been applied before the crash, and leads to another state \
+                     since: {differs}",
+                    it.index
+                );
+                return Some((what, vec![first.member, it.member]));
+            }
+        }
+        None
+    }
+
+    /// Finds a key that differs at the end although no later request touched it.
+    fn keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+        let last = self.record.history.restored.len();
+        if other.history.restored.len() != last {
+            return None;
+        }
+        let (era, revision) = self.floor(other, last, until)?;
+        let model = self.models[era].as_ref()?;
+        let touched = Touched::after(&other.history, revision);
+        for sample in keys::last_of_each(other, last) {
+            let member = sample.member;
+            let who = describe::member(&other.history, member);
+            if sample.revision < revision {
+                let what = format!(
+                    "{who} ends at revision {}; revision {revision} had been reached before the \
+                     crash",
+                    sample.revision
+                );
+                return Some((what, vec![member]));
+            }
+            if let Some((was, is)) = keys::differing(model, revision, sample, &touched) {
+                let show = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
+                let what = format!(
+                    "{who} holds {} at the end, and in the uninterrupted run, at revision \
+                     {revision}, before the crash, it was {}",
+                    show(is),
+                    show(was)
+                );
+                return Some((what, vec![member]));
+            }
+        }
+        None
+    }
+
+    /// The revision reached before `until` that cluster `era` must preserve, and the era whose
+    /// history it refers to: the cluster's own or, up to the snapshot, its source's.
+    fn floor(&self, other: &RunRecord, era: usize, until: Time) -> Option<(usize, i64)> {
+        let of_this = self.applied.iter().filter(|(key, it)| key.0 == era && it.at < until);
+        let reached = of_this.map(|(_, it)| it.revision).max();
+        let Some(before) = era.checked_sub(1) else { return Some((0, reached?)) };
+        let begun = eras::begun_at(&self.record.history, era);
+        if let Some(reached) = reached {
+            return Some((era, reached.max(begun?)));
+        }
+        let (ours, theirs) =
+            (&self.record.history.restored[before], &other.history.restored[before]);
+        if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
+            return None;
+        }
+        let saved = begun?.min(eras::begun_at(&other.history, era)?);
+        let (parent, reached) = self.floor(other, before, until)?;
+        Some((parent, reached.min(saved)))
+    }
+
+    /// Compares the final membership, unless a request may have changed it after the crash.
+    fn members(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+        let last = self.record.history.restored.len();
+        let changes = |record: &RunRecord| {
+            record.history.operations.iter().any(|it| {
+                let is_change = matches!(
+                    it.call,
+                    Call::MemberAdd { .. }
+                        | Call::MemberRemove { .. }
+                        | Call::MemberUpdate { .. }
+                        | Call::MemberPromote { .. }
+                );
+                let is_over = it.completed < until && is_certain(it);
+                is_change && !is_over
+            })
+        };
+        if other.history.restored.len() != last || changes(self.record) || changes(other) {
+            return None;
+        }
+        let (ours, theirs) = (configuration(self.record, last)?, configuration(other, last)?);
+        (ours != theirs).then(|| {
+            let show = |(voters, learners): &(Vec<u64>, Vec<u64>)| {
+                let (voters, learners) =
+                    (describe::identities(voters), describe::identities(learners));
+                format!("voters {voters} and learners {learners}")
+            };
+            let what = format!(
+                "the cluster ends with {}, and uninterrupted with {}",
+                show(&theirs),
+                show(&ours)
+            );
+            (what, Vec::new())
+        })
+    }
+}
+
+fn finding(
+    rule: &str,
+    severity: Severity,
+    explanation: String,
+    members: Vec<usize>,
+    at: Time,
+) -> Finding {
+    let operations: Vec<OpId> = Vec::new();
+    Finding {
+        checker: NAME.to_owned(),
+        rule: rule.to_owned(),
+        severity,
+        explanation,
+        operations,
+        members,
+        at,
+    }
+}
+
+/// Whether two operations have the same request and, if either ended before `until`, outcome.
+fn is_alike(one: &Operation, other: &Operation, until: Time) -> bool {
+    let has_ended = |it: &Operation| it.completed < until;
+    if has_ended(one) || has_ended(other) {
+        return one == other;
+    }
+    (one.client, one.member, one.invoked, &one.call)
+        == (other.client, other.member, other.invoked, &other.call)
+}
+
+/// Whether an operation cannot take effect after it has ended.
+fn is_certain(operation: &Operation) -> bool {
+    matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+}
+
+/// The model after replaying the log, if the log is complete and of a single cluster.
+fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
+    let log = &internals.committed;
+    let cluster = log.first()?.cluster;
+    let is_whole = log.iter().zip(1..).all(|(it, at)| (it.cluster, it.index) == (cluster, at));
+    if !is_whole {
+        return None;
+    }
+    let mut replay = Replay::new(&record.history, internals);
+    let mut model = Model::new(&record.history.settings);
+    for entry in log {
+        let _ = replay.apply(&mut model, entry);
+    }
+    Some(model)
+}
+
+/// Voters and learners of the newest configuration that any member of the cluster adopted.
+fn configuration(record: &RunRecord, era: usize) -> Option<(Vec<u64>, Vec<u64>)> {
+    let owners = Owners::of(&record.history, Some(&record.internals));
+    let facts = record.internals.facts.iter();
+    let facts = facts.filter(|fact| owners.member(fact.member, fact.at) == era);
+    let taken_up = facts.filter_map(|fact| match &fact.event {
+        RaftEvent::Configured { index, voters, learners }
+        | RaftEvent::Loaded { index, voters, learners } => {
+            Some((*index, (voters.clone(), learners.clone())))
+        }
+        _ => None,
+    });
+    taken_up.max_by_key(|(index, _)| *index).map(|(_, configuration)| configuration)
+}

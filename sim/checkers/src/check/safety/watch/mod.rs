@@ -1,0 +1,177 @@
+//! Checks watch guarantees, by etcd's names: filter, ordered, unique, atomic, bookmarkable,
+//! resumable, is-create, prev-kv and reliable. Also checks that creation comes first and
+//! cancellation last, and that events are delivered once faults are healed.
+//!
+//! A watch is one request and its responses. Events are checked against the timeline from the
+//! linearizability checker; without one, responses are checked only against each other.
+
+mod delivery;
+mod require_leader;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Call, CheckReport, History, Internals, OpId, Operation, Severity, Watch, WatchMessage, Watched,
+};
+
+pub(in crate::check) use self::delivery::{Deliveries, Due};
+use self::require_leader::Leaders;
+use self::state::WatchState;
+use super::linearizability::Timeline;
+use crate::check::Checker;
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::rules;
+use crate::check::support::describe;
+use crate::model::Change;
+
+/// Checks every watch.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    timeline: Option<&Timeline>,
+    health: &Health<'_>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::Watch);
+    let watches: Vec<(&Operation, &Watch)> = watches(history).collect();
+    if watches.is_empty() {
+        return report.finish();
+    }
+    let mut messages: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+    for watched in &history.watched {
+        messages.entry(watched.op).or_default().push(watched);
+    }
+    let (mut events, mut ended) = (0, 0);
+    let deliveries = Deliveries::of(history, health);
+    let leaders = internals.map(|internals| Leaders::of(history, internals, health));
+    for &(operation, watch) in &watches {
+        let received = messages.get(&operation.id).map_or(&[][..], Vec::as_slice);
+        let mut state = WatchState::new(history, operation, watch, timeline, &mut report);
+        // For each delivery that is due: what is missing, and the next revision of an open watch.
+        let mut owed = Vec::new();
+        let mut rest = received.iter().peekable();
+        for due in deliveries.of_watch(operation, watch) {
+            while let Some(watched) = rest.next_if(|it| due.is_ok_and(|due| it.at <= due.until)) {
+                state.receive(watched);
+            }
+            let missing = due.ok().and_then(|due| state.first_undelivered(due.revision));
+            owed.push((due, missing, state.next()));
+        }
+        rest.for_each(|watched| state.receive(watched));
+        events += state.events();
+        for (due, missing, next) in owed {
+            // A watch that has ended, or is wrong already, owes nothing more.
+            if due.is_ok() && next.is_none() {
+                continue;
+            }
+            if timeline.is_some()
+                && report.is_owed("undelivered", due.err())
+                && let (Ok(due), Some(missing)) = (due, missing)
+            {
+                undelivered(history, operation, (missing, due), &mut report);
+            }
+            let due = due.and_then(|due| deliveries.of_progress(operation, watch, due));
+            progress(history, (operation, watch), due, received, &mut report);
+        }
+        report.count(&["bookmarkable"], received.iter().filter(|it| it.message.progress).count());
+        let slow = deliveries.slow_reader(operation, watch);
+        let has_ended =
+            |leaders: &Leaders<'_>| leaders.check((operation, watch), received, slow, &mut report);
+        ended += usize::from(leaders.as_ref().is_some_and(has_ended));
+    }
+    report.checked(rules::WATCHES, watches.len(), "watches");
+    let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
+    report.checked(rules::EVENTS, events, &format!("events of watches{basis}"));
+    report.count(rules::EVENT_CONTENTS, timeline.map_or(0, |_| events));
+    report.summarize("undelivered", "watches required to deliver every acknowledged event");
+    report.note(ended, "watches ended for lack of a leader");
+    not_checked(timeline, health, &mut report);
+    report.finish()
+}
+
+/// Reports the watch guarantees that were not checked.
+fn not_checked(timeline: Option<&Timeline>, health: &Health<'_>, report: &mut Report) {
+    if timeline.is_none() {
+        report.not_checked(
+            "events against the state: no order of effects is known, so that gaps, wrong values \
+             and undelivered events go unseen",
+        );
+    }
+    if health.quiet_periods().is_empty() {
+        report
+            .not_checked("delivery: the run did not end healed, with members that must provide it");
+    }
+}
+
+fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
+    history.operations.iter().filter_map(|operation| match &operation.call {
+        Call::Watch(watch) => Some((operation, watch)),
+        _ => None,
+    })
+}
+
+/// The revision up to which a message shows all events delivered, if any. The last revision of a
+/// fragment may be incomplete.
+pub(super) fn delivered_up_to(message: &WatchMessage) -> Option<i64> {
+    match message.events.last() {
+        Some(event) => Some(event.kv.mod_revision - i64::from(message.fragment)),
+        None => message.progress.then_some(message.revision),
+    }
+}
+
+/// Reports an acknowledged change that was not delivered in time.
+fn undelivered(
+    history: &History,
+    operation: &Operation,
+    (missing, due): (&Change, Due),
+    report: &mut Report,
+) {
+    report.find(
+        Severity::Liveness,
+        "undelivered",
+        Evidence { at: due.until, ..Evidence::of(&[operation]) },
+        format!(
+            "{} through {} has not received the change of {:?} at revision {}, which was \
+             acknowledged more than {} ms before the end of the healed run",
+            describe::operation(operation),
+            describe::member(history, operation.member),
+            missing.kv.key,
+            missing.kv.mod_revision,
+            history.settings.recovery_within_ms
+        ),
+    );
+}
+
+/// Checks that progress requests are answered once the cluster has healed.
+fn progress(
+    history: &History,
+    (operation, watch): (&Operation, &Watch),
+    due: Result<Due, Exemption>,
+    received: &[&Watched],
+    report: &mut Report,
+) {
+    let asked_ms = watch.request_progress_ms;
+    let asks = asked_ms > 0 && asked_ms.saturating_mul(2) <= history.settings.recovery_within_ms;
+    if asks
+        && report.is_owed("progress-unanswered", due.err())
+        && let Ok(due) = due
+        && !received.iter().any(|watched| (due.since..=due.until).contains(&watched.at))
+    {
+        report.find(
+            Severity::Liveness,
+            "progress-unanswered",
+            Evidence { at: due.until, ..Evidence::of(&[operation]) },
+            format!(
+                "{} asks for progress every {} ms and has received nothing for the last {} ms of \
+                 the healed run",
+                describe::operation(operation),
+                watch.request_progress_ms,
+                history.settings.recovery_within_ms
+            ),
+        );
+    }
+}

@@ -1,0 +1,111 @@
+//! A require-leader watch must end when its member has had no leader for long. No watch may end
+//! with `no leader` otherwise.
+//!
+//! White box, since only internals show when a member has a leader. The member measures the timeout
+//! on its own clock, and its responses may be delayed, so the check uses the much longer recovery
+//! bound, in which neither may have been disturbed.
+
+use detsim_reports::record::{
+    History, Internals, Operation, Outcome, RaftState, Time, Watch, Watched,
+};
+
+use crate::check::exemptions::Exemption;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::describe;
+
+/// The error that ends a require-leader watch.
+const NO_LEADER: &str = "etcdserver: no leader";
+
+/// When each member had a leader.
+pub(super) struct Leaders<'a> {
+    history: &'a History,
+    health: &'a Health<'a>,
+    /// Raft states by member, in time order.
+    states: Vec<Vec<&'a RaftState>>,
+}
+
+impl<'a> Leaders<'a> {
+    pub fn of(
+        history: &'a History,
+        internals: &'a Internals,
+        health: &'a Health<'a>,
+    ) -> Leaders<'a> {
+        let mut states: Vec<Vec<&RaftState>> = vec![Vec::new(); history.members.len()];
+        for state in &internals.raft {
+            states[state.member].push(state);
+        }
+        Leaders { history, health, states }
+    }
+
+    /// Since when a member's process has had no leader; `None` if it has one or has no recorded
+    /// state.
+    fn missed_since(&self, member: usize, at: Time) -> Option<Time> {
+        let states = &self.states[member];
+        let before = &states[..states.partition_point(|state| state.at <= at)];
+        let last = before.last()?;
+        let is_missed =
+            |state: &&&RaftState| state.leader == 0 && state.incarnation == last.incarnation;
+        before.iter().rev().take_while(is_missed).last().map(|state| state.at)
+    }
+
+    /// Whether a member had a leader throughout `from..=to`.
+    fn had_one(&self, member: usize, from: Time, to: Time) -> bool {
+        let states = &self.states[member];
+        let first = states.partition_point(|state| state.at <= from);
+        let last = states.partition_point(|state| state.at <= to);
+        first > 0 && states[first - 1..last].iter().all(|state| state.leader != 0)
+    }
+
+    /// Checks a watch and its responses; `slow` is its exemption if it is read slowly. Returns
+    /// whether it ended with `no leader`.
+    pub fn check(
+        &self,
+        (operation, watch): (&Operation, &Watch),
+        received: &[&Watched],
+        slow: Option<Exemption>,
+        report: &mut Report,
+    ) -> bool {
+        let (member, bound) = (operation.member, self.health.bounds.recovery());
+        let delay = |at: Time| slow.or_else(|| self.health.delay(member, at.before(bound), at));
+        if let Some(Outcome::Fail(text)) = &operation.outcome
+            && text == NO_LEADER
+        {
+            // A watch that joins a shared stream may get an error raised before it joined.
+            let (from, exemption) = match watch.stream {
+                0 => (operation.invoked, None),
+                _ => (operation.invoked.before(bound), delay(operation.invoked)),
+            };
+            let is_needless =
+                !watch.require_leader || self.had_one(member, from, operation.completed);
+            let exemption = exemption.filter(|_| watch.require_leader);
+            if report.is_owed("needless-end", exemption) && is_needless {
+                let text = "ended for lack of a leader, though it had one or required none";
+                self.find("needless-end", operation, operation.completed, text, report);
+            }
+            return true;
+        }
+        if !watch.require_leader {
+            return false;
+        }
+        let is_overdue = |at: &Time| {
+            self.missed_since(member, *at).is_some_and(|since| since.after(bound) < *at)
+        };
+        let overdue = received.iter().map(|message| message.at).filter(is_overdue);
+        // A message without an exemption comes first.
+        let kept = overdue.map(|at| (delay(at), at)).min();
+        if report.is_owed("kept-without-leader", kept.map_or(slow, |(exemption, _)| exemption))
+            && let Some((_, at)) = kept
+        {
+            let text = "requires a leader and stays open, though its member has long had none";
+            self.find("kept-without-leader", operation, at, text, report);
+        }
+        false
+    }
+
+    fn find(&self, rule: &str, operation: &Operation, at: Time, what: &str, report: &mut Report) {
+        let name = describe::member(self.history, operation.member);
+        let text = format!("{} through {name} {what}", describe::operation(operation));
+        report.safety(rule, Evidence { at, ..Evidence::of(&[operation]) }, text);
+    }
+}

@@ -1,0 +1,563 @@
+//! Checks one watch, message by message.
+
+use std::collections::BTreeSet;
+
+use detsim_reports::record::{
+    Blob, Call, Event, History, KeyValue, Operation, Outcome, Time, Watch, WatchMessage, Watched,
+};
+
+use crate::check::report::{Evidence, Report};
+use crate::check::safety::linearizability::Timeline;
+use crate::check::support::describe;
+use crate::check::support::unrecorded::{has_gaps, is_consistent_with};
+use crate::model::{Change, Span};
+
+/// `cancel_reason` of a watch on an empty range.
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+/// `cancel_reason` of a watch from a negative revision.
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+/// `cancel_reason` of a watch that the user may not open or keep begins with this.
+const REFUSED: &str = "rpc error: code = ";
+
+/// The lifecycle stage of a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Nothing was received.
+    Requested,
+    /// The watch was created.
+    Open,
+    /// The watch was cancelled.
+    Cancelled,
+}
+
+/// What one watch has received, and must receive next.
+pub(super) struct WatchState<'a, 'r> {
+    history: &'a History,
+    operation: &'a Operation,
+    watch: &'a Watch,
+    timeline: Option<&'a Timeline>,
+    report: &'r mut Report,
+    stage: Stage,
+    /// The first revision to deliver, once it is known.
+    first: i64,
+    /// All required events before this revision have been delivered.
+    next: i64,
+    /// Events of revision `next` that have been delivered.
+    delivered_of_next: usize,
+    /// The last header's revision.
+    header: i64,
+    /// The revision up to which progress was reported.
+    progress: i64,
+    /// The last event's revision and whether its response is complete.
+    last: Option<(i64, bool)>,
+    /// The events of that revision, by key and kind.
+    of_last: BTreeSet<(Blob, bool)>,
+    events: usize,
+    /// Set at the first mismatch. Content is no longer compared, since the rest would differ too.
+    has_diverged: bool,
+}
+
+/// Whether an event matches a change except for its version and create revision, and these depend
+/// on an earlier change of the key that may not have happened.
+fn differs_by_doubt(timeline: &Timeline, event: &Event, change: &Change) -> bool {
+    let Change { kv, is_delete } = change;
+    let (create_revision, version) = (kv.create_revision, kv.version);
+    let mut earlier = timeline.model.changes_between(1, kv.mod_revision - 1).iter();
+    *is_delete == event.is_delete
+        && *kv == KeyValue { create_revision, version, ..event.kv.clone() }
+        && earlier.any(|it| it.kv.key == kv.key && timeline.is_uncertain(it.kv.mod_revision))
+}
+
+/// The other states that a key may have had at `revision`: undoes its changes, newest first, as
+/// long as they are doubtful.
+fn earlier<'t>(
+    timeline: &'t Timeline,
+    key: &'t Blob,
+    mut revision: i64,
+) -> impl Iterator<Item = Option<&'t KeyValue>> {
+    std::iter::from_fn(move || {
+        let changes = timeline.model.changes_between(1, revision);
+        let last = changes.iter().rev().find(|change| change.kv.key == *key)?.kv.mod_revision;
+        timeline.is_uncertain(last).then(|| {
+            revision = last - 1;
+            timeline.get_at(key, revision)
+        })
+    })
+}
+
+/// Whether the change matches the watch's range and filters.
+fn concerns(watch: &Watch, change: &Change) -> bool {
+    Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
+        && !(if change.is_delete { watch.no_delete } else { watch.no_put })
+}
+
+impl<'a, 'r> WatchState<'a, 'r> {
+    /// A watch that has received nothing yet.
+    pub fn new(
+        history: &'a History,
+        operation: &'a Operation,
+        watch: &'a Watch,
+        timeline: Option<&'a Timeline>,
+        report: &'r mut Report,
+    ) -> WatchState<'a, 'r> {
+        WatchState {
+            history,
+            operation,
+            watch,
+            timeline,
+            report,
+            stage: Stage::Requested,
+            first: watch.start_revision,
+            next: watch.start_revision,
+            delivered_of_next: 0,
+            header: 0,
+            progress: 0,
+            last: None,
+            of_last: BTreeSet::new(),
+            events: 0,
+            has_diverged: false,
+        }
+    }
+
+    /// How many events were received.
+    pub fn events(&self) -> usize {
+        self.events
+    }
+
+    /// The first revision that may still need delivery, if the watch is open and correct so far.
+    pub fn next(&self) -> Option<i64> {
+        (self.stage == Stage::Open && !self.has_diverged).then_some(self.next)
+    }
+
+    /// The first undelivered change up to `revision`.
+    pub fn first_undelivered(&self, revision: i64) -> Option<&'a Change> {
+        self.next().and_then(|_| self.owed_before(revision + 1))
+    }
+
+    /// Checks the next message.
+    pub fn receive(&mut self, watched: &Watched) {
+        let message = &watched.message;
+        match (self.stage, message.created) {
+            (Stage::Requested, true) => self.create(watched),
+            (Stage::Requested, false) => {
+                self.violate("created-first", watched.at, "its first message is not `created`");
+                self.stage = Stage::Open;
+            }
+            (Stage::Open, true) => {
+                self.violate("created-first", watched.at, "it was created twice");
+            }
+            (Stage::Open, false) => {}
+            (Stage::Cancelled, _) => {
+                let text = format!("after its cancellation it received {}", show(message));
+                self.violate("after-cancel", watched.at, &text);
+                return;
+            }
+        }
+        self.header(watched);
+        if message.fragment && !self.watch.fragment {
+            self.violate("atomic", watched.at, "it received a fragment that it did not ask for");
+        }
+        for event in &message.events {
+            self.event(event, watched);
+        }
+        if !message.events.is_empty() {
+            self.batch_ends(watched);
+        }
+        if message.progress {
+            self.progress(watched);
+        }
+        if message.canceled {
+            self.cancel(watched);
+        }
+    }
+
+    fn violate(&mut self, rule: &str, at: Time, fact: &str) {
+        let evidence = Evidence { at, ..Evidence::of(&[self.operation]) };
+        let text = format!("{}: {fact}", describe::operation(self.operation));
+        self.report.safety(rule, evidence, text);
+    }
+
+    fn create(&mut self, watched: &Watched) {
+        self.stage = Stage::Open;
+        if self.watch.start_revision < 0 && !watched.message.canceled {
+            self.violate("not-refused", watched.at, "it begins with a negative revision");
+        }
+        if self.watch.start_revision == 0 {
+            self.first = watched.message.revision + 1;
+            self.next = self.first;
+        }
+    }
+
+    /// A watch from the current revision is registered before its `created` response is built, so
+    /// it may also get events up to that revision, but none that its member had already reported.
+    fn begins_earlier(&mut self, revision: i64) {
+        let is_first = self.watch.start_revision == 0 && self.last.is_none();
+        if is_first && revision < self.first && revision > self.known_before() {
+            (self.first, self.next) = (revision, revision);
+        }
+    }
+
+    /// The newest revision that the member had returned when the watch was invoked.
+    fn known_before(&self) -> i64 {
+        let reported = self.history.operations.iter().filter_map(|it| match &it.outcome {
+            Some(Outcome::Ok(reply)) => {
+                let is_before = it.completed <= self.operation.invoked;
+                (is_before && it.member == self.operation.member).then_some(reply.header.revision)
+            }
+            _ => None,
+        });
+        reported.max().unwrap_or(0)
+    }
+
+    /// Checks that a header's revision exists, covers its events, and never decreases.
+    fn header(&mut self, watched: &Watched) {
+        let message = &watched.message;
+        if message.canceled && message.compact_revision != 0 {
+            if message.revision != 0 || !message.events.is_empty() {
+                let text = format!("its compaction notice is {}", show(message));
+                self.violate("cancel-reason", watched.at, &text);
+            }
+            return;
+        }
+        let newest_event = message.events.iter().map(|event| event.kv.mod_revision).max();
+        if newest_event.is_some_and(|newest| newest > message.revision) {
+            let text = format!("a header's revision is below an event's: {}", show(message));
+            self.violate("header", watched.at, &text);
+        }
+        if message.revision < self.header && !message.created {
+            let text = format!("a header says revision {} after {}", message.revision, self.header);
+            self.violate("header", watched.at, &text);
+        }
+        // The `created` revision is read concurrently with the events, whose headers may be older.
+        if !message.created {
+            self.header = self.header.max(message.revision);
+        }
+        if let Some(timeline) = self.timeline {
+            let earliest_time = timeline.earliest_time(message.revision);
+            if earliest_time.is_none_or(|earliest_time| earliest_time > watched.at) {
+                let text = format!(
+                    "a header says revision {}, which cannot have existed then",
+                    message.revision
+                );
+                self.violate("header", watched.at, &text);
+            }
+        }
+    }
+
+    fn event(&mut self, event: &Event, watched: &Watched) {
+        self.events += 1;
+        let revision = event.kv.mod_revision;
+        if !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key)
+            || (if event.is_delete { self.watch.no_delete } else { self.watch.no_put })
+        {
+            let text = format!("it received {}, which its filter excludes", describe_event(event));
+            self.violate("filter", watched.at, &text);
+            return;
+        }
+        self.begins_earlier(revision);
+        self.position(event, watched);
+        self.shape(event, watched);
+        if self.last.is_none_or(|(last, _)| last != revision) {
+            self.of_last.clear();
+        }
+        self.of_last.insert((event.kv.key.clone(), event.is_delete));
+        self.last = Some((revision, false));
+        if !self.has_diverged && self.timeline.is_some() {
+            self.content(event, watched);
+        }
+    }
+
+    /// Checks that an event is in order, is not repeated, is not split from its revision, and is
+    /// not covered by an earlier progress notification.
+    fn position(&mut self, event: &Event, watched: &Watched) {
+        let revision = event.kv.mod_revision;
+        let (rule, instead) = if revision < self.first {
+            ("resumable", format!("though it must receive changes from revision {} on", self.first))
+        } else if revision <= self.progress {
+            ("bookmarkable", format!("after progress up to {}", self.progress))
+        } else {
+            let Some((last, is_complete)) = self.last else { return };
+            if revision < last {
+                ("ordered", format!("after revision {last}"))
+            } else if revision == last
+                && self.of_last.contains(&(event.kv.key.clone(), event.is_delete))
+            {
+                ("unique", "twice".to_owned())
+            } else if revision == last && is_complete {
+                ("atomic", format!("after the response of revision {last}"))
+            } else {
+                return;
+            }
+        };
+        self.has_diverged = true;
+        let text = format!("it received {} {instead}", describe_event(event));
+        self.violate(rule, watched.at, &text);
+    }
+
+    /// Checks that an event's fields are consistent.
+    fn shape(&mut self, event: &Event, watched: &Watched) {
+        let kv = &event.kv;
+        let fits = if has_gaps(kv) {
+            self.is_create_fits(event)
+        } else if event.is_delete {
+            (kv.create_revision, kv.version, kv.lease) == (0, 0, 0) && kv.value.is_empty()
+        } else {
+            kv.version >= 1
+                && kv.create_revision <= kv.mod_revision
+                && (kv.version == 1) == (kv.create_revision == kv.mod_revision)
+        };
+        if !fits {
+            self.violate(
+                "is-create",
+                watched.at,
+                &format!("it received {}", describe_event(event)),
+            );
+        }
+        if event.prev_kv.is_some() && !self.watch.prev_kv {
+            let text =
+                format!("{} has a previous value that was not requested", describe_event(event));
+            self.violate("prev-kv", watched.at, &text);
+        }
+    }
+
+    /// Whether an imported event, which has no version, rightly says if it creates its key.
+    fn is_create_fits(&self, event: &Event) -> bool {
+        let changes =
+            self.timeline.map_or(&[][..], |it| it.model.changes_at(event.kv.mod_revision));
+        let change = changes.iter().find(|change| change.kv.key == event.kv.key);
+        change.is_none_or(|change| (change.kv.version == 1) == (event.kv.version == 1))
+    }
+
+    /// Checks that the event is the watch's next change in the timeline.
+    fn content(&mut self, event: &Event, watched: &Watched) {
+        let Some(timeline) = self.timeline else { return };
+        let revision = event.kv.mod_revision;
+        if let Some(skipped) = self.owed_before(revision) {
+            let text = format!(
+                "it received {} without the change of {:?} at revision {}",
+                describe_event(event),
+                skipped.kv.key,
+                skipped.kv.mod_revision
+            );
+            let rule = if self.events == 1 { "resumable" } else { "reliable" };
+            self.violate(rule, watched.at, &text);
+        }
+        if revision > self.next {
+            self.next = revision;
+            self.delivered_of_next = 0;
+        }
+        let mut owed = timeline
+            .model
+            .changes_at(revision)
+            .iter()
+            .filter(|change| concerns(self.watch, change));
+        let expected = owed.nth(self.delivered_of_next);
+        self.delivered_of_next += 1;
+        let is_same = |change: &Change| {
+            change.is_delete == event.is_delete && is_consistent_with(&change.kv, &event.kv)
+        };
+        let is_like =
+            |change: &Change| is_same(change) || differs_by_doubt(timeline, event, change);
+        if !expected.is_some_and(is_like) {
+            self.has_diverged = true;
+            let all = timeline.model.changes_at(revision);
+            let instead = expected.map_or_else(|| "nothing".to_owned(), describe_change);
+            let (rule, text) = match all.iter().any(is_same) {
+                true => {
+                    ("ordered", format!("it received {} before {instead}", describe_event(event)))
+                }
+                false => (
+                    "wrong-event",
+                    format!("it received {} instead of {instead}", describe_event(event)),
+                ),
+            };
+            self.violate(rule, watched.at, &text);
+        }
+        if timeline.earliest_time(revision).is_none_or(|earliest_time| earliest_time > watched.at)
+            && !self.has_diverged
+        {
+            let text = format!("it received {} before it can have happened", describe_event(event));
+            self.violate("wrong-event", watched.at, &text);
+        }
+        self.previous(event, watched, timeline);
+    }
+
+    /// The first undelivered change below `revision`, ignoring doubtful ones.
+    fn owed_before(&self, revision: i64) -> Option<&'a Change> {
+        let timeline = self.timeline?;
+        let watch = self.watch;
+        let owed = |from: i64, to: i64| {
+            timeline.model.changes_between(from, to).iter().filter(|change| {
+                concerns(watch, change) && !timeline.is_uncertain(change.kv.mod_revision)
+            })
+        };
+        if revision <= self.next {
+            return None;
+        }
+        owed(self.next, self.next)
+            .nth(self.delivered_of_next)
+            .or_else(|| owed(self.next + 1, revision - 1).next())
+    }
+
+    /// Checks `prev_kv`. It may be missing only if the key was absent or its previous version may
+    /// have been compacted.
+    fn previous(&mut self, event: &Event, watched: &Watched, timeline: &Timeline) {
+        if !self.watch.prev_kv || self.has_diverged {
+            return;
+        }
+        let revision = event.kv.mod_revision;
+        let before = timeline.get_at(&event.kv.key, revision - 1);
+        let may_be_compacted = revision - 1 < timeline.compact_revision_by(watched.at);
+        let fits = |before: Option<&KeyValue>| match &event.prev_kv {
+            Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
+            // An imported history may lack compactions.
+            None => before.is_none() || may_be_compacted || has_gaps(&event.kv),
+        };
+        if !fits(before) && !earlier(timeline, &event.kv.key, revision - 1).any(fits) {
+            let show = |kv: Option<&KeyValue>| {
+                kv.map_or_else(|| "nothing".to_owned(), describe::key_value)
+            };
+            let text = format!(
+                "{} came with {} as previous value instead of {}",
+                describe_event(event),
+                show(event.prev_kv.as_ref()),
+                show(before)
+            );
+            self.violate("prev-kv", watched.at, &text);
+        }
+    }
+
+    /// Checks that a response that is not a fragment completes its last revision.
+    fn batch_ends(&mut self, watched: &Watched) {
+        let Some((revision, _)) = self.last else { return };
+        self.last = Some((revision, !watched.message.fragment));
+        if watched.message.fragment || self.has_diverged || self.timeline.is_none() {
+            return;
+        }
+        if let Some(left) = self.owed_before(revision + 1) {
+            self.has_diverged = true;
+            let text = format!(
+                "a response ended in the middle of revision {revision}, without {:?}",
+                left.kv.key
+            );
+            self.violate("atomic", watched.at, &text);
+        }
+    }
+
+    /// Checks that all events up to a progress notification's revision have been delivered.
+    fn progress(&mut self, watched: &Watched) {
+        let reported = watched.message.revision;
+        if !watched.message.events.is_empty() {
+            self.violate("bookmarkable", watched.at, "a progress report holds events");
+        }
+        if self.last.is_some_and(|(last, _)| reported < last) {
+            let text = format!("progress up to {reported} is reported after a later event");
+            self.violate("bookmarkable", watched.at, &text);
+        }
+        if reported + 1 < self.first {
+            let text = format!(
+                "progress up to {reported} is reported on a watch from revision {}",
+                self.first
+            );
+            self.violate("bookmarkable", watched.at, &text);
+        }
+        if !self.has_diverged
+            && let Some(missing) = self.owed_before(reported + 1)
+        {
+            self.has_diverged = true;
+            let text = format!(
+                "progress up to {reported} is reported without the change of {:?} at revision {}",
+                missing.kv.key, missing.kv.mod_revision
+            );
+            self.violate("bookmarkable", watched.at, &text);
+        }
+        self.progress = self.progress.max(reported);
+        if reported >= self.next {
+            self.next = reported + 1;
+            self.delivered_of_next = 0;
+        }
+    }
+
+    /// Checks that a cancellation is justified.
+    fn cancel(&mut self, watched: &Watched) {
+        self.stage = Stage::Cancelled;
+        let message = &watched.message;
+        let reason = message.cancel_reason.as_str();
+        let span = Span::new(&self.watch.key, &self.watch.range_end);
+        let is_empty = !self.watch.key.is_empty() && span.bounds().is_none();
+        let fits = match reason {
+            "" if message.compact_revision != 0 => return self.compacted(watched),
+            "" => !message.created,
+            EMPTY_RANGE => message.created && is_empty,
+            COMPACTED => message.created && self.watch.start_revision < 0,
+            reason => reason.starts_with(REFUSED) && (message.created || self.may_have_auth()),
+        };
+        if !fits {
+            let text = format!("it was cancelled without reason: {}", show(message));
+            self.violate("cancel-reason", watched.at, &text);
+        }
+    }
+
+    /// Whether the watch can lose its permission. The `rights` checker decides whether it did.
+    fn may_have_auth(&self) -> bool {
+        let is_auth = |operation: &Operation| matches!(operation.call, Call::Auth(_));
+        self.history.imported > 0 || self.history.operations.iter().any(is_auth)
+    }
+
+    /// Checks that the compaction happened, and that the watch needed a compacted revision.
+    fn compacted(&mut self, watched: &Watched) {
+        let compacted = watched.message.compact_revision;
+        let is_needed = if self.has_diverged { true } else { self.next < compacted };
+        if !is_needed {
+            let text = format!(
+                "it was cancelled for compaction up to {compacted}, but needs only revisions from \
+                 {} on",
+                self.next
+            );
+            self.violate("cancel-reason", watched.at, &text);
+        }
+        let happened = self.timeline.map(|timeline| timeline.compacted(compacted));
+        if happened.is_some_and(|happened| happened.is_none_or(|happened| happened > watched.at)) {
+            let text =
+                format!("it was cancelled for compaction up to {compacted}, which never happened");
+            self.violate("cancel-reason", watched.at, &text);
+        }
+    }
+}
+
+fn show(message: &WatchMessage) -> String {
+    let mut parts = vec![format!("revision {}", message.revision)];
+    for (name, is_set) in [
+        ("created", message.created),
+        ("canceled", message.canceled),
+        ("progress", message.progress),
+        ("fragment", message.fragment),
+    ] {
+        if is_set {
+            parts.push(name.to_owned());
+        }
+    }
+    if message.compact_revision != 0 {
+        parts.push(format!("compact revision {}", message.compact_revision));
+    }
+    if !message.cancel_reason.is_empty() {
+        parts.push(format!("{:?}", message.cancel_reason));
+    }
+    parts.extend(message.events.iter().take(2).map(describe_event));
+    format!("[{}]", parts.join(", "))
+}
+
+fn describe_event(event: &Event) -> String {
+    describe_kind(event.is_delete, &event.kv)
+}
+
+fn describe_change(change: &Change) -> String {
+    describe_kind(change.is_delete, &change.kv)
+}
+
+fn describe_kind(is_delete: bool, kv: &KeyValue) -> String {
+    match is_delete {
+        true => format!("the delete of {:?} at revision {}", kv.key, kv.mod_revision),
+        false => format!("the put of {}", describe::key_value(kv)),
+    }
+}

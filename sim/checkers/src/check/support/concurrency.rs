@@ -1,0 +1,289 @@
+//! Members serve the lock and election services with transactions and ranges of their own, as a
+//! client could. This adds those requests to a history, so that the checkers of keys can explain
+//! what they wrote. An outcome is known only where the service's response determines it.
+
+use detsim_reports::record::{
+    Blob, Body, Call, CheckReport, Command, Compare, ConcurrencyCall, Contender, DeleteRange,
+    History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
+    SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+};
+
+use super::fate::{Fate, fate};
+use super::steps::attempts;
+
+/// A history with the members' requests after its own operations.
+pub(in crate::check) struct Expanded {
+    pub history: History,
+    /// The internals, in which each log entry belongs to the member's request that it holds.
+    pub internals: Option<Internals>,
+    /// The client's operation behind each added one.
+    origins: Vec<OpId>,
+}
+
+impl Expanded {
+    /// `None` if no operation uses these services.
+    pub fn of(history: &History, internals: Option<&Internals>) -> Option<Expanded> {
+        let mut asked =
+            history.operations.iter().filter_map(|it| Some((it, asked(it)?))).peekable();
+        asked.peek()?;
+        let mut expanded = history.clone();
+        let mut origins = Vec::new();
+        for (origin, asked) in asked {
+            for (call, reply) in requests(history, origin, asked) {
+                let id = OpId(expanded.operations.len() as u32);
+                let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
+                let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
+                expanded.operations.push(Operation { id, call, outcome, ..*origin });
+                origins.push(origin.id);
+            }
+        }
+        let mut expanded = Expanded { history: expanded, internals: internals.cloned(), origins };
+        expanded.link_entries();
+        Some(expanded)
+    }
+
+    /// Makes the findings point at the clients' operations.
+    pub fn attribute(&self, report: &mut CheckReport) {
+        let own = self.history.operations.len() - self.origins.len();
+        for op in report.findings.iter_mut().flat_map(|finding| &mut finding.operations) {
+            *op = (op.0 as usize).checked_sub(own).map_or(*op, |added| self.origins[added]);
+        }
+    }
+
+    /// Gives each added write the entry that holds it. The entry of a withdrawal belongs to no
+    /// client, who has gone by then. Entries without a match stay as they are, and are findings.
+    fn link_entries(&mut self) {
+        let own = self.history.operations.len() - self.origins.len();
+        let added = self.history.operations[own..].iter_mut().zip(&self.origins);
+        let mut free: Vec<(&mut Operation, &OpId)> = added.collect();
+        for entry in self.internals.iter_mut().flat_map(|it| &mut it.committed) {
+            let Command::Client(logged) = &entry.command else { continue };
+            let found = free.iter().rposition(|(operation, origin)| match entry.op {
+                Some(op) => op == **origin && is_instance(logged, &operation.call),
+                None => operation.invoked <= entry.at && is_instance(logged, &operation.call),
+            });
+            if let Some(found) = found {
+                let (operation, _) = free.remove(found);
+                (operation.call, entry.op) = (logged.clone(), Some(operation.id));
+            }
+        }
+    }
+}
+
+/// An operation's request, if it is for one of these services.
+pub(in crate::check) fn asked(operation: &Operation) -> Option<&ConcurrencyCall> {
+    match &operation.call {
+        Call::Concurrency(asked) => Some(asked),
+        _ => None,
+    }
+}
+
+/// Whether only this operation can have created the key by the time it completed.
+pub(in crate::check) fn is_first_to_write(
+    history: &History,
+    operation: &Operation,
+    key: &Blob,
+) -> bool {
+    let enters = |other: &Operation| match asked(other) {
+        Some(ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. }) => {
+            contender.key() == *key
+        }
+        _ => attempts(&other.call).iter().any(|attempt| attempt.put.key == *key),
+    };
+    let mut earlier = history.operations.iter().filter(|it| it.invoked <= operation.completed);
+    // The member's requests for the operation share its client and its time.
+    let is_own = |it: &Operation| (it.client, it.invoked) == (operation.client, operation.invoked);
+    history.imported == 0 && !earlier.any(|other| !is_own(other) && enters(other))
+}
+
+/// The requests that a member may make for an operation, each with its reply if that is known.
+fn requests(
+    history: &History,
+    origin: &Operation,
+    asked: &ConcurrencyCall,
+) -> Vec<(Call, Option<Reply>)> {
+    let reply = match fate(origin) {
+        Fate::Answered(reply) => Some(reply),
+        _ => None,
+    };
+    let with = |body: Body| reply.map(|reply| Reply { header: reply.header, body });
+    let has_put = || {
+        let revision = reply?.header.revision;
+        let responses = vec![TxnOpReply::Put { revision, prev_kv: None }];
+        with(Body::Txn(TxnReply { succeeded: true, responses }))
+    };
+    let Some(contender) = asked.contender() else {
+        let Some(Reply { body: Body::Leader(kv), .. }) = reply else { return Vec::new() };
+        let found = RangeReply { kvs: vec![(**kv).clone()], more: false, count: 1 };
+        return vec![(Call::Range(get(&kv.key)), with(Body::Range(found)))];
+    };
+    let key = contender.key();
+    let value = asked.value().cloned().unwrap_or_default();
+    let put = TxnOp::Put(Put { key: key.clone(), value, lease: contender.lease, ..Put::default() });
+    let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
+    let own = TxnOp::Range(get(&key));
+    let guarded = |guard, success, failure| txn(&key, guard, success, failure);
+    let leave = |guard| guarded(guard, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
+    let mut requests = match *asked {
+        ConcurrencyCall::Proclaim { create_revision, .. } => {
+            return vec![(guarded(Some(create_revision), vec![put], Vec::new()), has_put())];
+        }
+        ConcurrencyCall::Resign { create_revision, .. } => {
+            return vec![(leave(Some(create_revision)), None)];
+        }
+        ConcurrencyCall::Unlock(_) => return vec![(Call::DeleteRange(delete), None)],
+        ConcurrencyCall::Lock(_) => {
+            let owner = TxnOp::Range(oldest(contender));
+            vec![(guarded(Some(0), vec![put, owner.clone()], vec![own, owner]), None)]
+        }
+        _ if is_first_to_write(history, origin, &key) => {
+            vec![(guarded(Some(0), vec![put], vec![own]), has_put())]
+        }
+        // A key that exists already is given the campaign's value.
+        _ => vec![
+            (guarded(Some(0), vec![put.clone()], vec![own]), None),
+            (guarded(None, vec![put], Vec::new()), None),
+        ],
+    };
+    // A member deletes the key of a contender that has stopped waiting.
+    requests.extend(reply.is_none().then(|| (leave(None), None)));
+    requests
+}
+
+/// A transaction on the condition that a key has this create revision, or any for `None`.
+fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Call {
+    let operator = if created.is_some() { Operator::Equal } else { Operator::Greater };
+    let target = Target::Create(created.unwrap_or(0));
+    let compare = Compare { key: key.clone(), range_end: Blob::default(), operator, target };
+    Call::Txn(Box::new(Txn { compare: vec![compare], success, failure }))
+}
+
+/// Whether a logged request is this one, or this one for a particular create revision.
+fn is_instance(logged: &Call, call: &Call) -> bool {
+    let Call::Txn(logged_txn) = logged else { return logged == call };
+    let Txn { compare, success, failure } = &**logged_txn;
+    let [Compare { key, target: Target::Create(1..), .. }] = compare.as_slice() else {
+        return logged == call;
+    };
+    logged == call || *call == txn(key, None, success.clone(), failure.clone())
+}
+
+fn get(key: &Blob) -> Range {
+    Range { key: key.clone(), ..Range::default() }
+}
+
+/// Reads the oldest key among a contender and its rivals.
+fn oldest(contender: &Contender) -> Range {
+    let bound = |end: &[u8]| Blob([&contender.name.0, end].concat().into());
+    Range {
+        key: bound(b"/"),
+        range_end: bound(b"0"),
+        limit: 1,
+        sort_order: SortOrder::Ascend,
+        sort_target: SortTarget::Create,
+        ..Range::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_reports::record::KeyValue;
+
+    use super::*;
+    use crate::check::script::{Script, found_one, get, kv};
+    use crate::check::{Selection, all};
+
+    fn contender(lease: i64) -> Contender {
+        Contender { name: Blob::text("e"), lease }
+    }
+
+    fn ask(script: &mut Script, at: u64, asked: ConcurrencyCall, revision: i64, body: Body) {
+        script.ok(at, at + 1, Call::Concurrency(Box::new(asked)), revision, body);
+    }
+
+    fn campaign(script: &mut Script, at: u64, lease: i64, revision: i64) {
+        let asked =
+            ConcurrencyCall::Campaign { contender: contender(lease), value: Blob::text("v") };
+        let body = Body::Acquired { key: contender(lease).key(), create_revision: Some(revision) };
+        ask(script, at, asked, revision, body);
+    }
+
+    fn lock(script: &mut Script, at: u64, lease: i64, revision: i64) {
+        let body = Body::Acquired { key: contender(lease).key(), create_revision: None };
+        ask(script, at, ConcurrencyCall::Lock(contender(lease)), revision, body);
+    }
+
+    /// The key of lease 1, created at revision 2.
+    fn first(value: &str) -> KeyValue {
+        KeyValue { lease: 1, ..kv("e/1", value, 2, 2, 1) }
+    }
+
+    /// The rules that a history breaks, after leases 1 and 2 are granted.
+    fn rules(write: impl FnOnce(&mut Script)) -> Vec<String> {
+        let mut script = Script::new();
+        for id in [1, 2] {
+            let (call, body) =
+                (Call::LeaseGrant { id, ttl_s: 60 }, Body::LeaseGrant { id, ttl_s: 60 });
+            script.ok(id as u64 * 2, id as u64 * 2 + 1, call, 1, body);
+        }
+        write(&mut script);
+        let own = script.history.operations.len();
+        let reports = all(&script.history, None, &Selection::all());
+        let findings: Vec<_> = reports.into_iter().flat_map(|report| report.findings).collect();
+        assert!(findings.iter().flat_map(|it| &it.operations).all(|op| (op.0 as usize) < own));
+        findings.into_iter().map(|finding| finding.rule).collect()
+    }
+
+    fn resign(script: &mut Script, revision: i64) {
+        let asked = ConcurrencyCall::Resign { contender: contender(1), create_revision: 2 };
+        ask(script, 20, asked, revision, Body::Concurrency);
+    }
+
+    #[test]
+    fn what_the_services_write_is_explained() {
+        let found = rules(|script| {
+            campaign(script, 10, 1, 2);
+            script.ok(12, 13, get("e/1"), 2, found_one(Some(first("v"))));
+            resign(script, 3);
+            campaign(script, 30, 2, 4);
+            script.ok(40, 41, get("e/1"), 4, found_one(None));
+        });
+        assert_eq!(found, [""; 0]);
+    }
+
+    #[test]
+    fn a_second_winner_is_found() {
+        let found = rules(|script| {
+            campaign(script, 10, 1, 2);
+            campaign(script, 30, 2, 3);
+            script.ok(40, 41, get("e/1"), 3, found_one(Some(first("v"))));
+        });
+        assert_eq!(found, ["two-leaders"]);
+        let found = rules(|script| {
+            lock(script, 10, 1, 2);
+            lock(script, 30, 2, 3);
+            script.ok(40, 41, get("e/1"), 3, found_one(Some(first(""))));
+        });
+        assert_eq!(found, ["two-holders"]);
+    }
+
+    #[test]
+    fn a_resignation_without_effect_and_a_stale_leader_are_found() {
+        let leader = |script: &mut Script, revision| {
+            let asked = ConcurrencyCall::Leader { name: Blob::text("e") };
+            ask(script, 40, asked, revision, Body::Leader(Box::new(first("v"))));
+        };
+        let found = rules(|script| {
+            campaign(script, 10, 1, 2);
+            resign(script, 2);
+            leader(script, 2);
+        });
+        assert_eq!(found, ["two-leaders"]);
+        let found = rules(|script| {
+            campaign(script, 10, 1, 2);
+            script.put(20, 21, "k", "v", 3);
+            leader(script, 2);
+        });
+        assert!(!found.is_empty());
+    }
+}

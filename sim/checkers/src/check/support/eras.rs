@@ -1,0 +1,277 @@
+//! Splits a run with snapshot restores into one history per cluster ("era"). A restored cluster's
+//! history begins with the snapshot's content.
+//!
+//! Writes that precede the snapshot in the source cluster's log are prepended to the new cluster's
+//! log and history; later writes are legitimately lost. The harness knows each member's cluster,
+//! since it restored the disk. Without a recorded log, a restored cluster's initial state is
+//! unknown, and so are its correct replies.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Operation,
+    Outcome, Restored, Sample, Time,
+};
+
+use crate::model::bumped_revision;
+
+/// The error text of the placeholder that replaces another cluster's operation.
+const ELSEWHERE: &str = "an operation of another cluster";
+
+/// One of a run's clusters.
+#[derive(Clone, Debug)]
+pub(in crate::check) struct Era {
+    /// The operations sent to this cluster.
+    pub own: History,
+    /// The internals of this cluster's members.
+    pub own_internals: Option<Internals>,
+    /// `own` and `own_internals`, preceded by the inherited writes and log, if there are any.
+    /// Indexes refer to the combined log.
+    pub inherited: Option<(History, Internals)>,
+    /// The last index of the inherited log.
+    pub shift: u64,
+    /// Why the cluster's initial state is unknown, if it is.
+    pub unknown: Option<String>,
+}
+
+impl Era {
+    /// The operations, including the inherited writes.
+    pub fn whole(&self) -> &History {
+        self.inherited.as_ref().map_or(&self.own, |(history, _)| history)
+    }
+
+    /// The internals, including the inherited log.
+    pub fn whole_internals(&self) -> Option<&Internals> {
+        self.inherited.as_ref().map(|(_, internals)| internals).or(self.own_internals.as_ref())
+    }
+}
+
+/// Assigns each operation to a cluster.
+pub(in crate::check) struct Owners<'a> {
+    history: &'a History,
+    by_entry: BTreeMap<OpId, usize>,
+    /// The cluster id that each cluster reports.
+    reported: BTreeMap<usize, u64>,
+}
+
+impl<'a> Owners<'a> {
+    pub fn of(history: &'a History, internals: Option<&Internals>) -> Owners<'a> {
+        let entries = internals.map_or(&[][..], |internals| &internals.committed);
+        let by_entry = entries.iter().filter_map(|entry| Some((entry.op?, entry.era))).collect();
+        let mut owners = Owners { history, by_entry, reported: BTreeMap::new() };
+        for operation in &history.operations {
+            let (first, last) = owners.between(operation);
+            if let Some(identity) = identity(operation).filter(|_| first == last) {
+                owners.reported.entry(first).or_insert(identity);
+            }
+        }
+        owners
+    }
+
+    /// The cluster of an operation's member at invocation and at completion.
+    fn between(&self, operation: &Operation) -> (usize, usize) {
+        let at = |time| self.member(operation.member, time);
+        (at(operation.invoked), at(operation.completed))
+    }
+
+    /// The cluster whose log holds the operation, or else its member's cluster at that time. If the
+    /// member was restored while the request was in flight, the reply's cluster id decides.
+    pub fn era(&self, operation: &Operation) -> usize {
+        if let Some(era) = self.by_entry.get(&operation.id) {
+            return *era;
+        }
+        let (first, last) = self.between(operation);
+        let Some(identity) = identity(operation).filter(|_| first != last) else { return first };
+        let is_of_the_first = self.reported.get(&first) == Some(&identity);
+        let is_of_the_last = self.reported.get(&last) == Some(&identity);
+        if is_of_the_first && !is_of_the_last { first } else { last }
+    }
+
+    /// Whether a refusal cannot be assigned to a cluster: the member was restored meanwhile, and
+    /// errors carry no cluster id. A refused request has no effect on either cluster.
+    fn is_nobodys(&self, operation: &Operation) -> bool {
+        let (first, last) = self.between(operation);
+        let is_refused = matches!(operation.outcome, Some(Outcome::Fail(_)));
+        is_refused && first != last && !self.by_entry.contains_key(&operation.id)
+    }
+
+    /// The cluster of a member at a time.
+    pub fn member(&self, member: usize, at: Time) -> usize {
+        let last = |entered: &[(usize, Time)]| {
+            let times = entered.iter().filter(|(who, when)| *who == member && *when <= at);
+            times.map(|(_, when)| *when).max()
+        };
+        let restored = self.history.restored.iter().map(|restored| &restored.entered);
+        let eras = std::iter::once(&self.history.returned).chain(restored).enumerate();
+        let known = eras.filter_map(|(era, entered)| Some((last(entered)?, era)));
+        known.max().map_or(0, |(_, era)| era)
+    }
+}
+
+/// The cluster id in the reply's header.
+fn identity(operation: &Operation) -> Option<u64> {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) if reply.header.cluster_id != 0 => Some(reply.header.cluster_id),
+        _ => None,
+    }
+}
+
+/// Splits a run into its clusters.
+pub(in crate::check) fn eras(history: &History, internals: Option<&Internals>) -> Vec<Era> {
+    let owners = Owners::of(history, internals);
+    let mut eras: Vec<Era> = Vec::new();
+    for number in 0..=history.restored.len() {
+        let own = own_history(history, &owners, number);
+        let own_internals = internals.map(|internals| own_facts(internals, &owners, number));
+        let mut era = Era { own, own_internals, inherited: None, shift: 0, unknown: None };
+        if let Some(restored) = number.checked_sub(1).map(|at| &history.restored[at]) {
+            let parent = origin(history, restored, &owners).filter(|(parent, _)| *parent < number);
+            let inherited = match parent {
+                Some((parent, index)) => inherit(history, &mut era, restored, &eras[parent], index),
+                None => Err("the source cluster of its snapshot is unknown".to_owned()),
+            };
+            era.unknown = inherited.err();
+        }
+        eras.push(era);
+    }
+    eras
+}
+
+/// The cluster that a snapshot was taken from, and the last index of its log whose effects the
+/// snapshot holds.
+pub(in crate::check) fn origin(
+    history: &History,
+    restored: &Restored,
+    owners: &Owners<'_>,
+) -> Option<(usize, u64)> {
+    let saved = history.operations.get(restored.saved.0 as usize)?;
+    match &saved.outcome {
+        Some(Outcome::Ok(reply)) => match reply.body {
+            Body::Snapshot { index, .. } => Some((owners.era(saved), index)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The revision that a restored cluster began at.
+pub(in crate::check) fn begun_at(history: &History, era: usize) -> Option<i64> {
+    let restored = history.restored.get(era.checked_sub(1)?)?;
+    match &history.operations.get(restored.saved.0 as usize)?.outcome {
+        Some(Outcome::Ok(reply)) => match reply.body {
+            Body::Snapshot { revision, .. } => Some(bumped_revision(revision, restored.bumped)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster.
+fn inherit(
+    history: &History,
+    era: &mut Era,
+    restored: &Restored,
+    parent: &Era,
+    index: u64,
+) -> Result<(), String> {
+    if let Some(unknown) = &parent.unknown {
+        return Err(unknown.clone());
+    }
+    let (Some(own), Some(old)) = (&era.own_internals, parent.whole_internals()) else {
+        return Err("the world records no log of its initial state".to_owned());
+    };
+    let shift = parent.shift + index;
+    if old.committed.len() < shift as usize {
+        return Err(format!(
+            "of the log that it began with only {} entries are known",
+            old.committed.len()
+        ));
+    }
+    let cluster = own.committed.first().map_or(0, |entry| entry.cluster);
+    let held = &old.committed[..shift as usize];
+    let mut committed: Vec<Committed> =
+        held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
+    let begins = Command::Restored { bumped: restored.bumped };
+    committed.extend(own.committed.iter().map(|entry| Committed {
+        index: shift + entry.index,
+        command: if entry.index == 1 { begins.clone() } else { entry.command.clone() },
+        ..entry.clone()
+    }));
+    let old_states = old.applied.iter().filter(|applied| applied.index <= shift);
+    let mut applied: Vec<Applied> =
+        old_states.map(|applied| Applied { cluster, ..*applied }).collect();
+    let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
+    applied.extend(own.applied.iter().map(shifted));
+    let samples = own.samples.iter();
+    let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
+    let mut whole = era.own.clone();
+    for op in held.iter().filter_map(|entry| entry.op) {
+        let mut operation = history.operations[op.0 as usize].clone();
+        if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
+            reply.header.cluster_id = cluster;
+        }
+        whole.operations[op.0 as usize] = operation;
+    }
+    era.inherited = Some((whole, Internals { committed, applied, samples, ..own.clone() }));
+    era.shift = shift;
+    Ok(())
+}
+
+/// The history with other clusters' operations blanked out. Operations keep their ids.
+fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History {
+    let mut own = history.clone();
+    for operation in &mut own.operations {
+        if owners.era(operation) != number || owners.is_nobodys(operation) {
+            operation.call = Call::Status;
+            operation.outcome = Some(Outcome::Fail(ELSEWHERE.to_owned()));
+        }
+    }
+    let is_own = |op: OpId| owners.era(&history.operations[op.0 as usize]) == number;
+    own.watched.retain(|watched| is_own(watched.op));
+    own.watched.shrink_to_fit();
+    own.survivors.retain(|member| owners.member(*member, history.ended) == number);
+    if own.survivors.is_empty() && !history.survivors.is_empty() {
+        own.healed = None;
+    }
+    own.quiet_periods.retain_mut(|quiet_periods| {
+        quiet_periods
+            .survivors
+            .retain(|member| owners.member(*member, quiet_periods.until) == number);
+        !quiet_periods.survivors.is_empty()
+    });
+    own
+}
+
+/// The internals recorded while members belonged to this cluster.
+fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Internals {
+    let is_own = |member: usize, at: Time| owners.member(member, at) == number;
+    let mut own = internals.clone();
+    own.committed.retain(|entry| entry.era == number);
+    own.applied.retain(|it| is_own(it.member, it.at));
+    own.raft.retain(|it| is_own(it.member, it.at));
+    own.votes.retain(|it| is_own(it.member, it.at));
+    own.facts.retain(|it| is_own(it.member, it.at));
+    own.measured.retain(|it| is_own(it.member, it.at));
+    own.repairs.retain(|it| is_own(it.member, it.at));
+    own.samples.retain(|it| it.era == number);
+    own.committed.shrink_to_fit();
+    own.applied.shrink_to_fit();
+    own.facts.shrink_to_fit();
+    own
+}
+
+/// Merges the per-cluster reports, labelling the lines that concern a restored cluster.
+pub(in crate::check) fn merge(reports: Vec<CheckReport>) -> CheckReport {
+    let mut merged = CheckReport::default();
+    for (number, mut report) in reports.into_iter().enumerate() {
+        let note = |line: String| match number {
+            0 => line,
+            number => format!("{line}, of restored cluster {number}"),
+        };
+        report.checked = report.checked.into_iter().map(note).collect();
+        report.not_checked = report.not_checked.into_iter().map(note).collect();
+        merged.checker.clone_from(&report.checker);
+        merged.append(report);
+    }
+    merged
+}

@@ -1,0 +1,116 @@
+//! Classifies operations: whether they took effect, and whether they must be linearizable.
+
+use detsim_reports::record::{Body, Call, History, Operation, Outcome, Reply};
+
+use crate::model::{Refusal, is_read_only, is_serializable};
+
+/// A write at the limit of its quota is applied and then refused with this text.
+pub(in crate::check) const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+
+/// The refusal of a request above `--max-request-bytes`.
+pub(in crate::check) const TOO_LARGE: &str = "etcdserver: request is too large";
+
+/// Whether the client gave up before any response.
+pub(in crate::check) fn is_client_timeout(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
+        if text.starts_with("context deadline exceeded"))
+}
+
+/// Whether the client or the member gave up.
+pub(in crate::check) fn is_timeout(outcome: &Outcome) -> bool {
+    is_client_timeout(outcome)
+        || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
+            if text.starts_with("etcdserver: request timed out"))
+}
+
+/// Whether the request goes through the raft log.
+pub(in crate::check) fn is_proposal(call: &Call) -> bool {
+    match call {
+        Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
+        Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
+        call => !call.is_read(),
+    }
+}
+
+/// Whether the operation failed with the quota error.
+pub fn is_no_space_error(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text) if text == NO_SPACE)
+}
+
+/// How an operation ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::check) enum Fate<'a> {
+    /// The operation succeeded.
+    Answered(&'a Reply),
+    /// The request was invalid, in itself or in the state at that moment.
+    Refused(Refusal),
+    /// The cluster could not serve the request, which had no effect.
+    Failed,
+    /// The operation may have taken effect, may do so later, or may never.
+    Unknown,
+}
+
+/// How the operation ended.
+pub(in crate::check) fn fate(operation: &Operation) -> Fate<'_> {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) => Fate::Answered(reply),
+        Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
+            Some(refusal) => Fate::Refused(refusal),
+            None if text == NO_SPACE => Fate::Unknown,
+            None => Fate::Failed,
+        },
+        Some(Outcome::Unknown(_)) | None => Fate::Unknown,
+    }
+}
+
+/// Whether the request may change keys or leases.
+pub(in crate::check) fn is_write(call: &Call) -> bool {
+    match call {
+        Call::Put(_)
+        | Call::DeleteRange(_)
+        | Call::Compact { .. }
+        | Call::LeaseGrant { .. }
+        | Call::LeaseRevoke { .. } => true,
+        Call::Txn(txn) => !is_read_only(txn),
+        _ => false,
+    }
+}
+
+/// Whether the request is a linearizable read: neither a write nor served from local state.
+pub(in crate::check) fn is_linearizable_read(call: &Call) -> bool {
+    match call {
+        Call::Range(range) => !range.serializable,
+        Call::Txn(txn) => is_read_only(txn) && !is_serializable(txn),
+        _ => false,
+    }
+}
+
+/// Whether the request is answered from whatever state the member has.
+pub(in crate::check) fn is_serializable_read(call: &Call) -> bool {
+    match call {
+        Call::Range(range) => range.serializable,
+        Call::Txn(txn) => is_serializable(txn),
+        _ => false,
+    }
+}
+
+/// Whether all replies that carry a cluster id carry the same one.
+pub(in crate::check) fn is_one_cluster(history: &History) -> bool {
+    let mut clusters = history.operations.iter().filter_map(|operation| match &operation.outcome {
+        Some(Outcome::Ok(reply)) => Some(reply.header.cluster_id).filter(|id| *id != 0),
+        _ => None,
+    });
+    clusters.next().is_none_or(|first| clusters.all(|other| other == first))
+}
+
+/// The request with the server-chosen lease id filled in; `None` if that id is unknown.
+pub(in crate::check) fn resolved(operation: &Operation) -> Option<Call> {
+    match (&operation.call, fate(operation)) {
+        (&Call::LeaseGrant { id: 0, ttl_s }, Fate::Answered(reply)) => match reply.body {
+            Body::LeaseGrant { id, .. } => Some(Call::LeaseGrant { id, ttl_s }),
+            _ => None,
+        },
+        (Call::LeaseGrant { id: 0, .. }, _) => None,
+        (call, _) => Some(call.clone()),
+    }
+}

@@ -1,0 +1,13 @@
+//! What checkers share to read a history: splitting, classifying and replaying operations, and
+//! comparing and describing replies. Nothing here is a checker.
+
+pub(super) mod agreement;
+pub(super) mod ascending;
+pub(super) mod concurrency;
+mod contrast;
+pub(super) mod describe;
+pub(super) mod eras;
+pub(super) mod fate;
+pub(super) mod replay;
+pub(super) mod steps;
+pub(super) mod unrecorded;

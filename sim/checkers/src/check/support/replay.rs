@@ -1,0 +1,138 @@
+//! The log applied to the model, entry by entry.
+//!
+//! The log shows which alarms are active; entries that they forbid have no effect. A member may
+//! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
+//! of an unacknowledged operation is therefore assumed to have had no effect if the members'
+//! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
+//!
+//! A leader revokes expired leases as root, but as nobody while authentication is off. If it is
+//! switched on before the entry is applied, the entry is refused, and the leader tries again. The
+//! replay follows the members in this, and `replicas` checks that the entry was in flight.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+use detsim_reports::record::{
+    Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Txn, TxnOp,
+};
+
+use super::ascending::Ascending;
+use super::fate::{Fate, fate, is_write};
+use crate::model::{Answer, Model, Refusal};
+
+/// Replays a log, using the revision that members reported after each entry.
+pub(in crate::check) struct Replay<'a> {
+    history: &'a History,
+    internals: &'a Internals,
+    /// By cluster and index; computed on first use.
+    revisions: OnceCell<Ascending<i64>>,
+    alarms: Vec<AlarmEntry>,
+    /// The leases that have expired since authentication was last enabled, if it ever was.
+    expired_since_auth: Option<BTreeSet<i64>>,
+    /// The indexes of the expiries that were refused.
+    pub refused_expiries: Vec<u64>,
+}
+
+impl<'a> Replay<'a> {
+    /// Prepares to replay the log of these internals.
+    pub fn new(history: &'a History, internals: &'a Internals) -> Replay<'a> {
+        let (revisions, alarms, refused_expiries) = Default::default();
+        Replay { history, internals, revisions, alarms, expired_since_auth: None, refused_expiries }
+    }
+
+    /// Applies an entry. `None` when it concerns neither keys nor leases, or had no effect for a
+    /// reason that the model does not know.
+    pub fn apply(
+        &mut self,
+        model: &mut Model,
+        entry: &Committed,
+    ) -> Option<Result<Answer, Refusal>> {
+        self.note_alarms(entry);
+        if self.is_forbidden(entry) {
+            return None;
+        }
+        let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
+        if enables_auth(self.history, entry) {
+            self.expired_since_auth = Some(BTreeSet::new());
+        }
+        let mark = model.mark();
+        let result = model.apply_command(&entry.command)?;
+        let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
+            (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
+            _ => matches!(operation.map(fate), Some(Fate::Failed | Fate::Unknown)),
+        };
+        let is_refused = may_be_refused
+            && model.revision() != mark.revision()
+            && self.recorded_revision(entry) == Some(mark.revision());
+        let is_quietly_failed = operation.map(fate) == Some(Fate::Failed)
+            && model.revision() == mark.revision()
+            && self.recorded_revision(entry) == Some(mark.revision());
+        if is_refused || is_quietly_failed {
+            model.undo(mark);
+            self.refused_expiries.extend(operation.is_none().then_some(entry.index));
+            return None;
+        }
+        Some(result)
+    }
+
+    fn note_alarms(&mut self, entry: &Committed) {
+        match &entry.command {
+            Command::Client(Call::AlarmRaise(alarm)) => self.alarms.push(*alarm),
+            Command::Client(Call::AlarmDisarm(alarm)) => {
+                self.alarms.retain(|active| active != alarm);
+            }
+            Command::Imported(imported) => self.alarms.extend(&imported.alarms),
+            _ => {}
+        }
+    }
+
+    /// Whether an active alarm blocks the entry.
+    fn is_forbidden(&self, entry: &Committed) -> bool {
+        let is_active = |alarm| self.alarms.iter().any(|active| active.alarm == alarm);
+        match &entry.command {
+            Command::LeaseExpired { .. } => is_active(Alarm::Corrupt),
+            Command::Client(call) => {
+                is_write(call) && is_active(Alarm::Corrupt)
+                    || takes_space(call) && is_active(Alarm::NoSpace)
+            }
+            _ => false,
+        }
+    }
+
+    fn recorded_revision(&self, entry: &Committed) -> Option<i64> {
+        let revisions = self.revisions.get_or_init(|| revisions(self.internals));
+        revisions.get(entry.cluster, entry.index).copied()
+    }
+}
+
+/// Whether the entry is a request to enable authentication.
+pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bool {
+    let operation = entry.op.and_then(|op| history.operations.get(op.0 as usize));
+    matches!(operation.map(|it| &it.call), Some(Call::Auth(call)) if **call == AuthCall::Enable)
+}
+
+/// The revision after each entry, as reported by the first member to apply it.
+fn revisions(internals: &Internals) -> Ascending<i64> {
+    let mut revisions = Ascending::default();
+    for applied in &internals.applied {
+        revisions.first(applied.cluster, applied.index, applied.revision);
+    }
+    revisions
+}
+
+/// Whether the request may need space.
+pub(in crate::check) fn takes_space(call: &Call) -> bool {
+    match call {
+        Call::Put(_) | Call::LeaseGrant { .. } => true,
+        Call::Txn(txn) => has_put(txn),
+        _ => false,
+    }
+}
+
+fn has_put(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        TxnOp::Put(_) => true,
+        TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,
+        TxnOp::Txn(nested) => has_put(nested),
+    })
+}

@@ -1,0 +1,6 @@
+//! Checkers that read the members' internals: raft, membership, replicas and resource use.
+
+pub(super) mod membership;
+pub(super) mod raft;
+pub(super) mod replicas;
+pub(super) mod resources;

@@ -1,0 +1,209 @@
+//! Explains a divergence: when it began, which part of the state differs, and the first differing
+//! row. Full states are sampled at a few indexes. Each sample is compared with the model or, for
+//! parts that the model lacks, with another member's sample.
+
+use std::cmp::Ordering;
+
+use detsim_reports::record::{
+    Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
+    MemberEntry, RaftEvent, Sample, Time,
+};
+
+use crate::check::support::describe;
+use crate::model::Model;
+
+/// A difference between a member's sampled state and the model.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Difference {
+    /// The cluster id.
+    pub cluster: u64,
+    /// The member's index.
+    pub member: usize,
+    /// The sample's applied index.
+    pub index: u64,
+    /// When the sample was taken.
+    pub at: Time,
+    /// The part of the state, and its first row that differs.
+    pub what: String,
+    /// Nothing differs but one bit of one value.
+    pub is_one_bit: bool,
+}
+
+/// The first difference between a sample and the model at the same index.
+pub(super) fn from_model(sample: &Sample, model: &Model) -> Option<Difference> {
+    let leases: Vec<(i64, i64)> = model.leases().map(|(id, lease)| (id, lease.ttl_s)).collect();
+    let number = |name: &str, found: i64, expected: i64| {
+        (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
+    };
+    let keys = || row(sample.keys.iter(), model.live(), |kv| &kv.key);
+    let rest = number("revision", sample.revision, model.revision())
+        .or_else(|| number("compact revision", sample.compact_revision, model.compact_revision()))
+        .or_else(|| {
+            let row = row(sample.leases.iter(), leases.iter(), |(id, _)| id)?;
+            Some(describe_part("leases", row, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
+        });
+    let is_one_bit = rest.is_none() && flipped_bits(sample, model) == Some(1);
+    let what = keys().map(|row| describe_part("keys", row, describe::key_value)).or(rest)?;
+    let Sample { at, cluster, member, index, .. } = *sample;
+    Some(Difference { cluster, member, index, at, what, is_one_bit })
+}
+
+/// In how many bits the sample's values differ from the model's, if nothing else of keys does.
+fn flipped_bits(sample: &Sample, model: &Model) -> Option<u32> {
+    let bits = |(found, expected): (&KeyValue, &KeyValue)| {
+        let is_alike = found.value.0.len() == expected.value.0.len()
+            && *found == KeyValue { value: found.value.clone(), ..expected.clone() };
+        let bytes = found.value.0.iter().zip(expected.value.0.iter());
+        is_alike.then(|| bytes.map(|(one, other)| (one ^ other).count_ones()).sum::<u32>())
+    };
+    let bits: Option<u32> = sample.keys.iter().zip(model.live()).map(bits).sum();
+    bits.filter(|_| sample.keys.len() == model.live().count())
+}
+
+/// A differing row, as found and as expected; `None` where a list lacks it.
+type Row<'a, T> = (Option<&'a T>, Option<&'a T>);
+
+/// The first differing row of two lists sorted by `key`.
+fn row<'a, T: PartialEq, K: Ord + 'a>(
+    found: impl Iterator<Item = &'a T>,
+    expected: impl Iterator<Item = &'a T>,
+    key: impl Fn(&'a T) -> &'a K,
+) -> Option<Row<'a, T>> {
+    let (mut found, mut expected) = (found.peekable(), expected.peekable());
+    while let (Some(one), Some(other)) = (found.peek().copied(), expected.peek().copied()) {
+        if one != other {
+            return Some(match key(one).cmp(key(other)) {
+                Ordering::Less => (Some(one), None),
+                Ordering::Equal => (Some(one), Some(other)),
+                Ordering::Greater => (None, Some(other)),
+            });
+        }
+        found.next();
+        expected.next();
+    }
+    match (found.next(), expected.next()) {
+        (None, None) => None,
+        row => Some(row),
+    }
+}
+
+fn describe_part<T>(part: &str, row: Row<'_, T>, show: impl Fn(&T) -> String) -> String {
+    match row {
+        (Some(found), Some(expected)) => {
+            format!("its {part}: {} instead of {}", show(found), show(expected))
+        }
+        (Some(found), None) => format!("its {part}: {} should not be there", show(found)),
+        (None, expected) => {
+            format!("its {part}: {} is missing", expected.map_or(String::new(), show))
+        }
+    }
+}
+
+/// Describes since when and how a member differs from the first one to apply the same entry.
+pub(super) fn explain(
+    history: &History,
+    internals: &Internals,
+    differences: &[Difference],
+    (known, applied): (&Applied, &Applied),
+) -> String {
+    let who = describe::member(history, applied.member);
+    let other = match known.member == applied.member {
+        true => "what it was before".to_owned(),
+        false => describe::member(history, known.member),
+    };
+    let since = since(internals, applied);
+    let what = what(history, internals, differences, (known, applied));
+    format!("{who} differs from {other} since {since}, in {what}")
+}
+
+/// Describes the event at which a process diverged: a restart, a snapshot or an entry.
+fn since(internals: &Internals, applied: &Applied) -> String {
+    let Applied { at, cluster, member, incarnation, index, .. } = *applied;
+    let seconds = at.0 as f64 / 1e9;
+    let of_process = |it: &&Applied| (it.member, it.incarnation) == (member, incarnation);
+    if incarnation > 0 && internals.applied.iter().find(of_process) == Some(applied) {
+        return format!("its restart at {seconds:.3} s (entry {index})");
+    }
+    let is_loaded = internals.facts.iter().any(|fact| {
+        (fact.at, fact.member) == (at, member) && matches!(fact.event, RaftEvent::Loaded { .. })
+    });
+    if is_loaded {
+        return format!("it installed a snapshot at {seconds:.3} s (entry {index})");
+    }
+    let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == (cluster, index));
+    let describe_part = |entry: &Committed| format!(" ({})", describe::command(&entry.command));
+    format!("entry {index}{} at {seconds:.3} s", entry.map_or(String::new(), describe_part))
+}
+
+/// The part that differs, with its first row.
+fn what(
+    history: &History,
+    internals: &Internals,
+    differences: &[Difference],
+    (known, applied): (&Applied, &Applied),
+) -> String {
+    let is_later = |cluster: u64, index: u64| cluster == applied.cluster && index >= applied.index;
+    let of = |member: usize| {
+        let found = differences.iter().filter(|it| it.member == member);
+        found.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
+    };
+    if let Some(difference) = of(applied.member) {
+        return difference.what.clone();
+    }
+    if let Some(difference) = of(known.member) {
+        let who = describe::member(history, known.member);
+        return format!("what {who} has wrong, {}", difference.what);
+    }
+    let state = |member: usize| {
+        let samples = internals.samples.iter().filter(|it| it.member == member);
+        samples.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
+    };
+    let Some((one, other)) = state(applied.member).zip(state(known.member)) else {
+        return "a state that was not recorded".to_owned();
+    };
+    let members = row(one.members.iter(), other.members.iter(), |it| &it.id);
+    let alarms = || one.alarms.iter().find(|it| !other.alarms.contains(it));
+    let lacking = || other.alarms.iter().find(|it| !one.alarms.contains(it));
+    match members.filter(|_| !has_changed(internals, one, other, is_about_members)) {
+        Some(row) => describe_part("members", row, member),
+        None if has_changed(internals, one, other, is_about_alarms) => {
+            "members or alarms".to_owned()
+        }
+        None => match (alarms(), lacking()) {
+            (None, None) => "the history of its keys: what is current is the same".to_owned(),
+            row => describe_part("alarms", row, alarm),
+        },
+    }
+}
+
+/// Whether an entry between the two samples matches `is_it`.
+fn has_changed(
+    internals: &Internals,
+    one: &Sample,
+    other: &Sample,
+    is_it: fn(&Command) -> bool,
+) -> bool {
+    let (first, last) = (one.index.min(other.index), one.index.max(other.index));
+    let between =
+        |it: &&Committed| it.cluster == one.cluster && (first + 1..=last).contains(&it.index);
+    internals.committed.iter().filter(between).any(|entry| is_it(&entry.command))
+}
+
+fn is_about_members(command: &Command) -> bool {
+    matches!(command, Command::ConfChange { .. } | Command::Attributes { .. })
+}
+
+fn is_about_alarms(command: &Command) -> bool {
+    matches!(command, Command::Client(Call::AlarmRaise(_) | Call::AlarmDisarm(_)))
+}
+
+fn member(member: &MemberEntry) -> String {
+    let MemberEntry { id, name, peer_urls, is_learner, .. } = member;
+    let role = if *is_learner { "learner" } else { "voter" };
+    format!("{role} {id:x} {name:?} at {}", peer_urls.join(" "))
+}
+
+fn alarm(alarm: &AlarmEntry) -> String {
+    let known = Alarm::NAMES.iter().find(|(kind, _)| *kind == alarm.alarm);
+    format!("{} of {:x}", known.map_or("?", |(_, name)| name), alarm.member)
+}

@@ -1,0 +1,62 @@
+//! The expiry of a lease takes effect, unless the leader proposed it before it had applied the
+//! entry that enables authentication.
+
+use detsim_reports::record::{Command, Committed, History, Internals, RaftRole, Time};
+
+use crate::check::exemptions::Exemption;
+use crate::check::health::{Health, Window};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::replay::enables_auth;
+
+/// Checks the expiries in a complete log. Members have refused those at the indexes `refused`.
+pub(super) fn check(
+    (history, internals): (&History, &Internals),
+    (log, refused): (&[&Committed], &[u64]),
+    health: &Health<'_>,
+    report: &mut Report,
+) {
+    for (position, entry) in log.iter().enumerate() {
+        let Command::LeaseExpired { id } = entry.command else { continue };
+        let is_refused = refused.contains(&entry.index);
+        let is_in_flight =
+            is_refused && is_in_flight(history, internals, &log[..=position], health);
+        let exemption = health.grant(Exemption::ExpiryInFlight).filter(|_| is_in_flight);
+        if report.is_owed("expiry-refused", exemption) && is_refused {
+            let text = format!(
+                "the expiry of lease {id} at index {} has no effect, though its leader knew by \
+                 then that authentication is enabled",
+                entry.index
+            );
+            report.safety("expiry-refused", Evidence::internal(Vec::new(), entry.at), text);
+        }
+    }
+}
+
+/// Whether the last entry of `log` may have been proposed before its leader enabled authentication.
+fn is_in_flight(
+    history: &History,
+    internals: &Internals,
+    log: &[&Committed],
+    health: &Health<'_>,
+) -> bool {
+    let enabled = log.iter().rposition(|entry| enables_auth(history, entry));
+    let Some([enable, between @ .., expiry]) = enabled.map(|position| &log[position..]) else {
+        return false;
+    };
+    let leader = internals.raft.iter().find(|state| {
+        (state.cluster, state.term, state.role) == (expiry.cluster, expiry.term, RaftRole::Leader)
+    });
+    let applied = internals.applied.iter().find(|applied| {
+        leader.is_some_and(|leader| {
+            (leader.cluster, leader.member) == (applied.cluster, applied.member)
+        }) && applied.index >= enable.index
+    });
+    let applied = applied.map_or(Time::NEVER, |applied| applied.at);
+    let invoked = |entry: &&Committed| Some(history.operations.get(entry.op?.0 as usize)?.invoked);
+    let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > applied);
+    // A member that was never started delays nothing.
+    let delays = |window: &Window| window.impairs() && window.from > Time::ZERO;
+    let is_late = expiry.at > applied.after(health.bounds.request_timeout())
+        && !health.during(applied, expiry.at).any(delays);
+    !is_overtaken && !is_late
+}

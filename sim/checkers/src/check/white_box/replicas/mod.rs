@@ -1,0 +1,278 @@
+//! Replica equality: members that applied the same entries hold the same state.
+//!
+//! White box: every digest recorded at an index, by any member in any incarnation, must equal the
+//! first. The model also applies the committed entries, which catches members that are all wrong in
+//! the same way. Black box: HashKV replies for the same revision and compact revision must have the
+//! same hash. A leader may raise a CORRUPT alarm only if some members did diverge.
+
+mod differences;
+mod expiries;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Alarm, Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Outcome,
+    Sample,
+};
+
+use crate::check::Checker;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report, Violation};
+use crate::check::support::ascending::Ascending;
+use crate::check::support::describe;
+use crate::check::support::replay::Replay;
+use crate::model::Model;
+
+use differences::Difference;
+
+/// Compares members with each other.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::Replicas);
+    hashes(history, health, &mut report);
+    match internals {
+        Some(internals) => {
+            let from_model = against_model(history, internals, health, &mut report);
+            let have_differed =
+                digests(history, internals, &from_model.differences, health, &mut report);
+            corrupt_alarms(internals, have_differed, &mut report);
+            from_model.report(history, health, &mut report);
+        }
+        None => report.not_checked("state at every applied index: the world shows no internals"),
+    }
+    report.finish()
+}
+
+/// Describes since when and how a member differs from the first one to apply the same entry.
+pub(in crate::check) fn difference(
+    history: &History,
+    internals: &Internals,
+    pair: (&Applied, &Applied),
+) -> String {
+    let health = Health::of(history, None, &[]);
+    let found = against_model(history, internals, &health, &mut Report::new(Checker::Replicas));
+    differences::explain(history, internals, &found.differences, pair)
+}
+
+/// The revision that a HashKV reply covers. etcd 3.5 omits it, as does 3.6 if none was requested.
+pub(in crate::check) fn hashed_at(asked: i64, answer: &Body) -> Option<i64> {
+    let Body::HashKv { hash_revision, .. } = answer else { return None };
+    [*hash_revision, asked].into_iter().find(|revision| *revision > 0)
+}
+
+/// Checks that HashKV replies for the same revision and compact revision are equal.
+fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
+    let mut first: BTreeMap<(u64, i64, i64), (u32, OpId, usize)> = BTreeMap::new();
+    let mut compared = 0;
+    for operation in &history.operations {
+        let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
+        let (Call::HashKv { revision: asked }, Body::HashKv { hash, compact_revision, .. }) =
+            (&operation.call, &reply.body)
+        else {
+            continue;
+        };
+        let (hash, compact_revision) = (*hash, *compact_revision);
+        let Some(hash_revision) = hashed_at(*asked, &reply.body) else { continue };
+        if let Some(exemption) =
+            health.bit_rot(operation.member, operation.invoked, operation.completed)
+        {
+            report.exempt("hash-mismatch", exemption);
+            continue;
+        }
+        let key = (reply.header.cluster_id, hash_revision, compact_revision);
+        let (expected, by, member) =
+            *first.entry(key).or_insert((hash, operation.id, operation.member));
+        compared += usize::from(by != operation.id);
+        if hash != expected {
+            let evidence = Evidence {
+                operations: vec![by, operation.id],
+                members: vec![member, operation.member],
+                at: operation.completed,
+            };
+            report.safety(
+                "hash-mismatch",
+                evidence,
+                format!(
+                    "at revision {hash_revision}, compacted at {compact_revision}, {} hashes to \
+                     {hash} and {} to {expected}",
+                    describe::member(history, operation.member),
+                    describe::member(history, member),
+                ),
+            );
+        }
+    }
+    report.checked(&["hash-mismatch"], compared, "HashKV answers compared with an earlier one");
+}
+
+/// Checks that only an operator raises a CORRUPT alarm if no members diverged.
+fn corrupt_alarms(internals: &Internals, have_differed: bool, report: &mut Report) {
+    let raised = internals.committed.iter().filter_map(|entry| match &entry.command {
+        Command::Client(Call::AlarmRaise(it)) if it.alarm == Alarm::Corrupt => Some((entry, it)),
+        _ => None,
+    });
+    for (entry, alarm) in raised.filter(|(entry, _)| entry.op.is_none()) {
+        report.count(&["false-alarm"], 1);
+        if have_differed {
+            continue;
+        }
+        let evidence = Evidence { at: entry.at, ..Evidence::default() };
+        let text = format!(
+            "entry {} says that member {:x} is corrupt, and no two members ever differed",
+            entry.index, alarm.member
+        );
+        report.safety("false-alarm", evidence, text);
+    }
+}
+
+/// Checks that the state after each entry is the same in every process. Returns whether any
+/// diverged.
+fn digests(
+    history: &History,
+    internals: &Internals,
+    differences: &[Difference],
+    health: &Health<'_>,
+    report: &mut Report,
+) -> bool {
+    let mut first: Ascending<&Applied> = Ascending::default();
+    let mut diverged: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+    let (mut rotten, mut compared) = (false, 0);
+    for applied in &internals.applied {
+        if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
+            report.exempt("replica-divergence", exemption);
+            rotten = true;
+            continue;
+        }
+        compared += 1;
+        let known = *first.first(applied.cluster, applied.index, applied);
+        let same = (known.term, known.revision, known.digest)
+            == (applied.term, applied.revision, applied.digest);
+        if same || diverged.contains_key(&(applied.member, applied.incarnation)) {
+            continue;
+        }
+        diverged.insert((applied.member, applied.incarnation), applied.index);
+        let at = (applied.cluster, applied.index);
+        let entry = internals.committed.iter().find(|it| (it.cluster, it.index) == at);
+        let evidence = Evidence {
+            operations: entry.and_then(|entry| entry.op).into_iter().collect(),
+            members: vec![applied.member, known.member],
+            at: applied.at,
+        };
+        let text = differences::explain(history, internals, differences, (known, applied));
+        report.safety("replica-divergence", evidence, text);
+    }
+    report.checked(
+        &["replica-divergence"],
+        compared - first.len(),
+        "applications compared by digest",
+    );
+    report.note(first.len(), "distinct log indices applied");
+    rotten || !diverged.is_empty()
+}
+
+/// Differences between members and a model that applies the log independently.
+#[derive(Debug, Default)]
+struct FromModel {
+    revisions: Vec<Violation>,
+    differences: Vec<Difference>,
+}
+
+impl FromModel {
+    fn report(self, history: &History, health: &Health<'_>, report: &mut Report) {
+        self.revisions.into_iter().for_each(|violation| report.violation(violation));
+        for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
+            let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
+            if !report.is_owed("model-divergence", exemption) {
+                continue;
+            }
+            let who = describe::member(history, member);
+            let text =
+                format!("after entry {index} {who} differs from what the log implies in {what}");
+            let evidence = Evidence::internal(vec![member], at);
+            report.safety("model-divergence", evidence, text);
+        }
+    }
+}
+
+/// Compares members' revisions and sampled states with a model that applies the log independently.
+fn against_model(
+    history: &History,
+    internals: &Internals,
+    health: &Health<'_>,
+    report: &mut Report,
+) -> FromModel {
+    let mut found = FromModel::default();
+    let mut logs: BTreeMap<u64, Vec<&Committed>> = BTreeMap::new();
+    for entry in &internals.committed {
+        logs.entry(entry.cluster).or_default().push(entry);
+    }
+    let (mut revisions, mut samples) = (0, 0);
+    for (&cluster, log) in &logs {
+        if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
+            report.not_checked(format!(
+                "the state of cluster {cluster:x} against the model: its log is incomplete"
+            ));
+            continue;
+        }
+        let mut replay = Replay::new(history, internals);
+        let mut model = Model::new(&history.settings);
+        let mut after = vec![model.revision()];
+        let mut waiting: Vec<&Sample> =
+            internals.samples.iter().filter(|sample| sample.cluster == cluster).collect();
+        waiting.sort_by_key(|sample| std::cmp::Reverse(sample.index));
+        for entry in log {
+            let _ = replay.apply(&mut model, entry);
+            after.push(model.revision());
+            while let Some(sample) = waiting.pop_if(|sample| sample.index <= entry.index) {
+                if sample.index == entry.index {
+                    samples += 1;
+                    found.differences.extend(differences::from_model(sample, &model));
+                }
+            }
+        }
+        expiries::check((history, internals), (log, &replay.refused_expiries), health, report);
+        revisions += compare_revisions(history, internals, cluster, &after, &mut found.revisions);
+    }
+    report.checked(
+        &["model-divergence"],
+        revisions,
+        "revisions after an entry compared with the model's",
+    );
+    // Those that differ are counted when they are reported.
+    report.count(&["model-divergence"], samples - found.differences.len());
+    report.note(samples, "full states compared with the model's");
+    found
+}
+
+/// The revision after each index is the model's. Reports the first difference of each member.
+fn compare_revisions(
+    history: &History,
+    internals: &Internals,
+    cluster: u64,
+    after: &[i64],
+    found: &mut Vec<Violation>,
+) -> usize {
+    let mut compared = 0;
+    let mut differing = Vec::new();
+    for applied in internals.applied.iter().filter(|applied| applied.cluster == cluster) {
+        let Some(&expected) = after.get(applied.index as usize) else { continue };
+        compared += 1;
+        if applied.revision == expected || differing.contains(&applied.member) {
+            continue;
+        }
+        differing.push(applied.member);
+        let evidence = Evidence::internal(vec![applied.member], applied.at);
+        let explanation = format!(
+            "after entry {} {} is at revision {}, and the log implies {expected}",
+            applied.index,
+            describe::member(history, applied.member),
+            applied.revision
+        );
+        found.push(Violation { rule: "model-divergence", evidence, explanation });
+    }
+    compared
+}

@@ -1,0 +1,227 @@
+//! Checks that members' resource use stays within the bounds set by their flags and their clients:
+//! the in-memory log, watches, stream buffers, proposals, in-flight appends, reads, leases, files,
+//! and the database.
+//!
+//! White box. Samples are taken about once a second, and a bound that takes time to reach is
+//! checked across consecutive samples: the log must be compacted according to what the database
+//! covered a second ago, unless it was retained for a peer meanwhile. Other bounds always hold.
+//!
+//! Not checked: memory as the operating system counts it, and transport queues.
+
+mod files;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use detsim_reports::record::{
+    Call, CheckReport, History, Internals, LogStats, Operation, Outcome, ResourceSample, Severity,
+};
+
+use crate::check::Checker;
+use crate::check::bounds::TIMER_DELAY;
+use crate::check::report::{Evidence, Report};
+use crate::check::rules;
+use crate::check::support::describe;
+use crate::check::support::steps::{Step, taken};
+
+/// A member refuses writes when it has more committed entries than this left to apply.
+const BEHIND_MAX: u64 = 5_000;
+
+/// With early log compaction, the number of entries applied between attempts.
+const CUT_EVERY: u64 = 100;
+
+/// etcd's limit on in-flight appends to one peer.
+const INFLIGHT_MAX: u64 = 512;
+
+/// Checks the resource samples of all members.
+pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+    let mut report = Report::new(Checker::Resources);
+    let Some(internals) = internals else {
+        report.not_checked("resources: the world shows no internals");
+        return report.finish();
+    };
+    let mut processes: BTreeMap<(usize, u32), Vec<&ResourceSample>> = BTreeMap::new();
+    for figures in &internals.measured {
+        processes.entry((figures.member, figures.incarnation)).or_default().push(figures);
+    }
+    for figures in processes.values() {
+        let process = Process { history, figures };
+        process.log(&mut report);
+        process.watches(&mut report);
+        process.proposals(&mut report);
+        process.queues(&mut report);
+        process.files(&mut report);
+        process.quota(&mut report);
+    }
+    report.checked(
+        rules::RESOURCES,
+        internals.measured.len(),
+        "states of members checked against their bounds",
+    );
+    report.finish()
+}
+
+/// The samples of one process, in order.
+struct Process<'a> {
+    history: &'a History,
+    figures: &'a [&'a ResourceSample],
+}
+
+impl Process<'_> {
+    fn find(&self, rule: &str, figures: &ResourceSample, what: &str, report: &mut Report) {
+        let name = describe::member(self.history, figures.member);
+        let at = figures.at.0 / 1_000_000;
+        let text = format!("at {at} ms {name} {what}");
+        let evidence = Evidence::internal(vec![figures.member], figures.at);
+        report.find(Severity::Safety, rule, evidence, text);
+    }
+
+    /// The in-memory log keeps only the configured catch-up entries below the database's index.
+    fn log(&self, report: &mut Report) {
+        let mut since: Option<&LogStats> = None;
+        for figures in self.figures {
+            let log = &figures.log;
+            let was_held = since.is_some_and(|since| since.holds != log.holds);
+            if log.covered.is_none() || log.is_held || was_held {
+                since = Some(log).filter(|log| log.covered.is_some() && !log.is_held);
+                continue;
+            }
+            let Some(before) = since else {
+                since = Some(log);
+                continue;
+            };
+            let Some(covered) = cut_behind(before, log) else { continue };
+            since = Some(log);
+            report.count(&["log-kept"], 1);
+            let due = covered.saturating_sub(log.catchup_entries);
+            if log.base < due {
+                let text = format!(
+                    "has the log in memory from index {} to {}, though its database covers {covered} \
+                     and {} entries are kept for slow followers",
+                    log.base + 1,
+                    log.last,
+                    log.catchup_entries
+                );
+                return self.find("log-kept", figures, &text, report);
+            }
+        }
+    }
+
+    /// No watch stream or watcher leaks, and no response is sent into a full flow-control window.
+    fn watches(&self, report: &mut Report) {
+        for figures in self.figures {
+            let (streams, open) = figures.streams;
+            if streams > open {
+                let text = format!("has {streams} watch streams, and clients have {open}");
+                return self.find("streams-kept", figures, &text, report);
+            }
+            let (watchers, reported) = figures.watchers;
+            if watchers > reported + figures.queued_answers {
+                let text = format!(
+                    "has {watchers} watchers; clients know of {reported}, and {} responses are queued",
+                    figures.queued_answers
+                );
+                return self.find("watchers-kept", figures, &text, report);
+            }
+            if figures.without_room > 0 {
+                let text = format!(
+                    "has sent {} responses on streams whose flow-control window was full",
+                    figures.without_room
+                );
+                return self.find("sent-without-room", figures, &text, report);
+            }
+        }
+    }
+
+    /// Writes are refused when applying is far behind, and none waits for ever.
+    fn proposals(&self, report: &mut Report) {
+        for figures in self.figures {
+            if figures.taken_behind > BEHIND_MAX {
+                let text = format!(
+                    "has accepted a write with {} committed entries to apply; above {BEHIND_MAX} \
+                     it refuses",
+                    figures.taken_behind
+                );
+                return self.find("backlog-exceeded", figures, &text, report);
+            }
+            if figures.longest_wait_ms > figures.wait_limit_ms + TIMER_DELAY.as_millis() as u64 {
+                let text = format!(
+                    "has a proposal that has waited {} ms; {} ms is the limit",
+                    figures.longest_wait_ms, figures.wait_limit_ms
+                );
+                return self.find("proposal-kept", figures, &text, report);
+            }
+        }
+    }
+
+    /// In-flight appends stay within etcd's limit, pending requests within the number that clients
+    /// await, and expiry timers within the number of leases.
+    fn queues(&self, report: &mut Report) {
+        for figures in self.figures {
+            if figures.appends_in_flight > INFLIGHT_MAX {
+                let text = format!(
+                    "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
+                    figures.appends_in_flight
+                );
+                return self.find("inflight-exceeded", figures, &text, report);
+            }
+            let (kept, awaited) = figures.requests;
+            if kept > awaited {
+                let text = format!("keeps {kept} requests, and clients wait for {awaited} answers");
+                return self.find("requests-kept", figures, &text, report);
+            }
+            let (leases, times) = figures.leases;
+            if times > leases {
+                let text = format!("has {times} expiry timers for {leases} leases");
+                return self.find("lease-times-kept", figures, &text, report);
+            }
+        }
+    }
+
+    /// A member that is above its quota acknowledges no put.
+    fn quota(&self, report: &mut Report) {
+        let is_above =
+            |it: &ResourceSample| it.quota_bytes.is_some_and(|quota| it.database_bytes >= quota);
+        let above = self.figures.iter().find(|it| is_above(it));
+        let (Some(above), Some(last)) = (above, self.figures.last()) else { return };
+        // A database that has shrunk accepts writes again.
+        let of_member = || self.history.operations.iter().filter(|it| it.member == above.member);
+        let defragmented = of_member().filter(|it| it.call == Call::Defragment);
+        let is_smaller =
+            |pair: &&[&ResourceSample]| pair[1].database_bytes < pair[0].database_bytes;
+        let smaller = self.figures.windows(2).filter(is_smaller).map(|pair| pair[0].at);
+        let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
+        if smaller.is_some_and(|at| at <= above.at) {
+            return report.not_checked("a quota: the database was made smaller before");
+        }
+        let until = smaller.map_or(last.at, |at| at.min(last.at));
+        for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {
+            report.count(&["quota-exceeded"], 1);
+            if has_put(operation) {
+                let text = format!(
+                    "has a database of {} bytes, above its quota of {}, and acknowledges {}",
+                    above.database_bytes,
+                    above.quota_bytes.unwrap_or_default(),
+                    describe::operation(operation)
+                );
+                return self.find("quota-exceeded", above, &text, report);
+            }
+        }
+    }
+}
+
+/// Whether the operation was acknowledged and executed a put.
+fn has_put(operation: &Operation) -> bool {
+    let Some(Outcome::Ok(reply)) = &operation.outcome else { return false };
+    taken(&operation.call, reply).steps.iter().any(|step| matches!(step, Step::Put { .. }))
+}
+
+/// The index that the database covered at the last log compaction between two samples, if one was
+/// certainly due.
+fn cut_behind(before: &LogStats, now: &LogStats) -> Option<u64> {
+    let is_looked_at = now.is_cut_early && now.applied > before.applied + CUT_EVERY;
+    let early = is_looked_at.then(|| before.applied.min(before.covered.unwrap_or(0)));
+    let saved = (now.snapshot > before.snapshot).then_some(now.snapshot);
+    early.max(saved)
+}

@@ -1,0 +1,176 @@
+//! `detsim bench`: runs scenarios and prints what their clients saw, in the measures that `expect`
+//! can hold to a budget. Its subcommands benchmark real servers and the simulator itself.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use detsim_reports::outline::Outline;
+use detsim_reports::record::{RunRecord, Verdict};
+use detsim_reports::table::{Column, Table};
+use detsim_reports::{cells, summary};
+
+use super::bench_process;
+use crate::campaign::{Campaign, Series};
+use crate::folder::Folder;
+use crate::library::{Library, Loaded, shown};
+use crate::output::{replay_command, with_write_error};
+use crate::seeds::{self, Seeds};
+use crate::worlds::{Choice, WorldArgs};
+use crate::{Usage, pool};
+use detsim::language::ast::{Expect, Statement};
+use detsim::language::budget::{MAX, RequestClass};
+use detsim::language::value::Value;
+use detsim::run::budgets::{Outage, Requests, longest_outage, period, show_measured};
+
+/// The command line.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Bench {
+    #[command(subcommand)]
+    other: Option<Other>,
+    /// Scenarios by name, groups of them, or files. Only `run` enforces their budgets.
+    #[arg(default_value = "benchmarks")]
+    scenarios: Vec<String>,
+    /// The seeds whose requests are measured together.
+    #[arg(long, value_name = "A..B", default_value = "1..3", value_parser = seeds::ending)]
+    seeds: Seeds,
+    /// Number of parallel runs. Default: one per core, or 1 with real processes.
+    #[arg(long, short)]
+    jobs: Option<usize>,
+    #[command(flatten)]
+    place: WorldArgs,
+    /// The folder for the pages: an empty one. Default: a new one under `reports/out/bench` in the
+    /// project, and `detsim-out/bench` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Subcommand, Debug)]
+enum Other {
+    /// Compare real servers under full load: calls per second, CPU time and memory.
+    Process(bench_process::Servers),
+    /// Measure the simulator itself: simulated seconds and operations per CPU second.
+    Simulator {
+        /// Default: all.
+        #[arg(value_parser = clap::builder::PossibleValuesParser::new(detsim::bench::MEASURES))]
+        measures: Vec<String>,
+        /// Run at 1% of the full size.
+        #[arg(long)]
+        quick: bool,
+    },
+}
+
+/// What the clients of one scenario saw in all its runs.
+#[derive(Default)]
+struct Figures {
+    /// In the order of `RequestClass::WORDS`.
+    requests: [Requests; RequestClass::WORDS.len()],
+    /// The longest outage of each run.
+    outages: Vec<Outage>,
+    /// The page of the first seed if it passed, or why it was skipped. Failures list their own.
+    footnote: String,
+}
+
+/// Runs a benchmark and prints its results.
+pub fn bench(command: &Bench) -> Result<u8, Usage> {
+    match &command.other {
+        None => scenarios(command),
+        Some(Other::Process(command)) => bench_process::servers(command),
+        Some(Other::Simulator { measures, quick }) => {
+            let scale = if *quick { 1 } else { 100 };
+            print!("{}", detsim::bench::table(&detsim::bench::measure(measures, scale)));
+            Ok(0)
+        }
+    }
+}
+
+fn scenarios(command: &Bench) -> Result<u8, Usage> {
+    let choice = Choice::new(&command.place)?;
+    let mut scenarios = Library::find().select(&command.scenarios)?;
+    for Loaded { script, .. } in &mut scenarios {
+        // An exceeded budget would end the run, and the measurement with it.
+        script
+            .lines
+            .retain(|it| !matches!(it.statement, Some(Statement::Expect(Expect::Budget(_)))));
+    }
+    let (threads, clock) = match choice {
+        Choice::Loop => (pool::threads(command.jobs), "simulated"),
+        Choice::Process(_) => (command.jobs.unwrap_or(1), "real"),
+    };
+    let series = scenarios.iter().map(|scenario| Series { scenario, seeds: command.seeds });
+    let campaign = Campaign { series: series.collect(), budget: None, threads, choice };
+    let mut folder = Folder::open(command.out.as_deref(), "bench")?;
+    let mut figures: BTreeMap<String, Figures> = BTreeMap::new();
+    let (mut runs, mut write_error) = (Vec::new(), None);
+    let interrupt = campaign.run(&mut |job, record, progress| {
+        let again = replay_command(job.scenario, &record, &campaign.choice);
+        let figures = figures.entry(job.scenario.name.clone()).or_default();
+        figures.add(&record);
+        let mut outline = Outline { command: again, ..Outline::of(&record) };
+        if record.verdict == Verdict::Skipped {
+            figures.footnote = format!("skipped: {}", record.reason);
+        } else if outline.has_failed() {
+            let name = folder.name(&record);
+            if let Err(error) = folder.keep(&name, &record, &mut outline) {
+                write_error = Some(format!("{name}: {error}"));
+            }
+        } else if job.seed == command.seeds.first {
+            let file = format!("{}.html", folder.name(&record));
+            match folder.put_run(&file, &record, &outline.command) {
+                Ok(path) => figures.footnote = shown(&path),
+                Err(error) => write_error = Some(format!("{file}: {error}")),
+            }
+        }
+        progress.done(record.verdict > Verdict::Passed);
+        runs.push(outline);
+    })?;
+    println!("What clients saw with seeds {}, in {clock} time.", command.seeds);
+    for (name, figures) in &figures {
+        println!("\n{name}\n{}{}", figures.table(), figures.footnote);
+    }
+    let failures = summary::failures(&runs, &shown(folder.path()));
+    if !failures.is_empty() {
+        print!("\n{failures}");
+    }
+    let worst = runs.iter().map(|run| run.verdict).max().map_or(0, Verdict::exit_code);
+    Ok(interrupt.code(with_write_error(worst, write_error.as_deref())))
+}
+
+impl Figures {
+    fn add(&mut self, record: &RunRecord) {
+        let history = &record.history;
+        let period = period(history, history.ended);
+        for (requests, (_, class)) in self.requests.iter_mut().zip(RequestClass::WORDS) {
+            requests.add(Requests::of(history, class, &period));
+        }
+        self.outages.extend(longest_outage(history, &period));
+        self.outages.sort();
+    }
+
+    /// A row for each class of requests that occurred, and a line on outages.
+    fn table(&self) -> String {
+        let numbers = ["count", "throughput", "p50", "p99", "max", "errors"].map(Column::number);
+        let mut table = Table::new(std::iter::once(Column::text("request")).chain(numbers));
+        for (requests, (name, _)) in self.requests.iter().zip(RequestClass::WORDS) {
+            let Some(errors) = requests.errors() else { continue };
+            let latency = |share| requests.latency(share).map(|(time, _)| show_measured(time));
+            let [p50, p99, max] =
+                [MAX / 2, MAX / 100 * 99, MAX].map(|it| latency(it).unwrap_or_default());
+            let rate = format!("{}/s", requests.throughput().unwrap_or_default());
+            let errors = Value::Percent(errors).to_string();
+            table.row(cells![name, requests.ended, rate, p50, p99, max, errors]);
+        }
+        if table.is_empty() {
+            return "no request was measured\n".to_owned();
+        }
+        let mut text = table.text();
+        if let (Some(least), Some(most)) = (self.outages.first(), self.outages.last()) {
+            let (least, most) = (show_measured(least.lasts), show_measured(most.lasts));
+            let range = if least == most { most } else { format!("{least} to {most}") };
+            let _ = writeln!(text, "longest outage of a run: {range}");
+        }
+        text
+    }
+}

@@ -1,0 +1,222 @@
+//! `detsim bench process`: measures the cost and speed of real servers on one machine. Servers
+//! alternate, so that noise affects them equally. Trust the ratios more than the absolute figures.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use detcd::shell::usage::{cpu_time, resident_bytes, thread_cpu_time};
+use detsim_reports::record::MemberName;
+use detsim_reports::servers::{self as report, Report, Round};
+
+use crate::folder::{Folder, write};
+use crate::library::shown;
+use crate::worlds::named;
+use crate::{Usage, time};
+use detsim::world::process::load::{Clients, Load, Pace, RequestKind, VALUE};
+use detsim::world::process::{Links, ProcessWorld, version};
+use detsim::world::{Launch, World};
+
+/// The time limit for electing the first leader.
+const STARTS_WITHIN: Duration = Duration::from_secs(30);
+
+const WATCHERS: usize = 100;
+
+/// Clients that fill a new cluster.
+const WRITERS: usize = 64;
+
+/// The command line.
+#[derive(Args, Debug)]
+pub struct Servers {
+    /// A server: `etcd=/path/to/etcd`. Others are compared with the first.
+    #[arg(long = "server", value_name = "NAME=PATH", required = true)]
+    servers: Vec<String>,
+    /// Cluster sizes.
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,3",
+          value_parser = clap::value_parser!(u8).range(1..=7))]
+    members: Vec<u8>,
+    /// Number of concurrent clients.
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,64",
+          value_parser = clap::value_parser!(u16).range(1..=1000))]
+    clients: Vec<u16>,
+    /// Number of connections that clients and watchers share. With 1000, each has its own, and
+    /// every response costs the server a system call.
+    #[arg(long, value_name = "N", default_value_t = 8,
+          value_parser = clap::value_parser!(u16).range(1..=1000))]
+    connections: u16,
+    /// Writes per second of the open-loop load.
+    #[arg(long, value_name = "N", default_value_t = 1_000,
+          value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    rate: u64,
+    /// Number of keys, which are written before the timed loads begin.
+    #[arg(long, value_name = "N", default_value_t = 10_000,
+          value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    keys: u64,
+    /// Duration of each load.
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = time)]
+    time: Duration,
+    /// Number of rounds; medians are reported.
+    #[arg(long, value_name = "N", default_value_t = 3,
+          value_parser = clap::value_parser!(u8).range(1..=99))]
+    rounds: u8,
+    /// Write all measurements to this CSV file.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
+    /// The folder for the page: an empty one. Default: a new one under `reports/out/bench` in the
+    /// project, and `detsim-out/bench` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+impl Servers {
+    /// The loads in order. Reads come right after the initial fill, the only time at which all
+    /// servers hold the same data: in a timed load, a faster server writes more.
+    fn loads(&self) -> Vec<(String, Load)> {
+        let (time, pace, keys) = (self.time, Pace::Closed, self.keys);
+        let usual =
+            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX, keys };
+        let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
+        let mut loads = vec![(format!("put, {keys} new keys of {} B", VALUE.len()), fill)];
+        let clients = || self.clients.iter().copied().map(usize::from);
+        for (name, ask) in [
+            ("get", RequestKind::Get),
+            ("get, at the leader", RequestKind::GetAtLeader),
+            ("get, serializable", RequestKind::GetSerializable),
+            ("put", RequestKind::Put),
+            (&format!("put, seen by {WATCHERS} watchers"), RequestKind::PutWatched(WATCHERS)),
+        ] {
+            loads
+                .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
+        }
+        let (clients, pace) = (clients().max().unwrap_or(1), Pace::Open(self.rate));
+        loads.push((format!("put, {} per second", self.rate), Load { clients, pace, ..usual }));
+        loads
+    }
+}
+
+/// A cluster running one server binary.
+struct Cluster {
+    world: ProcessWorld,
+    addresses: Vec<String>,
+}
+
+impl Cluster {
+    fn start(program: &Path, members: u8) -> Result<Cluster, String> {
+        let to_text = |error: detsim::world::WorldError| error.to_string();
+        let mut world = ProcessWorld::new(&[program], Links::Direct).map_err(to_text)?;
+        for place in 1..=members {
+            world.add_member(&MemberName(format!("n{place}"))).map_err(to_text)?;
+        }
+        let places = 0..usize::from(members);
+        let all = places.clone().map(|at| format!("n{}={}", at + 1, world.peer_url(at)));
+        let all = all.collect::<Vec<_>>().join(",");
+        let launch = Launch { flags: vec![("initial-cluster".to_owned(), all)], wipe: false };
+        for place in places.clone() {
+            world.start(place, &launch).map_err(to_text)?;
+        }
+        let limit = world.now().after(STARTS_WITHIN);
+        while places.clone().any(|place| world.status(place).leader.is_none()) {
+            if world.now() > limit {
+                return Err(format!("{}: the cluster has no leader", program.display()));
+            }
+            let soon = world.now().after(Duration::from_millis(50));
+            world.advance(soon);
+        }
+        let address = |place| world.client_url(place).trim_start_matches("http://").to_owned();
+        let addresses = places.map(address).collect();
+        Ok(Cluster { world, addresses })
+    }
+
+    fn processes(&self) -> impl Iterator<Item = u32> {
+        (0..self.addresses.len()).filter_map(|place| self.world.process_id(place))
+    }
+
+    /// The total CPU time of all members so far.
+    fn cpu(&self) -> Duration {
+        self.processes().filter_map(cpu_time).sum()
+    }
+
+    /// Runs and measures one load.
+    fn measure(&mut self, load: Load, connections: usize) -> std::io::Result<Round> {
+        let addresses = match load.ask {
+            RequestKind::GetAtLeader => {
+                let leader = self.world.status(0).leader;
+                let place = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
+                &self.addresses[place..=place]
+            }
+            _ => &self.addresses,
+        };
+        let mut clients = Clients::connect(load, addresses, connections)?;
+        let (began, cpu, own) = (self.world.now(), self.cpu(), thread_cpu_time());
+        let mut latencies = clients.drive(&mut |calls| eprintln!("    {calls} calls so far"))?;
+        let (took, cpu) = (self.world.now().since(began), self.cpu().saturating_sub(cpu));
+        let generator_cpu = thread_cpu_time() - own;
+        latencies.sort_unstable();
+        Ok(Round {
+            latencies,
+            took,
+            cpu,
+            resident: self.processes().filter_map(resident_bytes).max().unwrap_or_default(),
+            generator_cpu,
+            generator_resident: resident_bytes("self").unwrap_or_default(),
+        })
+    }
+}
+
+/// Runs the benchmark and reports the results.
+pub fn servers(command: &Servers) -> Result<u8, Usage> {
+    let mut servers =
+        command.servers.iter().map(|said| named(said)).collect::<Result<Vec<_>, _>>()?;
+    for (name, program) in &mut servers {
+        *name = version(program).map_err(|error| Usage(format!("--server: {error}")))?;
+    }
+    for place in 1..servers.len() {
+        let (before, rest) = servers.split_at_mut(place);
+        let (name, _) = &mut rest[0];
+        // Distinguish two builds of the same server by position.
+        if before.iter().any(|(known, _)| known == name) {
+            *name = format!("{name} ({})", place + 1);
+        }
+    }
+    let folder = Folder::open(command.out.as_deref(), "bench")?;
+    let names = servers.iter().map(|(name, _)| name.clone()).collect();
+    let mut report = Report { servers: names, loads: Vec::new() };
+    for members in &command.members {
+        report.loads.extend(in_turn(command, &servers, *members)?);
+    }
+    print!("{}", report.text());
+    if let Some(file) = &command.csv {
+        write(file, report.csv())
+            .map_err(|error| Usage(format!("--csv: {}: {error}", shown(file))))?;
+    }
+    folder.put_page(|command| report.page(command))?;
+    Ok(0)
+}
+
+/// Runs all loads on a fresh cluster of each server, once per round.
+fn in_turn(
+    command: &Servers,
+    servers: &[(String, PathBuf)],
+    members: u8,
+) -> Result<Vec<report::Load>, Usage> {
+    let unmeasured = |(name, load): (String, Load)| {
+        let rounds = vec![Vec::new(); servers.len()];
+        (load, report::Load { members, name, clients: load.clients, rounds })
+    };
+    let mut loads: Vec<_> = command.loads().into_iter().map(unmeasured).collect();
+    for number in 1..=command.rounds {
+        for (place, (name, program)) in servers.iter().enumerate() {
+            eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
+            let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
+            let mut cluster = Cluster::start(program, members).map_err(failed)?;
+            let all = loads.len();
+            for (nth, (load, measured)) in (1..).zip(&mut loads) {
+                eprintln!("  load {nth} of {all}, clients: {}: {}", load.clients, measured.name);
+                let round = cluster.measure(*load, command.connections.into());
+                let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
+                measured.rounds[place].push(round);
+            }
+        }
+    }
+    Ok(loads.into_iter().map(|(_, measured)| measured).collect())
+}

@@ -1,0 +1,107 @@
+//! `detsim explain --certainty`: runs branches of a run that failed, on all cores.
+
+use std::time::Duration;
+
+use detsim_reports::record::{Certainty, Finding, RunRecord, Time};
+
+use crate::Usage;
+use crate::campaign::simulate;
+use crate::interrupt::Interrupt;
+use crate::library::Loaded;
+use crate::pool::{self, Pool};
+use crate::progress::{Goal, Progress};
+use detsim::certainty;
+use detsim::language::Script;
+use detsim::language::ast::{Branch, Statement};
+use detsim::language::value::{Settings, Value};
+use detsim::seed::RandomSource;
+
+/// The minimum extra time that a branch gets to fail, beyond the original failure's time.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// Finds when the primary finding became certain, as precisely as the budget allows.
+pub fn find(
+    loaded: &Loaded,
+    record: &RunRecord,
+    budget: Duration,
+    threads: usize,
+) -> Result<Certainty, Usage> {
+    let Some(first) = record.primary() else {
+        let (name, seed, verdict) = (&loaded.name, record.seed, record.verdict.name());
+        return Err(Usage(format!(
+            "{name} with seed {seed} has no failure to analyze (verdict: {verdict})"
+        )));
+    };
+    let signature = first.signature();
+    let interrupt = Interrupt::catch()?;
+    let pool = Pool { threads, deadline: pool::deadline(Some(budget)), stop: interrupt.flag() };
+    let mut progress = Progress::new(Goal { runs: None, time: Some(budget), least: 0 });
+    let at = first.at.min(record.history.ended);
+    // A much later failure may have a different cause, so branches get little extra time.
+    let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
+    let fails = |script: Script| {
+        let record = simulate(&Loaded::new(&loaded.name, script), record.seed);
+        let is_it = |found: &Finding| found.at <= until && found.signature() == signature;
+        record.findings.iter().any(is_it)
+    };
+    let ended = loaded.script.before_cluster(Statement::Option(until_option(until)));
+    let script = if fails(ended.clone()) { &ended } else { &loaded.script };
+    let fails = |branch: &Branch| fails(script.before_cluster(Statement::From(branch.clone())));
+    let mut judge = |branches: &[Branch]| {
+        let mut done = Vec::with_capacity(branches.len());
+        let work = |(at, branch): (usize, &Branch)| (at, fails(branch));
+        progress.follow(&pool, branches.iter().enumerate(), work, &mut |result, progress| {
+            progress.done(result.1);
+            done.push(result);
+        });
+        done.sort_unstable();
+        (done.len() == branches.len()).then(|| done.iter().map(|(_, fails)| *fails).collect())
+    };
+    let kinds = kinds(&loaded.script);
+    let certainty = certainty::find(&signature, at, &kinds, &mut judge);
+    progress.end();
+    if certainty.moments.is_empty() {
+        let what = "there was no time to run branches: allow more with `--certainty=5m`";
+        return Err(Usage(what.to_owned()));
+    }
+    Ok(certainty)
+}
+
+/// `until=12s`.
+fn until_option(until: Time) -> Settings {
+    Settings(vec![("until".to_owned(), Value::Duration(Duration::from_nanos(until.0)))])
+}
+
+/// The sources of randomness that a script uses. A plan's faults are explicit, not random.
+fn kinds(script: &Script) -> Vec<RandomSource> {
+    let has = |is_it: fn(&Statement) -> bool| script.statements().any(|(_, it)| is_it(it));
+    let is_drawn = |kind: &RandomSource| match kind {
+        RandomSource::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
+        RandomSource::Workload => has(|it| matches!(it, Statement::Workload(_))),
+        RandomSource::Network | RandomSource::Disk | RandomSource::Clocks => true,
+    };
+    RandomSource::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::library::read;
+
+    #[test]
+    fn added_lines_go_before_the_cluster_line() {
+        let text = "seed 7\noption recovery=1s\ncluster n1\nstart all\n";
+        let script = read("test", text).expect("legal");
+        let branch = Branch { at: Duration::from_secs(3), number: 9, of: vec![RandomSource::Disk] };
+        let script = script.before_cluster(Statement::Option(until_option(Time(4_000_000_000))));
+        assert_eq!(
+            script.before_cluster(Statement::From(branch)).to_string(),
+            "seed 7\noption recovery=1s\noption until=4s\nfrom 3s draw 9 of=disk\ncluster n1\n\
+             start all\n"
+        );
+        assert_eq!(
+            kinds(&script),
+            [RandomSource::Network, RandomSource::Disk, RandomSource::Clocks]
+        );
+    }
+}

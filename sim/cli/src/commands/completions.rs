@@ -1,0 +1,69 @@
+//! Completions for shells: of commands, options and their values, and of scenarios by name.
+
+use std::collections::BTreeSet;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, Command, CommandFactory};
+use clap_complete::Shell;
+
+use super::sweep;
+use crate::Cli;
+use crate::library::Library;
+
+/// The (subcommand, argument) pairs that take scenarios.
+const SCENARIOS: [(&str, &str); 6] = [
+    ("run", "scenarios"),
+    ("show", "scenario"),
+    ("replay", "plan"),
+    ("enumerate", "scenario"),
+    ("explain", "run"),
+    ("planted", "scenarios"),
+];
+
+/// The completion script for a shell.
+pub fn script(shell: Shell) -> String {
+    let library = Library::find();
+    let groups = library.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
+    let names: BTreeSet<&str> = library.names().chain(groups).chain([sweep::NAME]).collect();
+    // clap needs `'static` names. Leaking is harmless, since the program exits next.
+    let names = names.into_iter().map(|name| &*Box::leak(Box::<str>::from(name)));
+    let names: Vec<&'static str> = names.collect();
+    let mut cli = Cli::command();
+    for (command, argument) in SCENARIOS {
+        let known = |it: Arg| it.value_parser(PossibleValuesParser::new(names.clone()));
+        cli = cli.mut_subcommand(command, |it: Command| it.mut_arg(argument, known));
+    }
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut cli, "detsim", &mut text);
+    let mut script = String::from_utf8(text).expect("names and words are text");
+    if shell == Shell::Fish {
+        script.push_str(&arguments(&cli));
+    }
+    script
+}
+
+/// Completions for positional arguments, which the fish generator omits.
+fn arguments(cli: &Command) -> String {
+    let of = |command: &Command| {
+        let values = command.get_positionals().flat_map(Arg::get_possible_values);
+        let names: Vec<String> = values.map(|value| value.get_name().to_owned()).collect();
+        let condition = format!("__fish_detsim_using_subcommand {}", command.get_name());
+        format!("complete -c detsim -n \"{condition}\" -a \"{}\"\n", names.join(" "))
+    };
+    cli.get_subcommands().map(of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn completions_include_scenarios_groups_and_list_topics() {
+        for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
+            let script = script(shell);
+            for word in ["partition/leader-with-minority", "partition", "swarm", "nemeses"] {
+                assert!(script.contains(word), "{shell} does not know {word}");
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! `detsim explain`: renders the page of one run, from its record or by replaying it.
+
+use std::path::Path;
+
+use detsim_reports::record::RunRecord;
+use detsim_reports::story;
+
+use super::certainty;
+use crate::campaign::{self, Job, Keep};
+use crate::folder::Folder;
+use crate::library::shown;
+use crate::worlds::Choice;
+use crate::{Explain, Usage, evidence, output, pool};
+
+/// Writes the page and prints its path.
+pub fn explain(command: &Explain) -> Result<u8, Usage> {
+    let path = Path::new(&command.run);
+    let (record, again) = if is_record(path) && command.certainty.is_none() {
+        let mut record = read_record(path)?;
+        evidence::find_beside(path, &mut record);
+        let again = detsim_reports::command::replay(&record);
+        (record, again)
+    } else {
+        run(command)?
+    };
+    let out = match &command.out {
+        Some(file) => evidence::write_page(file, &record, &again).map(|()| file.clone()),
+        None => {
+            let mut folder = Folder::open(None, "explain")?;
+            let name = format!("{}.html", folder.name(&record));
+            folder.put_run(&name, &record, &again)
+        }
+    };
+    let out = out.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
+    println!("{}", shown(&out));
+    Ok(0)
+}
+
+/// Whether a path names a run record.
+pub fn is_record(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "json") && path.is_file()
+}
+
+/// The record in a file.
+pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
+    let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
+    let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
+    RunRecord::from_json(&text).map_err(|error| fail(format!("not a run record: {error}")))
+}
+
+/// Does the run. Returns its record and its replay command.
+fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
+    let (loaded, seed) = crate::one(&command.run, command.seed)?;
+    let choice = Choice::new(&command.place)?;
+    let job = Job { scenario: &loaded, seed };
+    let (mut record, _) = campaign::run_one(&job, &choice, Keep::Nothing);
+    if let Some(budget) = command.certainty {
+        if !matches!(choice, Choice::Loop) {
+            return Err(Usage("only simulated runs have branches: leave out `--world`".to_owned()));
+        }
+        record.certainty = Some(certainty::find(&loaded, &record, budget, pool::threads(None))?);
+        println!("{}", story::certainty::render(&record));
+    }
+    let command = output::replay_command(&loaded, &record, &choice);
+    Ok((record, command))
+}

@@ -1,0 +1,211 @@
+//! `detsim list`, `detsim show` and `detsim fmt`.
+
+use std::io::Read;
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use serde_json::json;
+
+use crate::folder::write;
+use crate::library::{Library, read, shown};
+use crate::{USAGE, Usage};
+use detsim::check::{Checker, Definition, Exemption};
+use detsim::language::flags::FLAGS;
+use detsim::language::statements::STATEMENTS;
+use detsim::language::value::{Entry, Kind, Parameter};
+use detsim::run::{VOCABULARY, expressible_in};
+use detsim::world::process;
+
+/// What can be listed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ListTopic {
+    /// The available scenarios.
+    Scenarios,
+    /// Statements of the scenario language, with examples.
+    Statements,
+    /// Client workloads and their parameters.
+    Workloads,
+    /// Fault generators and their parameters.
+    Nemeses,
+    /// Run options.
+    Options,
+    /// Member flags, with examples.
+    Flags,
+    /// The available checkers, with their rules.
+    Checkers,
+    /// The reasons for which checkers waive an obligation.
+    Exemptions,
+}
+
+/// Lists scenarios, or the vocabulary of the scenario language.
+pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
+    match what {
+        ListTopic::Scenarios => list_scenarios(is_json)?,
+        ListTopic::Statements => {
+            let rows = STATEMENTS.iter().map(|it| (it.word, it.example.to_owned(), it.meaning));
+            list_examples(rows, is_json);
+        }
+        ListTopic::Workloads => list_entries(VOCABULARY.workloads, is_json),
+        ListTopic::Nemeses => list_entries(VOCABULARY.nemeses, is_json),
+        ListTopic::Options => list_parameters("", VOCABULARY.options, is_json),
+        ListTopic::Flags => {
+            let example = |name: &str, value: &str| format!("{name}={value}");
+            let rows = FLAGS.iter().map(|(name, value, it)| (*name, example(name, value), *it));
+            list_examples(rows, is_json);
+        }
+        ListTopic::Checkers => {
+            for checker in Checker::ALL {
+                let (name, rules) = (checker.name(), checker.rules().collect::<Vec<_>>());
+                let meaning = checker.description();
+                match is_json {
+                    true => {
+                        println!("{}", json!({"name": name, "meaning": meaning, "rules": rules}))
+                    }
+                    false => println!("{name:16} {meaning}\n{:16} rules: {}", "", rules.join(", ")),
+                }
+            }
+        }
+        ListTopic::Exemptions => {
+            for exemption in Exemption::ALL {
+                let Definition { name, rules, cause, scope, end } = exemption.definition();
+                let line = json!({
+                    "name": name, "rules": rules, "cause": cause, "scope": scope, "end": end,
+                });
+                let rules = rules.join(", ");
+                match is_json {
+                    true => println!("{line}"),
+                    false => println!(
+                        "{name}\n  cause  {cause}\n  scope  {scope}\n  end    {end}\n  rules  {rules}"
+                    ),
+                }
+            }
+        }
+    }
+    Ok(0)
+}
+
+fn list_scenarios(is_json: bool) -> Result<(), Usage> {
+    for scenario in Library::find().select(&[])? {
+        let mut worlds = expressible_in(&scenario.script);
+        let has_obstacle = |(_, statement)| process::obstacle(statement).is_some();
+        if scenario.script.statements().any(has_obstacle) {
+            worlds.retain(|world| world != "process");
+        }
+        let story = scenario.description();
+        let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
+        match is_json {
+            true => println!("{line}"),
+            false => println!("{:32} {story}", scenario.name),
+        }
+    }
+    Ok(())
+}
+
+/// Prints a scenario, or the plan of a run.
+pub fn show(named: &str) -> Result<u8, Usage> {
+    print!("{}", Library::find().one(named)?.script);
+    Ok(0)
+}
+
+/// Names with an example and what it means.
+fn list_examples<'a>(rows: impl Iterator<Item = (&'a str, String, &'a str)>, is_json: bool) {
+    for (name, example, meaning) in rows {
+        match is_json {
+            true => println!("{}", json!({"name": name, "example": example, "meaning": meaning})),
+            false => println!("{example:44} {meaning}"),
+        }
+    }
+}
+
+fn list_entries(entries: &[Entry], is_json: bool) {
+    for entry in entries {
+        match is_json {
+            true => {
+                let parameters: Vec<_> = entry.parameters.iter().map(parameter_json).collect();
+                let line = json!({
+                    "name": entry.name, "meaning": entry.meaning, "parameters": parameters
+                });
+                println!("{line}");
+            }
+            false => {
+                println!("{:12} {}", entry.name, entry.meaning);
+                list_parameters("  ", entry.parameters, false);
+            }
+        }
+    }
+}
+
+fn list_parameters(indent: &str, parameters: &[Parameter], is_json: bool) {
+    for parameter in parameters {
+        match is_json {
+            true => println!("{}", parameter_json(parameter)),
+            false => {
+                let kind = match parameter.kind {
+                    Kind::Words(words) => format!(" ({})", words.join(", ")),
+                    _ => String::new(),
+                };
+                let (name, default) = (parameter.name, parameter.default);
+                println!("{indent}{name}={default}: {}{kind}", parameter.meaning);
+            }
+        }
+    }
+}
+
+fn parameter_json(parameter: &Parameter) -> serde_json::Value {
+    json!({
+        "name": parameter.name,
+        "default": parameter.default,
+        "takes": parameter.kind.describe(),
+        "meaning": parameter.meaning,
+    })
+}
+
+/// Formats files, or with `is_check` only lists those not in canonical form.
+pub fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
+    if files == [PathBuf::from("-")] {
+        let mut text = String::new();
+        std::io::stdin()
+            .read_to_string(&mut text)
+            .map_err(|error| Usage(format!("standard input: {error}")))?;
+        print!("{}", canonical("-", &text)?);
+        return Ok(0);
+    }
+    let expand = |path: &PathBuf| match path.is_dir() {
+        true => Library::in_folder(path).files(),
+        false => vec![path.clone()],
+    };
+    let files = match files {
+        [] => Library::find().files(),
+        some => some.iter().flat_map(expand).collect(),
+    };
+    let mut changed = 0;
+    let mut errors = Vec::new();
+    for file in &files {
+        let name = shown(file);
+        let fail = |error: std::io::Error| Usage(format!("{name}: {error}"));
+        let text = std::fs::read_to_string(file).map_err(fail)?;
+        let formatted = match canonical(&name, &text) {
+            Ok(formatted) => formatted,
+            Err(Usage(what)) => {
+                errors.push(what);
+                continue;
+            }
+        };
+        if formatted == text {
+            continue;
+        }
+        changed += 1;
+        println!("{name}");
+        if !is_check {
+            write(file, formatted).map_err(fail)?;
+        }
+    }
+    if !errors.is_empty() {
+        return Err(Usage(errors.join("\n")));
+    }
+    Ok(if is_check && changed > 0 { USAGE } else { 0 })
+}
+
+fn canonical(name: &str, text: &str) -> Result<String, Usage> {
+    Ok(read(name, text)?.to_string())
+}

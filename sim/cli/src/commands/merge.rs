@@ -1,0 +1,46 @@
+//! `detsim merge`: combines the shards of a sweep or of a night.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::{nightly, sweep};
+use crate::Usage;
+use crate::folder::{Folder, copy_tree};
+use crate::library::shown;
+
+/// The command line.
+#[derive(Args, Debug)]
+pub struct Merge {
+    /// Output folders of the shards.
+    #[arg(required = true)]
+    folders: Vec<PathBuf>,
+    #[command(flatten)]
+    report: sweep::Report,
+    #[command(flatten, next_help_heading = "For the shards of a night")]
+    memory: nightly::ArchiveArgs,
+}
+
+/// Reports the combined results, with the exit code that a single machine would have had.
+pub fn merge(command: &Merge) -> Result<u8, Usage> {
+    if let Some(other) = command.folders.iter().find(|folder| !folder.is_dir()) {
+        return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));
+    }
+    let folder = Folder::open(command.report.out.as_deref(), "sweep")?;
+    let recorder = sweep::SweepRecorder::merged(&command.folders, folder)?;
+    // What is left are the files of failed runs.
+    let own = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
+    let into = recorder.folder.path();
+    for from in &command.folders {
+        let fail = |error| Usage(format!("cannot copy {}: {error}", shown(from)));
+        let (from, into) = (from.canonicalize().map_err(fail)?, into.canonicalize().map_err(fail)?);
+        if into.starts_with(&from) {
+            return Err(Usage(format!("--out: {} is within a shard's folder", shown(&into))));
+        }
+        copy_tree(&from, &into, &own).map_err(fail)?;
+    }
+    if command.folders.iter().any(|folder| nightly::is_shard(folder)) {
+        return nightly::merge(&command.folders, recorder, &command.memory, &command.report);
+    }
+    Ok(recorder.conclude(&command.report))
+}

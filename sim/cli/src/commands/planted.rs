@@ -1,0 +1,291 @@
+//! `detsim planted`: tests the harness. Each scenario must find its planted defect within the
+//! number of seeds, and by a checker, named in its header comment. To show that the defect caused
+//! the finding, the scenario must also pass with the trigger off, and pass without the defect.
+//!
+//! Turning the trigger off removes the nemeses, and replaces every line that has a `quiet:` comment
+//! with the rest of that comment.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use detcd::planted::Planted;
+use detsim_reports::outline;
+use detsim_reports::record::{Finding, RunRecord, Verdict};
+use detsim_reports::words::counted;
+
+use super::shrink::shrink_run;
+use crate::Usage;
+use crate::campaign::simulate;
+use crate::interrupt::Interrupt;
+use crate::library::{Library, Loaded, read};
+use crate::pool;
+use detsim::run::{HAS_PLANTED_DEFECTS, Options};
+use detsim::shrink::Shrunk;
+
+/// The minimum number of seeds that must pass with the trigger off.
+const QUIET_SEEDS: u64 = 5;
+
+/// How a defect relates to the historical bug. Bugs that are impossible here have no scenario.
+const MARKS: [&str; 2] = ["same", "analogue"];
+
+/// The claims in a header comment: `Mechanism: same.`, `Seen by: a, b/rule.` and `Within: 20
+/// seeds.` With two defects, `Seen by: a and b.` requires that neither masks the other.
+struct Claim {
+    mark: &'static str,
+    /// For each defect, the checkers or rules that may detect it.
+    seen_by: Vec<Vec<String>>,
+    seeds: u64,
+}
+
+/// How the search for one defect ended.
+struct Search {
+    found: Option<RunRecord>,
+    seeds: u64,
+    cpu: Duration,
+}
+
+/// The command that builds with planted defects and searches for all of them.
+pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -- planted";
+
+/// Fails in a build without planted defects.
+pub fn require_defects() -> Result<(), Usage> {
+    match HAS_PLANTED_DEFECTS {
+        true => Ok(()),
+        false => Err(Usage(format!("this build has no planted defects; run `{COMMAND}`"))),
+    }
+}
+
+/// Searches for every defect. Succeeds if all are found and all control runs pass.
+pub fn test(wanted: &[String], budget: Duration) -> Result<u8, Usage> {
+    require_defects()?;
+    let scenarios = chosen(wanted)?;
+    let (mut found, mut silent) = (0, 0);
+    let mut shares = MARKS.map(|mark| (mark, 0, 0));
+    for scenario in &scenarios {
+        let defect = defect_of(scenario)?;
+        let claim = claim_of(scenario)?;
+        let search = search(scenario, &claim, budget);
+        found += usize::from(search.found.is_some());
+        for (_, found, of) in shares.iter_mut().filter(|share| share.0 == claim.mark) {
+            *found += usize::from(search.found.is_some());
+            *of += 1;
+        }
+        print_search(scenario, &defect, &search);
+        let seeds = search.seeds.clamp(QUIET_SEEDS, 4 * QUIET_SEEDS);
+        let mut is_silent = true;
+        for (what, quiet) in [("trigger", untriggered(scenario)?), ("defect", sound(scenario)?)] {
+            let heard = first_finding(&quiet, seeds);
+            is_silent &= heard.is_none();
+            print_control(scenario, what, heard.as_ref());
+        }
+        silent += usize::from(is_silent);
+    }
+    let shares = shares.map(|(mark, found, of)| format!("{mark} {found} of {of}"));
+    println!("found {found} of {}: {}", scenarios.len(), shares.join(", "));
+    Ok(u8::from(found < scenarios.len() || silent < scenarios.len()))
+}
+
+/// Whether a scenario's defect is found as its header comment claims.
+pub fn finds(scenario: &Loaded) -> Result<bool, Usage> {
+    let claim = claim_of(scenario)?;
+    Ok(search(scenario, &claim, Duration::MAX).found.is_some())
+}
+
+/// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.
+/// The shrunk scenario must pass without the defect.
+pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
+    require_defects()?;
+    let interrupt = Interrupt::catch()?;
+    let scenarios = chosen(wanted)?;
+    let (mut lines, mut seconds, mut strays) = (Vec::new(), Vec::new(), 0);
+    for scenario in &scenarios {
+        let claim = claim_of(scenario)?;
+        let Some(record) = search(scenario, &claim, budget).found else {
+            println!("{:32} not found", scenario.name);
+            continue;
+        };
+        let began = Instant::now();
+        let small = shrink_run(scenario, record, pool::threads(None), each, &interrupt)?;
+        if interrupt.is_requested() {
+            break;
+        }
+        seconds.push(began.elapsed().as_secs());
+        let Shrunk { script, record, .. } = small;
+        lines.push(script.statements().count() as u64);
+        let without = sound(&Loaded::new(&scenario.name, script))?;
+        let is_silent = simulate(&without, record.seed).verdict == Verdict::Passed;
+        strays += u64::from(!is_silent);
+        println!(
+            "{:32} {:3} lines after {:3} s: {}{}",
+            scenario.name,
+            lines[lines.len() - 1],
+            seconds[seconds.len() - 1],
+            detsim::shrink::needs(&record),
+            if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
+        );
+    }
+    println!(
+        "median of {}: {} lines after {} s; {strays} failed without the defect",
+        lines.len(),
+        median(&mut lines),
+        median(&mut seconds)
+    );
+    Ok(interrupt.code(u8::from(strays > 0)))
+}
+
+/// Reports the signatures of each defect's first `seeds` failing runs, or of those within the
+/// budget. Ideally a defect has one signature, and few defects share it.
+pub fn signatures(wanted: &[String], budget: Duration, seeds: usize) -> Result<u8, Usage> {
+    require_defects()?;
+    let scenarios = chosen(wanted)?;
+    let (mut all, mut split, mut short) = (BTreeSet::new(), 0, 0);
+    for scenario in &scenarios {
+        defect_of(scenario)?;
+        let began = Instant::now();
+        let runs = (1..).take_while(|_| began.elapsed() < budget).map(|it| simulate(scenario, it));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
+            *counts.entry(outline::signature(&record)).or_default() += 1;
+        }
+        let failed: usize = counts.values().sum();
+        let shown: Vec<String> = counts.iter().map(|(it, runs)| format!("{runs} {it}")).collect();
+        println!("{:40} {failed:2} failed: {}", scenario.name, shown.join(", "));
+        split += usize::from(counts.len() > 1);
+        short += usize::from(failed < seeds);
+        all.extend(counts.into_keys());
+    }
+    println!("defects with more than one signature: {split} of {}", scenarios.len());
+    println!("distinct signatures: {}", all.len());
+    println!("defects with fewer than {}: {short}", counted(seeds, "failing seeds"));
+    Ok(0)
+}
+
+fn median(figures: &mut [u64]) -> u64 {
+    figures.sort_unstable();
+    figures.get(figures.len() / 2).copied().unwrap_or(0)
+}
+
+/// The scenarios that are named, or all that plant defects.
+fn chosen(wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
+    let all = ["planted".to_owned()];
+    Library::find().select(if wanted.is_empty() { &all } else { wanted })
+}
+
+/// The defects that a scenario plants.
+pub fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
+    let planted = Options::of(&scenario.script, 1).planted().map_err(Usage)?;
+    match planted == Planted::NONE {
+        true => Err(Usage(format!("{} plants no defect", scenario.name))),
+        false => Ok(planted.to_string()),
+    }
+}
+
+fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
+    let story = scenario.story.join(" ");
+    let said = |what: &str| {
+        let (_, rest) = story.split_once(what)?;
+        rest.split_once('.').map(|(said, _)| said.trim().to_owned())
+    };
+    let seeds = said("Within:").and_then(|said| said.split_once(" seed")?.0.parse().ok());
+    let mechanism = said("Mechanism:").unwrap_or_default();
+    let mark = MARKS.into_iter().find(|mark| mechanism.split(',').next() == Some(mark));
+    match (said("Seen by:"), seeds, mark) {
+        (Some(checkers), Some(seeds), Some(mark)) => {
+            let of_one = |checkers: &str| checkers.split(", ").map(str::to_owned).collect();
+            Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })
+        }
+        _ => Err(Usage(format!(
+            "the header comment of {} does not say `Mechanism: same.` or `Mechanism: analogue, \
+             REASON.`, `Seen by: CHECKERS.` and `Within: N seeds.`",
+            scenario.name
+        ))),
+    }
+}
+
+fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
+    let began = Instant::now();
+    let mut search = Search { found: None, seeds: 0, cpu: Duration::ZERO };
+    while search.found.is_none() && search.seeds < claim.seeds && began.elapsed() < budget {
+        search.seeds += 1;
+        let record = simulate(scenario, search.seeds);
+        search.cpu += Duration::from_nanos(record.cpu_ns);
+        if is_found(&record, claim) {
+            search.found = Some(record);
+        }
+    }
+    search
+}
+
+/// Whether the primary finding is from a claimed checker and every defect is detected in this run.
+/// Harness errors and undecided runs do not count.
+fn is_found(record: &RunRecord, claim: &Claim) -> bool {
+    let is_seen = |finding: &Finding, by: &Vec<String>| {
+        by.iter().any(|it| *it == finding.checker || *it == finding.signature())
+    };
+    let first = record.primary();
+    record.verdict >= Verdict::Unmet
+        && first.is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
+        && claim.seen_by.iter().all(|by| record.findings.iter().any(|it| is_seen(it, by)))
+}
+
+fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
+    let mut runs = (1..=seeds).map(|seed| simulate(scenario, seed));
+    runs.find(|record| record.verdict != Verdict::Passed)
+}
+
+/// The scenario with its defect but without the trigger.
+fn untriggered(scenario: &Loaded) -> Result<Loaded, Usage> {
+    let name = format!("{} without its trigger", scenario.name);
+    let quiet = |line: &str| match line.split_once(" # quiet:") {
+        Some((_, instead)) => instead.trim().to_owned(),
+        None if line.starts_with("nemesis ") => String::new(),
+        None => line.to_owned(),
+    };
+    changed(scenario, name, quiet)
+}
+
+/// The scenario without its defect.
+fn sound(scenario: &Loaded) -> Result<Loaded, Usage> {
+    let is_kept = |word: &&str| !word.starts_with("planted=");
+    let whole = |line: &str| match line.starts_with("option ") {
+        true => line.split(' ').filter(is_kept).collect::<Vec<_>>().join(" "),
+        false => line.to_owned(),
+    };
+    changed(scenario, format!("{} without its defect", scenario.name), whole)
+}
+
+fn changed(
+    scenario: &Loaded,
+    name: String,
+    change: impl Fn(&str) -> String,
+) -> Result<Loaded, Usage> {
+    let text = scenario.script.to_string();
+    let lines: Vec<String> = text.lines().map(change).filter(|line| line != "option").collect();
+    let script = read(&name, &lines.join("\n"))?;
+    Ok(Loaded { name, script, story: scenario.story.clone() })
+}
+
+fn print_search(scenario: &Loaded, defect: &str, search: &Search) {
+    let cost =
+        format!("{}, {:.1} s of CPU", counted(search.seeds, "seeds"), search.cpu.as_secs_f64());
+    match &search.found {
+        Some(record) => {
+            println!("{:32} {defect:28} found by {} after {cost}", scenario.name, record.signature)
+        }
+        None => println!("{:32} {defect:28} NOT FOUND within {cost}", scenario.name),
+    }
+}
+
+fn print_control(scenario: &Loaded, without: &str, heard: Option<&RunRecord>) {
+    let name = &scenario.name;
+    match heard {
+        None => println!("{name:32} silent without its {without}"),
+        Some(record) => println!(
+            "{name:32} NOT SILENT without its {without}: {} {} with seed {}",
+            record.verdict.name(),
+            record.signature,
+            record.seed
+        ),
+    }
+}

@@ -1,0 +1,146 @@
+//! `detsim planted --sweep`: measures which planted defects a sweep finds unaided. Each defect is
+//! planted in the generated scenario of one seed after another, until a seed fails that passes
+//! without it. The defects' own scenarios serve only to select defects.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use clap::Args;
+use detcd::planted::Defect;
+use detsim_reports::record::{RunRecord, Verdict};
+use detsim_reports::words::counted;
+
+use super::{planted, sweep};
+use crate::Usage;
+use crate::campaign::simulate;
+use crate::library::{Library, Loaded, read};
+use crate::pool::{self, Pool, lock};
+use crate::seeds::Seeds;
+use detsim::swarm::FAULTS;
+use detsim::swarm::explorer::{Explorer, Trial};
+
+/// How to sweep for defects.
+#[derive(Args, Debug)]
+pub struct SearchArgs {
+    /// The seeds of `--sweep`.
+    #[arg(long, value_name = "A..B", default_value = "1..", requires = "sweep")]
+    seeds: Seeds,
+    /// The share of the CPU time that `--sweep` spends on branches.
+    #[arg(long, value_name = "SHARE", default_value = "0%", requires = "sweep")]
+    #[arg(value_parser = sweep::branch_share)]
+    branches: u32,
+}
+
+/// The progress of the search for one defect.
+struct Search {
+    explorer: Explorer<RangeInclusive<u64>>,
+    is_found: bool,
+    runs: u64,
+    cpu: Duration,
+}
+
+impl Search {
+    fn new(how: &SearchArgs) -> Search {
+        let explorer = Explorer::new(how.seeds.iter(), FAULTS, how.branches);
+        Search { explorer, is_found: false, runs: 0, cpu: Duration::ZERO }
+    }
+
+    fn next(&mut self) -> Option<Trial> {
+        if self.is_found { None } else { self.explorer.next() }
+    }
+
+    /// Takes note of a run, and reports the first that shows the defect.
+    fn observe(&mut self, defect: &str, trial: &Trial, record: &RunRecord, is_found: bool) {
+        self.explorer.observe(trial, record);
+        self.runs += 1;
+        self.cpu += Duration::from_nanos(record.cpu_ns);
+        if is_found && !self.is_found {
+            self.is_found = true;
+            let features = trial.drawn.features.iter().filter(|it| it.starts_with("branch "));
+            let branch: String = features.map(|it| format!(", {it}")).collect();
+            let (signature, seed, effort) = (&record.signature, trial.seed, self.effort());
+            println!("{defect:28} found by {signature} with seed {seed}{branch}, {effort}");
+        }
+    }
+
+    fn effort(&self) -> String {
+        format!(
+            "after {} and {:.1} s of processor time",
+            counted(self.runs, "runs"),
+            self.cpu.as_secs_f64()
+        )
+    }
+}
+
+/// Sweeps with each defect (or those of the `wanted` scenarios) within one total budget, and
+/// reports which were found.
+pub fn test(wanted: &[String], budget: Duration, how: &SearchArgs) -> Result<u8, Usage> {
+    planted::require_defects()?;
+    let defects = defects(wanted)?;
+    let searches: Vec<_> = defects.iter().map(|_| Mutex::new(Search::new(how))).collect();
+    let mut turns = (0..defects.len()).cycle();
+    let all = std::iter::from_fn(|| {
+        let mut round = turns.by_ref().take(defects.len());
+        round.find_map(|defect| Some((defect, lock(&searches[defect]).next()?)))
+    });
+    let controls = Mutex::default();
+    let work = |(defect, trial): (usize, Trial)| {
+        let record = simulate(&with(&defects[defect], &trial), trial.seed);
+        let is_found = record.verdict >= Verdict::Unmet && passes(&trial, &controls);
+        lock(&searches[defect]).observe(&defects[defect], &trial, &record, is_found);
+    };
+    let stop = AtomicBool::new(false);
+    let threads = pool::threads(None);
+    let pool = Pool { threads, deadline: pool::deadline(Some(budget)), stop: &stop };
+    pool.run(all, work, &mut |_| {});
+    let searches: Vec<Search> = searches.into_iter().flat_map(Mutex::into_inner).collect();
+    print!("{}", summary(&defects, &searches));
+    Ok(0)
+}
+
+/// The defects of the named scenarios, or all defects if none is named.
+fn defects(wanted: &[String]) -> Result<Vec<String>, Usage> {
+    if wanted.is_empty() {
+        return Ok(Defect::ALL.iter().map(|defect| defect.name().to_owned()).collect());
+    }
+    Library::find().select(wanted)?.iter().map(planted::defect_of).collect()
+}
+
+/// Whether a run passes without any defect. `known` has the earlier answers, by scenario.
+fn passes(trial: &Trial, known: &Mutex<BTreeMap<String, bool>>) -> bool {
+    let text = trial.drawn.script.to_string();
+    if let Some(known) = lock(known).get(&text) {
+        return *known;
+    }
+    let record = simulate(&sweep::loaded(trial.drawn.script.clone()), trial.seed);
+    *lock(known).entry(text).or_insert(record.verdict == Verdict::Passed)
+}
+
+/// A run's generated scenario with a defect planted.
+fn with(defect: &str, trial: &Trial) -> Loaded {
+    let drawn = trial.drawn.script.to_string();
+    let text = drawn.replacen("\noption ", &format!("\noption planted={defect} "), 1);
+    let script = read(sweep::NAME, &text).unwrap_or_else(|error| {
+        unreachable!("a drawn script with the name of a defect is legal: {error:?}")
+    });
+    sweep::loaded(script)
+}
+
+fn summary(defects: &[String], searches: &[Search]) -> String {
+    let mut text = String::new();
+    for (defect, search) in defects.iter().zip(searches).filter(|(_, it)| !it.is_found) {
+        text.push_str(&format!("{defect:28} not found {}\n", search.effort()));
+    }
+    let found = searches.iter().filter(|search| search.is_found).count();
+    let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
+    let share = found * 100 / defects.len().max(1);
+    text.push_str(&format!(
+        "a sweep alone found {found} of {}, {share} %, in {} s of processor time\n",
+        counted(defects.len(), "planted defects"),
+        cpu.as_secs()
+    ));
+    text
+}

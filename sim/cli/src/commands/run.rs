@@ -1,0 +1,230 @@
+//! `detsim run`, which is also the default command.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use detsim_reports::outline::json_line;
+
+use super::planted;
+use super::shrink::AutoShrinkArgs;
+use crate::campaign::{self, Campaign, Keep, Series};
+use crate::folder::{self, Folder};
+use crate::library::{Library, shown};
+use crate::output::{ColourArgs, Output, OutputFormat, replay_command};
+use crate::progress::rough_duration;
+use crate::seeds::Seeds;
+use crate::worlds::{Choice, WorldArgs};
+use crate::{Usage, determinism, pool, time};
+
+/// The default seeds and time budget, sized for interactive use.
+const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));
+
+/// What to run, and how.
+#[derive(Args, Debug)]
+pub struct Run {
+    /// Scenarios by name, groups of them (`partition`), or files. Default: all.
+    scenarios: Vec<String>,
+    #[command(flatten)]
+    how: RunArgs,
+}
+
+/// How to run scenarios.
+#[derive(Args, Debug)]
+pub struct RunArgs {
+    /// One seed.
+    #[arg(long, conflicts_with = "seeds")]
+    seed: Option<u64>,
+    /// Seeds from A to B inclusive, or from A on. Without seeds or a budget: the first five, for up
+    /// to a minute.
+    #[arg(long, value_name = "A..B")]
+    seeds: Option<Seeds>,
+    /// Start no run after this time, but run every scenario once: `10m`, `90s`.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    budget: Option<Duration>,
+    /// Number of parallel runs. Default: one per core.
+    #[arg(long, short)]
+    jobs: Option<usize>,
+    #[command(flatten)]
+    place: WorldArgs,
+    /// Run every seed twice in fresh processes and compare the traces.
+    #[arg(long)]
+    check_determinism: bool,
+    /// Print one JSON line per run instead of the table.
+    #[arg(long)]
+    json: bool,
+    /// Print a row for each scenario, even if there are many.
+    #[arg(long, conflicts_with = "json")]
+    rows: bool,
+    #[command(flatten)]
+    afterwards: AutoShrinkArgs,
+    #[command(flatten)]
+    look: ColourArgs,
+    /// Where the report goes, with pages, records and plans of failed runs: an empty folder.
+    /// Default: a new one under `reports/out/run` in the project, and `detsim-out/run` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Write the verdicts to this file as JUnit XML.
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    /// Treat runs that were skipped, or passed with a remark, as undecided.
+    #[arg(long)]
+    strict: bool,
+    /// Write the event trace of a single run to this file, one event per line.
+    #[arg(long, value_name = "FILE", hide = true)]
+    trace: Option<PathBuf>,
+}
+
+/// Runs the selected scenarios.
+pub fn run(command: Run) -> Result<u8, Usage> {
+    let Run { scenarios: wanted, how } = command;
+    let choice = Choice::new(&how.place)?;
+    let mut scenarios = Library::find().select(&wanted)?;
+    let named = scenarios.len();
+    if wanted.is_empty() {
+        // These are meant to fail; `detsim planted` runs them.
+        scenarios.retain(|scenario| !scenario.name.starts_with("planted/"));
+    }
+    let left_out = named - scenarios.len();
+    let (seeds, budget) = how.extent();
+    let series = scenarios.iter().map(|scenario| {
+        // A plan reproduces its run only with its own seed. Override that only if the user named
+        // both the plan and the seeds.
+        let is_explicit = how.names_seeds() && wanted.contains(&scenario.name);
+        let planned = detsim::run::planned_seed(&scenario.script).filter(|_| !is_explicit);
+        Series { scenario, seeds: planned.map_or(seeds, Seeds::one) }
+    });
+    let series: Vec<Series<'_>> = series.collect();
+    let threads = pool::threads(how.jobs);
+    let campaign = Campaign { series, budget, threads, choice };
+    if how.check_determinism {
+        return determinism::check(&campaign, how.json);
+    }
+    if let Some(file) = &how.trace {
+        return trace_only(&campaign, file, how.json);
+    }
+    let folder = Folder::open(how.out.as_deref(), "run")?;
+    if campaign.count() != Some(1) {
+        eprintln!("{}", announcement(&campaign, seeds, folder.path()));
+    }
+    let form = match (how.json, how.rows) {
+        (true, _) => OutputFormat::Json,
+        (false, true) => OutputFormat::Rows(how.look.colours()),
+        (false, false) => OutputFormat::Table(how.look.colours()),
+    };
+    let mut output = Output::new(form, folder, how.junit, campaign.choice.clone());
+    if how.strict {
+        output.set_strict();
+    }
+    let interrupt = campaign
+        .run(&mut |job, record, progress| output.finished(job.scenario, &record, progress))?;
+    if !how.json {
+        output.shrink(how.afterwards, threads, &interrupt);
+    }
+    if left_out > 0 {
+        output.remark(format!(
+            "{left_out} scenarios of planted defects were left out: `{}` looks for them",
+            planted::COMMAND
+        ));
+    }
+    if interrupt.is_requested() {
+        output.remark("interrupted: some runs were not started".to_owned());
+    } else if campaign.budget.is_some() && campaign.series.len() > 1 {
+        let each = match output.runs_per_scenario() {
+            (1, 1) => "1 seed".to_owned(),
+            (least, most) if least == most => format!("{most} seeds"),
+            (least, most) => format!("{least} to {most} seeds"),
+        };
+        output.remark(format!("each scenario ran with {each}; `--budget 10m` runs more"));
+    }
+    Ok(interrupt.code(output.conclude()))
+}
+
+impl Run {
+    /// Every scenario.
+    pub fn all(how: RunArgs) -> Run {
+        Run { scenarios: Vec::new(), how }
+    }
+}
+
+impl RunArgs {
+    fn names_seeds(&self) -> bool {
+        self.seed.is_some() || self.seeds.is_some()
+    }
+
+    /// The seeds and the time budget, with defaults applied.
+    fn extent(&self) -> (Seeds, Option<Duration>) {
+        let (few, minute) = FEW;
+        let seeds = self.seed.map(Seeds::one).or(self.seeds);
+        match (seeds, self.budget) {
+            (None, None) => (few, Some(minute)),
+            (None, budget) => (Seeds { first: 1, last: None }, budget),
+            (Some(endless @ Seeds { last: None, .. }), None) => (endless, Some(minute)),
+            (Some(seeds), budget) => (seeds, budget),
+        }
+    }
+}
+
+/// The line printed before the runs start.
+fn announcement(campaign: &Campaign<'_>, seeds: Seeds, folder: &Path) -> String {
+    let (many, jobs) = (campaign.series.len(), campaign.threads);
+    let scenarios = if many == 1 { "1 scenario".to_owned() } else { format!("{many} scenarios") };
+    let budget = campaign.budget.map_or_else(String::new, |budget| {
+        format!(" for up to {}, at least one seed each", rough_duration(budget))
+    });
+    let folder = shown(folder);
+    format!("{scenarios} with seeds {seeds}{budget}; {jobs} at a time, reports in {folder}")
+}
+
+/// Runs the only job and writes its trace.
+fn trace_only(campaign: &Campaign<'_>, file: &Path, is_json: bool) -> Result<u8, Usage> {
+    let ([series], Some(1)) = (campaign.series.as_slice(), campaign.count()) else {
+        return Err(Usage("--trace needs one scenario and one seed".to_owned()));
+    };
+    let job = campaign::Job { scenario: series.scenario, seed: series.seeds.first };
+    let (record, trace) = campaign::run_one(&job, &campaign.choice, Keep::Trace);
+    write_trace(file, &trace)?;
+    if is_json {
+        let command = replay_command(job.scenario, &record, &campaign.choice);
+        println!("{}", json_line(&record, &command));
+    }
+    Ok(record.verdict.exit_code())
+}
+
+/// Writes the events of a run, a line for each.
+pub fn write_trace(file: &Path, trace: &[String]) -> Result<(), Usage> {
+    folder::write(file, trace.join("\n") + "\n")
+        .map_err(|error| Usage(format!("{}: {error}", file.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn extent(arguments: &[&str]) -> (Seeds, Option<u64>) {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            run: Run,
+        }
+        let words = std::iter::once(&"run").chain(arguments);
+        let (seeds, budget) = <Line as clap::Parser>::parse_from(words).run.how.extent();
+        (seeds, budget.map(|budget| budget.as_secs()))
+    }
+
+    #[test]
+    fn an_explicit_seed_range_has_no_default_budget() {
+        let to = |first, last| Seeds { first, last };
+        assert_eq!(extent(&["--seeds", "1..50"]), (to(1, Some(50)), None));
+        assert_eq!(extent(&["--seed", "7"]), (Seeds::one(7), None));
+        assert_eq!(extent(&["--seeds", "1..50", "--budget", "5m"]), (to(1, Some(50)), Some(300)));
+    }
+
+    #[test]
+    fn without_a_bounded_seed_range_the_budget_defaults_to_a_minute() {
+        let to = |last| Seeds { first: 1, last };
+        assert_eq!(extent(&[]), (to(Some(5)), Some(60)));
+        assert_eq!(extent(&["--budget", "10m"]), (to(None), Some(600)));
+        assert_eq!(extent(&["--seeds", "1.."]), (to(None), Some(60)));
+    }
+}

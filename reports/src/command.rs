@@ -1,6 +1,6 @@
 //! The shell command that replays a run.
 
-use crate::record::RunRecord;
+use detsim_record::RunRecord;
 
 /// The command that replays a run by scenario name and seed. It omits options that the record
 /// lacks, such as the server binary of the process world.

@@ -7,10 +7,10 @@ use std::fmt::{self, Write};
 use maud::{Markup, html};
 
 use crate::cells;
-use crate::record::Imported;
 use crate::render::html::{address, document, figures};
 use crate::render::table::{Column, Table};
-use crate::words::counted;
+use detsim_record::Imported;
+use detsim_record::words::counted;
 
 /// How many prefixes the page lists.
 const PREFIXES_MAX: usize = 20;
@@ -286,7 +286,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Blob, Event, KeyValue};
+    use detsim_record::{Blob, Event, KeyValue};
 
     #[test]
     fn deleted_and_overwritten_keys_are_not_live() {

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::outline::Outline;
-use crate::record::Verdict;
-use crate::render::html::seconds;
+use detsim_record::Verdict;
+use detsim_record::words::seconds;
 
 /// All runs as one document. Times are CPU time.
 pub fn xml(runs: &[Outline]) -> String {
@@ -140,7 +140,7 @@ fn case(text: &mut String, run: &Outline) {
             let kind = attribute(run.failure());
             let mut body = run.explanation.clone();
             if !run.consequences.is_empty() {
-                let all = crate::diagnosis::list(&run.consequences, usize::MAX);
+                let all = detsim_record::diagnosis::list(&run.consequences, usize::MAX);
                 body = format!("{body}\nconsequences: {all}");
             }
             body = format!("{body}\n{}", run.command);
@@ -184,7 +184,7 @@ fn attribute(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{healthy, stale_read};
+    use detsim_record::samples::{healthy, stale_read};
 
     #[test]
     fn each_seed_is_a_case_of_its_scenario() {

@@ -9,9 +9,9 @@ use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 
 use crate::cells;
-use crate::record::{Obligations, RunRecord};
 use crate::render::html::grouped;
 use crate::render::table::{Cell, Column, Table};
+use detsim_record::{Obligations, RunRecord};
 
 /// A run's counts in little memory: `checker/rule` with those checked, and `checker/rule exemption`
 /// with those exempted.
@@ -124,7 +124,7 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::CheckReport;
+    use detsim_record::CheckReport;
 
     fn run(checked: u64, exempted: u64) -> Counts {
         let exempted = [("partition".to_owned(), exempted)].into();

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::command;
-use crate::diagnosis::{self, Diagnosis};
-use crate::record::{Obligations, RunRecord, Verdict};
+use detsim_record::diagnosis::{self, Diagnosis};
+use detsim_record::{Obligations, RunRecord, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,8 +178,8 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::ProcessExit;
-    use crate::tests::stale_read;
+    use detsim_record::ProcessExit;
+    use detsim_record::samples::stale_read;
 
     #[test]
     fn a_json_line_has_the_verdict_and_statistics() {

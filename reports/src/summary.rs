@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::cells;
-use crate::diagnosis;
 use crate::outline::Outline;
-use crate::record::Verdict;
-use crate::render::html::seconds;
 use crate::render::table::{Cell, Column, Table};
+use detsim_record::Verdict;
+use detsim_record::diagnosis;
+use detsim_record::words::seconds;
 
 /// Whether the terminal shows colours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -228,15 +228,15 @@ pub fn failures(runs: &[Outline], folder: &str) -> String {
 /// Where the files of a run's real servers are, if it has a page in `folder`.
 pub fn evidence(run: &Outline, folder: &str) -> Option<String> {
     let page = run.page.as_ref().filter(|_| !run.servers.is_empty())?;
-    let (servers, files) = (run.servers.join(" and "), crate::record::members_folder(page));
+    let (servers, files) = (run.servers.join(" and "), detsim_record::members_folder(page));
     Some(format!("logs and data directories of {servers}: {folder}/{files}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::RunRecord;
-    use crate::tests::{healthy, stale_read};
+    use detsim_record::RunRecord;
+    use detsim_record::samples::{healthy, stale_read};
 
     fn run(scenario: &str, seed: u64, of: &RunRecord) -> Outline {
         Outline { scenario: scenario.to_owned(), seed, ..Outline::of(of) }

@@ -3,6 +3,7 @@
 //! The member (`member`) reads no clock, entropy, socket or file: it turns inputs into outputs.
 //! Storage code (`storage`) is synchronous over the `Disk` and `File` traits. The other modules are
 //! the member's components and supporting code.
+#![forbid(unsafe_code)]
 
 pub mod api;
 pub mod auth;
@@ -19,7 +20,6 @@ pub mod mvcc;
 pub mod planted;
 pub mod proto;
 pub mod report;
-pub mod shell;
 pub mod state;
 pub mod storage;
 pub mod time;

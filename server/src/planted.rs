@@ -270,54 +270,85 @@ impl fmt::Display for Defect {
     }
 }
 
-impl FromStr for Defect {
-    type Err = String;
+/// A name that is not a defect's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no defect is called {0}")]
+pub struct UnknownDefect(String);
 
-    fn from_str(name: &str) -> Result<Defect, String> {
+impl FromStr for Defect {
+    type Err = UnknownDefect;
+
+    fn from_str(name: &str) -> Result<Defect, UnknownDefect> {
         let known = Defect::ALL.iter().copied().find(|defect| defect.name() == name);
-        known.ok_or_else(|| format!("no defect is called {name}"))
+        known.ok_or_else(|| UnknownDefect(name.to_owned()))
     }
 }
 
-/// The defects that a component has, if any; none in a build without the `planted` feature.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Planted(u128);
+/// Whether this build can plant defects.
+pub const IS_BUILT_IN: bool = cfg!(feature = "planted");
 
-const _: () = assert!(Defect::ALL.len() <= u128::BITS as usize, "each defect has a bit");
+const WORDS: usize = if IS_BUILT_IN { Defect::ALL.len().div_ceil(64) } else { 0 };
+
+/// The defects that a component has, if any. Without the `planted` feature it has none, and no size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Planted([u64; WORDS]);
+
+const _: () = assert!(IS_BUILT_IN || size_of::<(Planted, Stash<u64>)>() == 0);
 
 impl Planted {
     /// No defects.
-    pub const NONE: Planted = Planted(0);
+    pub const NONE: Planted = Planted([0; WORDS]);
 
     /// Whether a defect is enabled.
+    #[inline]
     pub fn is(self, defect: Defect) -> bool {
-        cfg!(feature = "planted") && self.names(defect)
-    }
-
-    fn names(self, defect: Defect) -> bool {
-        self.0 & (1 << defect as u32) != 0
+        let bit = defect as usize;
+        IS_BUILT_IN && self.0[bit / 64] & (1 << (bit % 64)) != 0
     }
 }
 
 impl FromIterator<Defect> for Planted {
     fn from_iter<I: IntoIterator<Item = Defect>>(defects: I) -> Planted {
-        Planted(defects.into_iter().fold(0, |all, defect| all | 1 << defect as u32))
-    }
-}
-
-impl fmt::Display for Planted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let named = Defect::ALL.iter().filter(|defect| self.names(**defect));
-        let names: Vec<&str> = named.map(|defect| defect.name()).collect();
-        f.write_str(&names.join(","))
+        let mut planted = Planted::NONE;
+        for bit in defects.into_iter().map(|defect| defect as usize) {
+            if let Some(word) = planted.0.get_mut(bit / 64) {
+                *word |= 1 << (bit % 64);
+            }
+        }
+        planted
     }
 }
 
 impl FromStr for Planted {
-    type Err = String;
+    type Err = UnknownDefect;
 
-    fn from_str(names: &str) -> Result<Planted, String> {
+    fn from_str(names: &str) -> Result<Planted, UnknownDefect> {
         names.split(',').map(str::parse::<Defect>).collect()
+    }
+}
+
+/// State that only a planted defect keeps. Without the `planted` feature it has no size, and always
+/// reads as the default.
+#[derive(Clone, Debug)]
+pub(crate) struct Stash<T>([T; IS_BUILT_IN as usize]);
+
+impl<T: Default> Default for Stash<T> {
+    fn default() -> Stash<T> {
+        Stash(std::array::from_fn(|_| T::default()))
+    }
+}
+
+impl<T: Default> Stash<T> {
+    pub fn update(&mut self, change: impl FnOnce(&mut T)) {
+        self.0.first_mut().map(change);
+    }
+
+    pub fn take(&mut self) -> T {
+        self.0.first_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    pub fn read<R: Default>(&self, read: impl FnOnce(&T) -> R) -> R {
+        self.0.first().map(read).unwrap_or_default()
     }
 }
 
@@ -328,10 +359,10 @@ mod tests {
     #[test]
     fn several_defects_are_named_by_a_list_and_each_is_switched_on() {
         let planted: Planted = "watch.leak,read.local".parse().unwrap();
-        assert_eq!(planted.to_string(), "watch.leak,read.local");
-        let is_on = |defect| planted.is(defect) == cfg!(feature = "planted");
-        assert!(is_on(Defect::WatchLeak) && is_on(Defect::ReadLocal));
-        assert!(!planted.is(Defect::ReadKept));
-        assert_eq!("read.local,reed".parse::<Planted>(), Err("no defect is called reed".into()));
+        let on: Vec<_> = Defect::ALL.iter().copied().filter(|it| planted.is(*it)).collect();
+        let named = [Defect::WatchLeak, Defect::ReadLocal];
+        assert_eq!(on, if IS_BUILT_IN { &named[..] } else { &[] });
+        let unknown = "read.local,reed".parse::<Planted>().unwrap_err();
+        assert_eq!(unknown.to_string(), "no defect is called reed");
     }
 }

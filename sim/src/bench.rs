@@ -7,15 +7,15 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use detcd::shell::usage::thread_cpu_time;
-use detsim_reports::record::{
+use detcd_os::usage::thread_cpu_time;
+use detsim_record::{
     Blob, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Put, Range,
     Time,
 };
 
 use crate::check::{self, Checker, Selection};
-use crate::world::loop_world::{DatabaseKind, LoopWorld, Options};
-use crate::world::{World, WorldEvent};
+use crate::loop_world::{DatabaseKind, LoopWorld, Options};
+use crate::world::{Clients, Hosts, Simulation, World, WorldEvent};
 
 /// Cluster size.
 const MEMBERS: usize = 3;
@@ -194,7 +194,7 @@ impl Measured {
             Call::Range(Range { key, ..Range::default() })
         };
         let (op, member) = (OpId(number), number as usize % MEMBERS);
-        self.world.invoke(op, client, member, &call, PATIENCE);
+        self.world.invoke(op, member, &call, PATIENCE);
         self.history.operations.push(Operation {
             id: op,
             client,
@@ -235,7 +235,7 @@ impl Measured {
     fn stop(&mut self) -> Recorded {
         let (steps, events) = self.world.counts();
         let simulated = self.world.now().since(self.began);
-        let hash = self.world.trace_hash().expect("the loop world has one");
+        let hash = self.world.trace_hash();
         self.history.ended = self.world.now();
         let internals = self.world.internals();
         let figure = Figure {

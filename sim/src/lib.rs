@@ -1,19 +1,49 @@
-//! The simulator and its harness.
+//! Deterministic simulation of etcd clusters. A run is a function of a script and a seed:
+//!
+//! ```
+//! use detsim::record::Verdict;
+//! use detsim::run::{Registry, Setup, run};
+//!
+//! let text = "cluster n1 n2 n3
+//!             start all
+//!             workload register
+//!             nemesis partition every=1s..2s for=1s
+//!             nemesis power-loss every=1s..2s for=500ms
+//!             run 5s
+//!             heal
+//!             converge
+//!             check all";
+//! let script = &Registry::BUILT_IN.parse("example", text).expect("it is a scenario");
+//! let simulate = |seed| {
+//!     run(&Setup { scenario: "example", script, seed }, &mut detsim::loop_world(script, seed))
+//! };
+//!
+//! let record = simulate(7);
+//! assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
+//! assert!(record.history.operations.len() > 100);
+//! assert_eq!(record.trace_hash, simulate(7).trace_hash);
+//! assert_ne!(record.trace_hash, simulate(8).trace_hash);
+//! ```
+//!
+//! * [`run::Registry`] takes workloads, nemeses and checkers of your own: see docs/extending.md.
+//! * [`loop_world::LoopWorld`] can be driven without a script, through the traits in [`world`].
+//! * The crate `detsim_campaign` has sweeps, nights, drills and crash enumerations, and
+//!   `detsim_process` the world of real servers.
 
 #[cfg(feature = "allocator")]
 pub mod allocator;
+pub mod backup;
 pub mod bench;
-pub mod certainty;
 pub mod client;
 pub mod convert;
 pub mod disk;
-pub mod fault;
-pub mod language;
-pub mod run;
-pub mod shrink;
-pub mod swarm;
-pub mod workload;
-pub mod world;
+pub mod loop_world;
 
+pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_checkers::{check, import, model, objects};
+pub use detsim_harness::{
+    capability, certainty, fault, language, run, shrink, swarm, workload, world,
+};
 pub use detsim_kernel::{seed, trace};
+pub use detsim_record as record;
+pub use loop_world::loop_world;

@@ -31,7 +31,6 @@ use detcd::member::Member;
 use detcd::member::io::Outputs;
 use detcd::planted::Planted;
 use detcd::proto::mvccpb;
-use detcd::shell::disk::OsDisk;
 use detcd::storage::backend::BoltEngine;
 use detcd::storage::bolt::{Bolt, BoltOptions};
 use detcd::storage::database::BucketChange;
@@ -39,6 +38,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::schema::{self, bucket};
 use detcd::storage::wal::WalSettings;
 use detcd::time::{Monotonic, Now, Wall};
+use detcd_os::disk::OsDisk;
 
 const COMPAT: CompatVersion = CompatVersion::V3_6;
 const PEER_URL: &str = "http://127.0.0.1:23801";

@@ -8,9 +8,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use detcd::shell::disk::OsDisk;
 use detcd::storage::bolt::{Bolt, BoltOptions, ReadTx, check};
 use detcd::storage::database::BucketChange;
+use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 use serde_json::{Value, json};

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use detcd::shell::disk::OsDisk;
 use detcd::storage::bolt::{Bolt, BoltOptions};
 use detcd::storage::database::BucketChange;
 use detcd::storage::disk::Disk;
 use detcd::storage::schema::DatabaseImage;
+use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 

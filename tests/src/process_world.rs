@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use detsim::fault::{End, MessageClass, NetworkFault};
-use detsim::world::process::{Links, ProcessWorld};
-use detsim::world::{Exit, Launch, World, WorldEvent};
-use detsim_reports::record::{
-    Blob, Body, Call, ClientId, MemberName, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
+use detsim::capability::Capability;
+use detsim::fault::{End, Fault, MessageClass, NetworkFault};
+use detsim::world::{Clients, Exit, Faults, Hosts, Launch, World, WorldEvent};
+use detsim_process::ProcessWorld;
+use detsim_record::{
+    Blob, Body, Call, MemberName, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
 };
 
 use crate::peers;
@@ -23,12 +24,12 @@ struct Cluster {
 
 impl Cluster {
     fn new(test: &str, size: usize) -> Option<Cluster> {
-        Cluster::linked(test, size, Links::Direct)
+        Cluster::linked(test, size, &[])
     }
 
-    fn linked(test: &str, size: usize, links: Links) -> Option<Cluster> {
+    fn linked(test: &str, size: usize, needs: &[Capability]) -> Option<Cluster> {
         let etcd = peers::etcd(test)?;
-        let mut world = ProcessWorld::new(&[&*etcd], links).unwrap();
+        let mut world = ProcessWorld::new(&[&*etcd], needs).unwrap();
         for place in 0..size {
             assert_eq!(world.add_member(&MemberName(format!("n{}", place + 1))).unwrap(), place);
         }
@@ -85,7 +86,7 @@ impl Cluster {
     fn invoke(&mut self, member: usize, call: &Call, timeout: Duration) -> OpId {
         let op = OpId(self.next_op);
         self.next_op += 1;
-        self.world.invoke(op, ClientId(0), member, call, timeout);
+        self.world.invoke(op, member, call, timeout);
         op
     }
 
@@ -129,7 +130,7 @@ fn a_member_keeps_what_it_acknowledged_when_it_is_killed() {
     let Some(mut cluster) = Cluster::new("a member is killed and restarted", 1) else { return };
     cluster.start(0..1);
     assert_eq!(cluster.ok(0, &put("k", "v")).header.revision, 2);
-    cluster.world.kill(0).unwrap();
+    cluster.world.inject(Fault::Kill(0)).unwrap();
     let status = cluster.world.status(0);
     assert_eq!(status.exit.map(|exit| exit.code), Some(137));
     assert!(matches!(cluster.call(0, &put("k", "w")), Outcome::Fail(_)), "nobody listens");
@@ -156,15 +157,36 @@ fn three_members_serve_watches_and_survive_the_loss_of_one() {
     let Outcome::Ok(closed) = cluster.outcome(op) else { panic!("the watch broke") };
     assert_eq!((closed.body, closed.header.revision), (Body::WatchClosed, 2));
 
-    cluster.world.kill(leader).unwrap();
+    cluster.world.inject(Fault::Kill(leader)).unwrap();
     cluster.until(|cluster| cluster.world.status(one).leader.is_some_and(|now| now != leader));
     cluster.ok(other, &put("k", "w"));
     assert_eq!(cluster.value(one, "k"), Some(Blob::text("w")));
 }
 
 #[test]
+fn watches_share_a_stream_and_one_that_requires_a_leader_ends_without_it() {
+    let Some(mut cluster) = Cluster::new("watches on gRPC streams", 2) else { return };
+    cluster.start(0..2);
+    let watch = |stream, require_leader| {
+        Call::Watch(Watch { key: Blob::text("k"), stream, require_leader, ..Watch::default() })
+    };
+    let shared = [1, 1].map(|stream| cluster.invoke(0, &watch(stream, false), TIMEOUT));
+    let strict = cluster.invoke(0, &watch(0, true), TIMEOUT);
+    cluster.until(|cluster| cluster.watched.iter().filter(|it| it.created).count() == 3);
+    cluster.world.close(shared[0]);
+    cluster.ok(1, &put("k", "v"));
+    cluster.until(|cluster| cluster.watched.iter().filter(|it| !it.events.is_empty()).count() == 2);
+    cluster.world.inject(Fault::Kill(1)).unwrap();
+    assert_eq!(cluster.outcome(strict), Outcome::Fail("etcdserver: no leader".to_owned()));
+    cluster.world.close(shared[1]);
+    assert!(matches!(cluster.outcome(shared[1]), Outcome::Ok(_)), "it was still open");
+}
+
+#[test]
 fn a_partitioned_leader_loses_leadership_and_its_writes() {
-    let Some(mut cluster) = Cluster::linked("a cut link", 3, Links::Relayed) else { return };
+    let Some(mut cluster) = Cluster::linked("a cut link", 3, &[Capability::LinkFaults]) else {
+        return;
+    };
     cluster.start(0..3);
     let leader = cluster.world.status(0).leader.unwrap();
     let rest = [(leader + 1) % 3, (leader + 2) % 3];
@@ -172,14 +194,14 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
         for (from, to) in [(leader, member), (member, leader)] {
             let (from, to) = (End::Member(from), End::Member(to));
             let cut = NetworkFault::Cut { from, to, class: MessageClass::All };
-            cluster.world.network(&cut).unwrap();
+            cluster.world.inject(Fault::Network(cut)).unwrap();
         }
     }
     let op = cluster.invoke(leader, &put("k", "minority"), Duration::from_secs(2));
     assert!(matches!(cluster.outcome(op), Outcome::Unknown(_)));
     cluster.until(|cluster| cluster.world.status(rest[0]).leader.is_some_and(|now| now != leader));
     cluster.ok(rest[0], &put("k", "majority"));
-    cluster.world.network(&NetworkFault::HealAll).unwrap();
+    cluster.world.inject(Fault::Network(NetworkFault::HealAll)).unwrap();
     cluster.until(|cluster| {
         let leaders = [0, 1, 2].map(|member| cluster.world.status(member).leader);
         leaders[0].is_some() && leaders.iter().all(|one| *one == leaders[0])
@@ -191,12 +213,13 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
 fn a_paused_member_leaves_a_write_unknown_and_serves_when_resumed() {
     let Some(mut cluster) = Cluster::new("a paused member", 1) else { return };
     cluster.start(0..1);
-    cluster.world.pause(0).unwrap();
+    assert_eq!(cluster.value(0, "k"), None, "the client connects");
+    cluster.world.inject(Fault::Pause(0)).unwrap();
     let op = cluster.invoke(0, &put("k", "v"), Duration::from_millis(300));
     assert!(matches!(cluster.outcome(op), Outcome::Unknown(_)));
     let status = cluster.world.status(0);
     assert!(status.running && !status.ready);
-    cluster.world.resume(0).unwrap();
+    cluster.world.inject(Fault::Resume(0)).unwrap();
     cluster.until(|cluster| cluster.world.status(0).ready);
     cluster.ok(0, &put("k", "w"));
 }
@@ -219,7 +242,7 @@ fn a_stopped_member_exits_gracefully_and_a_wiped_one_starts_empty() {
     let Some(mut cluster) = Cluster::new("a stopped member", 1) else { return };
     cluster.start(0..1);
     cluster.ok(0, &put("k", "v"));
-    cluster.world.stop(0).unwrap();
+    cluster.world.inject(Fault::Stop(0)).unwrap();
     cluster.until(|cluster| !cluster.exits.is_empty());
     assert_eq!((cluster.exits[0].0, cluster.exits[0].1.code), (0, 143));
     assert!(cluster.world.log_contains(0, "closed etcd server"));

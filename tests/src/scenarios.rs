@@ -5,8 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use detsim::language::{Script, parse, refuse_idle};
-use detsim::run::{Setup, VOCABULARY, loop_world, planned_seed, run};
-use detsim_reports::record::RunRecord;
+use detsim::loop_world;
+use detsim::run::{Setup, VOCABULARY, planned_seed, run};
+use detsim_record::RunRecord;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios")

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::Verdict;
-use crate::words::counted;
+use detsim_record::Verdict;
+use detsim_record::words::counted;
 
 pub use report::{Format, Report};
 

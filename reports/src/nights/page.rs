@@ -5,10 +5,11 @@ use maud::{Markup, html};
 use super::changes::changes;
 use super::{FailureHistory, Night, Report, failure_histories, verdict};
 use crate::cells;
-use crate::record::Verdict;
-use crate::render::html::{address, document, seconds};
+use crate::render::html::{address, document};
 use crate::render::plot::{Line, Plot, Point};
 use crate::render::table::{Column, Table};
+use detsim_record::Verdict;
+use detsim_record::words::seconds;
 
 /// Maximum number of failures with a line of their own in the plot.
 const LINES_MAX: usize = 5;

@@ -7,11 +7,11 @@ use super::changes::changes;
 use super::{FailureHistory, GENERATED, Night, State, failure_histories, verdict};
 use crate::cells;
 use crate::junit::{self, Case};
-use crate::record::Verdict;
-use crate::render::html::seconds;
 use crate::render::table::{Cell, Column, Table, markdown_text};
 use crate::sweep::swarm::CoverageGoal;
-use crate::words::counted;
+use detsim_record::Verdict;
+use detsim_record::words::counted;
+use detsim_record::words::seconds;
 
 /// How many nights a trend shows.
 const TREND_MAX: usize = 30;

@@ -4,11 +4,11 @@ use maud::{Markup, html};
 
 use super::sections::event;
 use crate::cells;
-use crate::record::{Certainty, RunRecord};
-use crate::render::html::seconds;
 use crate::render::plot::{Line, Plot, Point};
 use crate::render::table::{Column, Table};
 use crate::story::{Story, certainty};
+use detsim_record::words::seconds;
+use detsim_record::{Certainty, RunRecord};
 
 /// The HTML section; empty if the analysis was not run.
 pub fn section(run: &RunRecord, story: &Story) -> Markup {

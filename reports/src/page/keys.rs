@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::observed;
-use crate::record::{
+use detsim_record::{
     Blob, Body, Call, Command, OpId, Operation, Outcome, RunRecord, Txn, TxnOp, TxnOpReply,
     TxnReply,
 };
@@ -268,7 +268,7 @@ fn never_seen(keys: &mut Keys, doubtful: Doubtful) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{History, stale_read};
+    use detsim_record::samples::{History, stale_read};
 
     #[test]
     fn writes_are_in_revision_order_with_writer_and_readers() {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::record::{Call, ClientId, OpId, Operation, Time};
+use detsim_record::{Call, ClientId, OpId, Operation, Time};
 
 /// Lanes of a run's operations.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Lanes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{OpId, Outcome, Watch};
+    use detsim_record::{OpId, Outcome, Watch};
 
     fn operation(id: u32, client: u32, from: u64, to: u64) -> Operation {
         Operation {

@@ -9,10 +9,10 @@ use std::fmt::Write;
 use maud::{Markup, html};
 use serde::Serialize;
 
-use crate::names::Names;
-use crate::record::{LogEvent, LogLevel, MemberLog, RunRecord, Time, file_stem};
 use crate::render::html::{address, embedded, grouped};
-use crate::words;
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::{LogEvent, LogLevel, MemberLog, RunRecord, Time, file_stem};
 
 /// The budget of all members' lines together, which they share equally.
 const BYTES_MAX: usize = 600_000;
@@ -131,7 +131,7 @@ fn row(member: usize, line: &LogEvent, names: &Names) -> Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{ms, stale_read};
+    use detsim_record::samples::{ms, stale_read};
 
     fn line(at: Time, message: &str) -> LogEvent {
         let fields = vec![("from".into(), "there".to_owned())];

@@ -21,9 +21,9 @@ use std::collections::BTreeSet;
 use maud::{PreEscaped, html};
 
 use crate::command;
-use crate::record::{OpId, RunRecord};
 use crate::render::html::{document, embedded, script};
 use crate::story::Story;
+use detsim_record::{OpId, RunRecord};
 
 pub use sections::plan_of;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{
+use detsim_record::{
     Blob, Body, Call, History, KeyValue, OpId, Operation, Outcome, Put, Time, Txn, TxnOp,
     TxnOpReply, TxnReply,
 };

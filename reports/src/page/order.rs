@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 
 use super::sections::{link, operation_table};
-use crate::names::Names;
-use crate::record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
 use crate::render::html::grouped;
-use crate::words;
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
 
 /// The most operations drawn of the order, and of those that are pending at its end.
 const DRAWN_MAX: usize = 12;
@@ -241,7 +241,7 @@ fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::History;
+    use detsim_record::samples::History;
 
     #[test]
     fn points_advance_within_their_boxes_and_boxes_of_a_row_are_apart() {

@@ -5,13 +5,15 @@ use std::fmt::Write;
 
 use maud::{Markup, html};
 
-use crate::diagnosis::Diagnosis;
-use crate::names::Names;
-use crate::record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
-use crate::render::html::{self, grouped, seconds, unescape};
+use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Column, Table};
 use crate::story::{Band, Event, Rule, State, Story, rules};
-use crate::{cells, obligations, words};
+use crate::{cells, obligations};
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::words::seconds;
+use detsim_record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;

@@ -1,9 +1,9 @@
 //! Tests of pages rendered from hand-written records: structure, data and escaping.
 
 use super::*;
-use crate::record::{Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, Severity};
 use crate::story::{MemberTimelines, State};
-use crate::tests::{History, healthy, ms, stale_read};
+use detsim_record::samples::{History, healthy, ms, stale_read};
+use detsim_record::{Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, Severity};
 
 /// The data embedded for the page's script.
 fn view(page: &str) -> serde_json::Value {
@@ -247,9 +247,9 @@ fn hostile_values_stay_text() {
         rule: evil.to_owned(),
         severity: Severity::Safety,
         explanation: evil.to_owned(),
-        operations: vec![put, crate::record::OpId(99)],
+        operations: vec![put, detsim_record::OpId(99)],
         members: vec![0, 77],
-        at: crate::record::Time::NEVER,
+        at: detsim_record::Time::NEVER,
     }];
     let text = page(&run);
     assert!(!text.contains(evil));
@@ -275,9 +275,9 @@ fn binary_and_long_values_are_shown() {
     assert_eq!(data["ops"]["call"][1], "put raw = \\xff00 (2 bytes)");
 }
 
-fn run_put(history: &mut History, op: crate::record::OpId, bytes: &'static [u8]) {
+fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8]) {
     let operation = &mut history.run.history.operations[op.0 as usize];
-    if let crate::record::Call::Put(put) = &mut operation.call {
+    if let detsim_record::Call::Put(put) = &mut operation.call {
         put.value = Blob(bytes.into());
     }
 }
@@ -292,7 +292,7 @@ fn an_empty_record_has_a_page() {
 
 #[test]
 fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
-    use crate::record::{Event, KeyValue, Outcome, Restored, WatchMessage, Watched};
+    use detsim_record::{Event, KeyValue, Outcome, Restored, WatchMessage, Watched};
     let mut history = History::new(1);
     let ops = [100, 3000].map(|at| history.put(0, at, "k", "v"));
     history.wrote(ops[0], 101, 2);

@@ -9,12 +9,12 @@ use serde::Serialize;
 use super::keys::Keys;
 use super::lanes::{self, Lanes};
 use super::observed;
-use crate::names::Names;
-use crate::record::{
+use crate::story::{Band, Segment, Story};
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::{
     Blob, Call, Clock, Finding, LongestOrder, Mark, OpId, Outcome, RunRecord, Time,
 };
-use crate::story::{Band, Segment, Story};
-use crate::words;
 
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;

@@ -97,17 +97,6 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Nanoseconds as seconds, rounded to `digits` decimals: `12.345678`.
-pub fn seconds(nanos: u64, digits: usize) -> String {
-    let scale = 10_u64.pow(9 - digits.min(9) as u32);
-    let rounded = nanos / scale + u64::from(nanos % scale >= scale.div_ceil(2));
-    if digits == 0 {
-        return rounded.to_string();
-    }
-    let unit = 10_u64.pow(digits.min(9) as u32);
-    format!("{}.{:0digits$}", rounded / unit, rounded % unit)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -129,10 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_rounded() {
-        assert_eq!(seconds(12_345_678_900, 6), "12.345679");
-        assert_eq!(seconds(1_999_999_999, 1), "2.0");
-        assert_eq!(seconds(500_000_000, 0), "1");
+    fn digits_are_grouped() {
         assert_eq!(grouped(1_234_567), "1\u{2009}234\u{2009}567");
     }
 }

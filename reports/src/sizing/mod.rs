@@ -3,10 +3,10 @@
 pub mod report;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
-use crate::record::{
-    Call, History, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
+use detsim_record::{
+    Call, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
+    event_latencies,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -131,26 +131,6 @@ fn first(soonest: &mut Option<u64>, operation: &Operation, since: Time) {
     *soonest = Some(soonest.map_or(after, |it| it.min(after)));
 }
 
-/// Nanoseconds from the invocation of a put to the arrival of its event, within a period, for
-/// watches that already existed when the put was invoked.
-pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
-    let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
-    let written = operations.filter_map(|it| match (&it.call, &it.outcome) {
-        (Call::Put(_), Some(Outcome::Ok(reply))) => Some((reply.header.revision, it.invoked)),
-        _ => None,
-    });
-    let written: BTreeMap<i64, Time> = written.collect();
-    let (mut created, mut took) = (BTreeMap::new(), Vec::new());
-    for watched in history.watched.iter().filter(|it| it.at < period.end) {
-        let since = *created.entry(watched.op).or_insert(watched.at);
-        let asked = watched.message.events.iter();
-        let asked = asked.filter_map(|event| written.get(&event.kv.mod_revision));
-        let asked = asked.filter(|asked| **asked > since);
-        took.extend(asked.map(|asked| watched.at.since(*asked).as_nanos() as u64));
-    }
-    took
-}
-
 /// The member that was started after the fault, and when.
 fn returned(run: &RunRecord, fault: Time) -> Option<(usize, Time)> {
     let later = run.history.incidents.iter().filter(|incident| incident.at > fault);
@@ -223,8 +203,8 @@ impl Percentiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{Event, KeyValue, WatchMessage, Watched};
-    use crate::tests::{History, ms};
+    use detsim_record::samples::{History, ms};
+    use detsim_record::{Event, KeyValue, WatchMessage, Watched};
 
     #[test]
     fn recovery_ends_with_the_first_write_invoked_after_the_fault() {

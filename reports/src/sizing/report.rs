@@ -9,9 +9,10 @@ use maud::{Markup, html};
 
 use super::{Measurements, Percentiles};
 use crate::cells;
-use crate::render::html::{document, seconds};
+use crate::render::html::document;
 use crate::render::plot::{Line, Plot, Point, Scale};
 use crate::render::table::{Cell, Column, Table};
+use detsim_record::words::seconds;
 
 const STYLE: &str =
     concat!(include_str!("../render/page.css"), include_str!("../render/measured.css"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::timelines::MemberTimelines;
-use crate::record::{Effect, Fault, FaultKind, Incident, Mark, RunRecord};
+use detsim_record::{Effect, Fault, FaultKind, Incident, Mark, RunRecord};
 
 /// A fault from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 
 use super::{Event, Story};
-use crate::record::{BranchOutcomes, Certainty, RunRecord};
-use crate::render::html::seconds;
+use detsim_record::words::seconds;
+use detsim_record::{BranchOutcomes, Certainty, RunRecord};
 
 /// What each source of randomness controls.
 const KINDS: [(&str, &str); 5] = [
@@ -176,7 +176,7 @@ pub fn render(run: &RunRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::stale_read;
+    use detsim_record::samples::stale_read;
 
     fn odds(at_ms: u64, failed: u32, runs: u32) -> BranchOutcomes {
         BranchOutcomes { at: at_ms * 1_000_000, failed, runs }

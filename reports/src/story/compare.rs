@@ -4,9 +4,10 @@ use std::fmt::Write;
 
 use super::moments::moments;
 use super::{Event, Story};
-use crate::record::RunRecord;
-use crate::render::html::{grouped, seconds};
-use crate::words;
+use crate::render::html::grouped;
+use detsim_record::RunRecord;
+use detsim_record::words;
+use detsim_record::words::seconds;
 
 /// Maximum numbers of rows shown from the first difference, and of later story events.
 const ROWS_MAX: usize = 10;
@@ -90,7 +91,7 @@ fn verdict(run: &RunRecord) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{History, stale_read};
+    use detsim_record::samples::{History, stale_read};
 
     #[test]
     fn equal_runs_are_reported_as_identical() {

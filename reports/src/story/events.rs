@@ -4,8 +4,8 @@
 use super::bands::Band;
 use super::service::Service;
 use super::timelines::{MemberTimelines, Segment, State};
-use crate::names::Names;
-use crate::record::{Body, Call, Mark, Operation, Outcome, RunRecord};
+use detsim_record::names::Names;
+use detsim_record::{Body, Call, Mark, Operation, Outcome, RunRecord};
 
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -20,10 +20,10 @@ mod timelines;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::names::Names;
-use crate::record::{Finding, RunRecord, Severity};
-use crate::render::html::seconds;
-use crate::words;
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::words::seconds;
+use detsim_record::{Finding, RunRecord, Severity};
 
 pub use bands::{Band, bands};
 pub use events::{Event, Topic};

@@ -1,9 +1,9 @@
 //! All client, fault and member events as timestamped lines, for comparing and searching runs.
 
 use super::{MemberTimelines, State};
-use crate::names::Names;
-use crate::record::{Finding, Outcome, RunRecord};
-use crate::words;
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::{Finding, Outcome, RunRecord};
 
 /// Requests, replies, incidents and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
@@ -53,12 +53,12 @@ pub fn last_before(run: &RunRecord, finding: &Finding, text: &str) -> Option<u64
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::stale_read;
+    use detsim_record::samples::stale_read;
 
     #[test]
     fn a_restarted_member_has_nothing_of_its_role_before_the_kill() {
-        let mut history = crate::tests::History::new(1);
-        let leader = crate::record::RaftRole::Leader;
+        let mut history = detsim_record::samples::History::new(1);
+        let leader = detsim_record::RaftRole::Leader;
         history.starts(0, &[0], "start n1");
         history.raft(10, 0, leader, 2, 1);
         history.stops(50, &[0], "kill n1");

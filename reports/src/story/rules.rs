@@ -1,6 +1,6 @@
 //! Groups findings by rule: hundreds of findings of one rule say little more than the first.
 
-use crate::record::{Finding, RunRecord};
+use detsim_record::{Finding, RunRecord};
 
 /// One rule's findings with their indices in the record.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 //! serves local reads.
 
 use super::timelines::{MemberTimelines, State};
-use crate::record::{Call, Operation, Outcome, RunRecord};
+use detsim_record::{Call, Operation, Outcome, RunRecord};
 
 /// A request that waits this long marks an outage, in nanoseconds.
 const WAITS_NS: u64 = 1_000_000_000;
@@ -117,8 +117,8 @@ fn needs_the_cluster(call: &Call) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Ready;
-    use crate::tests::{History, ms};
+    use detsim_record::Ready;
+    use detsim_record::samples::{History, ms};
 
     fn shown(history: &History) -> Vec<(u64, u64, bool)> {
         let services = services(&history.run, &MemberTimelines::of(&history.run));

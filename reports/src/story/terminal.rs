@@ -3,11 +3,11 @@
 use std::fmt::Write;
 
 use super::{Story, rules};
-use crate::diagnosis::{self, Diagnosis};
-use crate::names::Names;
-use crate::record::{Clock, Finding, Operation, RunRecord};
-use crate::render::html::seconds;
-use crate::words;
+use detsim_record::diagnosis::{self, Diagnosis};
+use detsim_record::names::Names;
+use detsim_record::words;
+use detsim_record::words::seconds;
+use detsim_record::{Clock, Finding, Operation, RunRecord};
 
 /// How much a report says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +142,7 @@ fn line(run: &RunRecord, operation: &Operation) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::stale_read;
+    use detsim_record::samples::stale_read;
 
     #[test]
     fn findings_come_before_the_story() {

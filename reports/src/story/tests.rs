@@ -1,8 +1,8 @@
 //! Tests of event selection and order, on hand-written records.
 
 use super::*;
-use crate::record::{FaultKind, Mark, RaftRole, Severity};
-use crate::tests::{History, healthy, ms, stale_read};
+use detsim_record::samples::{History, healthy, ms, stale_read};
+use detsim_record::{FaultKind, Mark, RaftRole, Severity};
 
 fn rendered(run: &RunRecord) -> Vec<String> {
     let line = |event: &Event| format!("{} {}", event.from / 1_000_000, event.describe());

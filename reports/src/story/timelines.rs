@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::record::{Mark, RaftRole, RaftState, RunRecord};
+use detsim_record::{Mark, RaftRole, RaftState, RunRecord};
 
 /// A member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use super::swarm::SeedResult;
 use crate::cells;
 use crate::render::html::grouped;
 use crate::render::table::{Cell, Column, Table};
-use crate::words::counted;
+use detsim_record::words::counted;
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
@@ -152,7 +152,7 @@ pub fn section(runs: &[SeedResult]) -> Markup {
 mod tests {
     use super::*;
     use crate::outline::Outline;
-    use crate::tests::{healthy, stale_read};
+    use detsim_record::samples::{healthy, stale_read};
 
     /// A run for each of a hundred seeds, of which every tenth fails.
     fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {

@@ -13,10 +13,11 @@ use maud::{Markup, html};
 use self::catalog::Catalog;
 use crate::cells;
 use crate::outline::Outline;
-use crate::record::Verdict;
-use crate::render::html::{self, address, document, grouped, script, seconds};
+use crate::render::html::{self, address, document, grouped, script};
 use crate::render::table::{Cell, Column, Table};
 use crate::summary::{Group, clock, groups, verdicts};
+use detsim_record::Verdict;
+use detsim_record::words::seconds;
 
 pub(crate) const STYLE: &str =
     concat!(include_str!("../render/page.css"), include_str!("sweep.css"));
@@ -230,7 +231,7 @@ fn slowest(runs: &[Outline]) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{healthy, stale_read};
+    use detsim_record::samples::{healthy, stale_read};
 
     fn runs(many: u64) -> Vec<Outline> {
         let mut runs: Vec<Outline> =

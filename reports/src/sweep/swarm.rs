@@ -13,10 +13,11 @@ use super::{body, correlation, counts};
 use crate::cells;
 use crate::obligations::{Counts, Totals};
 use crate::outline::Outline;
-use crate::record::Verdict;
-use crate::render::html::{document, grouped, seconds};
+use crate::render::html::{document, grouped};
 use crate::render::table::{Cell, Column, Table};
-use crate::words::counted;
+use detsim_record::Verdict;
+use detsim_record::words::counted;
+use detsim_record::words::seconds;
 
 /// A name that many runs share. A night keeps some eighty for each of its seeds.
 pub type Label = Intern<String>;
@@ -306,7 +307,7 @@ pub fn worst(runs: &[SeedResult]) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{healthy, stale_read};
+    use detsim_record::samples::{healthy, stale_read};
 
     fn coverage() -> CoverageGoals<'static> {
         CoverageGoals {
@@ -323,7 +324,7 @@ mod tests {
     }
 
     fn runs() -> Vec<SeedResult> {
-        let swept = |seed, run: &crate::record::RunRecord, goals: &[&str]| SeedResult {
+        let swept = |seed, run: &detsim_record::RunRecord, goals: &[&str]| SeedResult {
             outline: Outline { seed, cpu_ns: 500_000_000, ..Outline::of(run) },
             features: labels(&["nemesis kill"]),
             goals: labels(goals),

@@ -20,8 +20,9 @@ const EVERYWHERE: &[&str] = &[""];
 /// progress output, the scripts, and their tests.
 const REAL: &[&str] = &[
     "server/shell/",
-    "server/src/shell/",
-    "sim/src/world/process/",
+    "server/os/",
+    "sim/process/",
+    "sim/campaign/",
     "sim/cli/",
     "scripts/",
     "tests/",
@@ -54,13 +55,13 @@ const BANS: &[Ban] = &[
         rule: "entropy",
         words: &["thread_rng", "rand::rng", "rand::random", "OsRng", "getrandom", "from_entropy"],
         within: EVERYWHERE,
-        except: &["server/shell/", "server/src/shell/", "sim/cli/"],
+        except: &["server/shell/", "server/os/", "sim/campaign/", "sim/cli/"],
         instead: "entropy is a seed: derive a ChaCha stream by name from the run's seed",
     },
     Ban {
         rule: "float",
         words: &["f32", "f64"],
-        within: &["sim/src/run/faults/nemesis/"],
+        within: &["sim/harness/src/run/faults/nemesis/"],
         except: &[],
         instead: "rates are integers per 10,000: floats differ between machines",
     },
@@ -88,13 +89,13 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "independence",
         words: &["detcd"],
-        within: &["sim/checkers/", "reports/src/"],
+        within: &["sim/checkers/", "sim/harness/", "reports/"],
         except: &[],
-        instead: "checkers share no code with the server: use `detsim_reports::record` types",
+        instead: "checkers share no code with the server: use `detsim_record` types",
     },
     Ban {
         rule: "independence",
-        words: &["detcd", "etcd", "raft", "detsim_reports"],
+        words: &["detcd", "etcd", "raft", "detsim_record"],
         within: &["sim/kernel/"],
         except: &[],
         instead: "the kernel knows no guest: move the code to the guest",
@@ -102,13 +103,13 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "prose",
         words: &["incident.what"],
-        within: &["sim/checkers/", "sim/src/swarm/"],
+        within: &["sim/checkers/", "sim/harness/src/swarm/"],
         except: &[],
         instead: "an incident's text is for humans: use its marks, and add one if none fits",
     },
     Ban {
         rule: "direction",
-        words: &["detsim", "detsim_reports"],
+        words: &["detsim", "detsim_record", "detsim_reports"],
         within: &["server/"],
         except: &[],
         instead: "the server does not know its simulator: move the code to sim/",
@@ -117,12 +118,16 @@ const BANS: &[Ban] = &[
 
 /// Dependencies that a crate must not name in its manifest.
 const MANIFESTS: &[(&str, &[&str])] = &[
-    ("server/Cargo.toml", &["detsim", "detsim-reports", "detcd-wire", "detcd-shell"]),
+    ("server/Cargo.toml", &["detsim", "detsim-reports", "detcd-wire", "detcd-os", "rustix"]),
     ("server/wire/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
     ("server/tls/Cargo.toml", &["detsim", "detsim-reports", "detcd-shell", "mio"]),
     ("server/shell/Cargo.toml", &["detsim", "detsim-reports"]),
-    ("sim/checkers/Cargo.toml", &["detcd", "detcd-wire"]),
-    ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
+    // An edit to a page rebuilds none of these three, and one to the member only the first.
+    ("sim/Cargo.toml", &["detsim-reports"]),
+    ("sim/checkers/Cargo.toml", &["detcd", "detcd-wire", "detsim-reports"]),
+    ("sim/harness/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-reports"]),
+    ("sim/kernel/Cargo.toml", &["detcd", "detcd-wire", "detsim", "detsim-record"]),
+    ("reports/record/Cargo.toml", &["detcd", "detsim"]),
     ("reports/Cargo.toml", &["detcd", "detsim"]),
 ];
 

@@ -20,7 +20,9 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
                     path: "Cargo.toml".to_owned(),
                     line: at + 1,
                     rule: "dependency",
-                    message: format!("`{name}`: give its reason in docs/dependencies.md, or remove it"),
+                    message: format!(
+                        "`{name}`: give its reason in docs/dependencies.md, or remove it"
+                    ),
                 });
             }
         }

@@ -26,28 +26,24 @@ const LAYERS: &[(&str, &[&str])] = &[
             "member",
             "backup",
             "driver",
-            "shell",
         ],
     ),
     ("sim/checkers/src/", &["model", "objects", "check", "import"]),
     (
-        "sim/src/",
+        "sim/harness/src/",
         &[
-            "allocator",
-            "disk",
+            "capability",
             "fault",
             "language",
-            "convert",
-            "client",
             "workload",
             "world",
             "run",
             "swarm",
             "shrink",
             "certainty",
-            "bench",
         ],
     ),
+    ("sim/src/", &["allocator", "disk", "convert", "backup", "client", "loop_world", "bench"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

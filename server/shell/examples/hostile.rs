@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use detcd::shell::usage::resident_bytes;
+use detcd_os::usage::resident_bytes;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The duration of each attack.

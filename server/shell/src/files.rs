@@ -4,8 +4,8 @@ use std::path::absolute;
 use std::sync::Arc;
 
 use detcd::backup::NamedPath;
-use detcd::shell::disk::OsDisk;
 use detcd::storage::disk::Disk;
+use detcd_os::disk::OsDisk;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The host's entire file system.

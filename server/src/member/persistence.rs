@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Server;
 use super::io::{Output, Outputs};
-use crate::planted::Defect;
+use crate::planted::{Defect, Stash};
 use crate::storage::database::{
     BucketChange, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseWrite,
 };
@@ -65,7 +65,7 @@ pub(super) struct DatabaseQueue {
     /// Write the batch without waiting for more changes.
     is_urgent: bool,
     /// The index and term that a planted defect claims to have applied.
-    ahead: (u64, u64),
+    ahead: Stash<(u64, u64)>,
     last_number: u64,
     /// The writes without a receipt, each with its consistent index.
     on_the_way: VecDeque<(DatabaseNumber, u64, Load)>,
@@ -119,7 +119,7 @@ impl DatabaseQueue {
     /// Planted defect: the next write records a consistent index that is not yet durable in the
     /// log.
     pub(super) fn run_ahead(&mut self, consistent: (u64, u64)) {
-        self.ahead = consistent;
+        self.ahead.update(|it| *it = consistent);
         self.is_urgent = self.keeps;
     }
 
@@ -260,7 +260,7 @@ impl Server {
         let may_fall = defect.is(Defect::SnapCiOverwrite) || defect.is(Defect::WalCiAhead);
         let withholds = defect.is(Defect::ApplyCiBeforeData) || defect.is(Defect::BackendDefragCi);
         let persistence = &mut self.persistence;
-        let consistent = persistence.consistent.max(persistence.ahead);
+        let consistent = persistence.consistent.max(persistence.ahead.read(|it| *it));
         let is_behind = consistent.0 > persistence.written;
         let is_complete = persistence.collected.is_empty() && !is_behind && conf_state.is_none();
         if !persistence.keeps || is_complete {

@@ -3,7 +3,7 @@
 
 use detcd::api::{CallError, Request, Response};
 use detcd::member::io::{CallOptions, StreamItem, StreamMessage};
-use detsim_reports::record::OpId;
+use detsim_record::OpId;
 
 use crate::convert::Shape;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use detcd::api::{ApiError, CallError, Response};
 use detcd::member::io::{CallOptions, Credentials, StreamKind};
 use detcd_wire::grpc::{self, Channel, ChannelEvent, Ending};
-use detsim_reports::record::OpId;
+use detsim_record::OpId;
 use prost::DecodeError;
 use thiserror::Error;
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use detcd::api::{ApiError, CallError, Response};
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
-use detsim_reports::record::{Call, OpId, Outcome, Time, WatchMessage};
+use detsim_record::{Call, OpId, Outcome, Time, WatchMessage};
 
 pub use self::frame::{ClientFrame, ServerFrame};
 use self::pool::Pool;

@@ -1,6 +1,6 @@
 //! The clients' connections, and which of them takes the next call.
 
-use detsim_reports::record::{OpId, Time};
+use detsim_record::{OpId, Time};
 
 use super::ClientFrame;
 

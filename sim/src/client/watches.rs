@@ -8,7 +8,7 @@ use std::time::Duration;
 use detcd::member::io::StreamMessage;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
-use detsim_reports::record::{Body, Header, OpId, Outcome, Reply, Time, Watch};
+use detsim_record::{Body, Header, OpId, Outcome, Reply, Time, Watch};
 
 use super::{Awaited, ClientEvent, ClientFrame, Clients, Sockets, Timer};
 use crate::convert::{self, Shape};

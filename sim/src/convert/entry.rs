@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use detcd::proto::{etcdserverpb as pb, raftpb, v2pb};
-use detsim_reports::record::{
+use detsim_record::{
     AlarmEntry, Blob, Call, Command, Compare, DeleteRange, MemberEntry, MembershipChange, Operator,
     Put, Range, SortOrder, SortTarget, Target, Txn, TxnOp,
 };

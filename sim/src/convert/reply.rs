@@ -2,7 +2,7 @@
 
 use detcd::api::{AuthResponse, Response};
 use detcd::proto::{etcdserverpb as pb, mvccpb};
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, AlarmEntry, Blob, Body, Event, Header, KeyValue, MemberEntry, RangeReply, Reply,
     TxnOpReply, TxnReply, WatchMessage,
 };

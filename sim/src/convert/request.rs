@@ -5,7 +5,7 @@ use detcd::member::io::{StreamKind, StreamMessage};
 use detcd::proto::authpb::{Permission, permission::Type};
 use detcd::proto::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use detcd::proto::{v3electionpb, v3lockpb};
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, AlarmEntry, AuthCall, Call, Compare, ConcurrencyCall, Contender, DeleteRange, Operator,
     Put, Range, Right, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
 };

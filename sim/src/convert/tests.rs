@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use detcd::api::Request;
 use detcd::proto::{etcdserverpb as pb, raftpb};
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Call, Command, Compare, DeleteRange, MemberEntry, MembershipChange, Operator, Put, Range,
     SortOrder, SortTarget, Target, Txn, TxnOp,
 };

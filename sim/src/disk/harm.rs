@@ -13,26 +13,7 @@ const SNAPSHOT: &str = ".snap";
 /// The byte range of a meta page's fields, after the page header.
 const META: std::ops::Range<u64> = 16..80;
 
-/// Damage to the database or a snapshot file, done while no process has it open.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FileDamage {
-    /// Flips a bit in the newest value of some key, which no checksum protects.
-    RotValue,
-    /// Flips a bit in the B+ tree: in a branch page, or else in a leaf page's element table.
-    RotIndex,
-    /// Flips a bit in the newest meta page, which has a checksum.
-    RotMeta,
-    /// Flips a bit in the newest `.snap` file, which has a checksum.
-    RotSnapshot,
-    /// Truncates the database.
-    TruncateDatabase,
-    /// Fills the database with zeros.
-    ZeroDatabase,
-    /// Removes the database.
-    LoseDatabase,
-    /// Removes the newest `.snap` file.
-    LoseSnapshot,
-}
+use crate::fault::FileDamage;
 
 /// The change to a file that implements a `FileDamage`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,49 +36,46 @@ pub enum Change {
     Remove,
 }
 
-impl FileDamage {
-    /// Whether a member may serve wrong data without noticing the damage.
-    pub fn is_silent(self) -> bool {
-        self == FileDamage::RotValue
-    }
+/// Picks the file to damage from a directory listing.
+pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
+    let is_meant = |name: &&String| match damage {
+        FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
+        _ => *name == DATABASE,
+    };
+    names.iter().filter(is_meant).max().cloned()
+}
 
-    /// Picks the file to damage from a directory listing.
-    pub fn file(self, names: &[String]) -> Option<String> {
-        let is_meant = |name: &&String| match self {
-            FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
-            _ => *name == DATABASE,
-        };
-        names.iter().filter(is_meant).max().cloned()
-    }
-
-    /// Picks the change to the file. `below(n)` draws a number in `0..n`.
-    pub fn change(self, bytes: &[u8], mut below: impl FnMut(u64) -> u64) -> Option<Change> {
-        let mut one_of = |places: &[u64]| {
-            let place = below(places.len().max(1) as u64) as usize;
-            let mask = 1 << below(8);
-            places.get(place).map(|&offset| Change::Flip { offset, mask })
-        };
-        let database = || Database::find(bytes);
-        match self {
-            FileDamage::RotValue => {
-                let values = database()?.values();
-                let value = values.get(below(values.len().max(1) as u64) as usize)?.clone();
-                let offset = value.start as u64 + below(value.len() as u64);
-                Some(Change::Flip { offset, mask: 1 << below(8) })
-            }
-            FileDamage::RotIndex => one_of(&database()?.structure()),
-            FileDamage::RotMeta => {
-                let at = database()?.meta_at;
-                one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
-            }
-            FileDamage::RotSnapshot => one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
-            FileDamage::TruncateDatabase => {
-                let used = database().map_or(bytes.len() as u64, |database| database.used());
-                (used > 0).then(|| Change::Cut { len: below(used) })
-            }
-            FileDamage::ZeroDatabase => Some(Change::Zero),
-            FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
+/// Picks the change to the file. `below(n)` draws a number in `0..n`.
+pub fn damaging_change(
+    damage: FileDamage,
+    bytes: &[u8],
+    mut below: impl FnMut(u64) -> u64,
+) -> Option<Change> {
+    let mut one_of = |places: &[u64]| {
+        let place = below(places.len().max(1) as u64) as usize;
+        let mask = 1 << below(8);
+        places.get(place).map(|&offset| Change::Flip { offset, mask })
+    };
+    let database = || Database::find(bytes);
+    match damage {
+        FileDamage::RotValue => {
+            let values = database()?.values();
+            let value = values.get(below(values.len().max(1) as u64) as usize)?.clone();
+            let offset = value.start as u64 + below(value.len() as u64);
+            Some(Change::Flip { offset, mask: 1 << below(8) })
         }
+        FileDamage::RotIndex => one_of(&database()?.structure()),
+        FileDamage::RotMeta => {
+            let at = database()?.meta_at;
+            one_of(&META.map(|byte| at + byte).collect::<Vec<_>>())
+        }
+        FileDamage::RotSnapshot => one_of(&(0..bytes.len() as u64).collect::<Vec<_>>()),
+        FileDamage::TruncateDatabase => {
+            let used = database().map_or(bytes.len() as u64, |database| database.used());
+            (used > 0).then(|| Change::Cut { len: below(used) })
+        }
+        FileDamage::ZeroDatabase => Some(Change::Zero),
+        FileDamage::LoseDatabase | FileDamage::LoseSnapshot => Some(Change::Remove),
     }
 }
 

@@ -12,9 +12,10 @@ use bytes::Bytes;
 use detcd::storage::disk::{Disk, File, Mapped, Path};
 use detsim_kernel::disk as kernel;
 pub use detsim_kernel::disk::{DiskTimes, Fault, OperationKind, OperationTime, digest};
-pub use harm::{Change, FileDamage};
+pub use harm::{Change, damaged_file, damaging_change};
 pub use rows::{MetaPages, meta_pages};
-pub use wal::Missing;
+
+use crate::fault::FileDamage;
 
 use crate::seed::Stream;
 
@@ -61,11 +62,11 @@ impl VirtualDisk {
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
     /// Invalidates all handles. Does nothing if there is nothing to damage.
     pub fn harm(&self, dir: &Path, harm: FileDamage) -> Option<Damage> {
-        let name = harm.file(&self.names(dir))?;
+        let name = damaged_file(harm, &self.names(dir))?;
         let path = join(dir, &name);
         let bytes = self.read_file(&path).ok()?;
         let (mut offset, mut lost) = (0, Vec::new());
-        match harm.change(&bytes, |below| self.draw(below))? {
+        match damaging_change(harm, &bytes, |below| self.draw(below))? {
             Change::Flip { offset: at, mask } => {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
                 offset = at;

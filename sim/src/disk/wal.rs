@@ -5,30 +5,9 @@ use detcd::storage::disk::Path;
 use detsim_kernel::disk::SECTOR;
 
 use super::{Damage, VirtualDisk, join};
+use crate::fault::Missing;
 
 const FRAME: u64 = 8;
-
-/// Which files a copy of a member's disk lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Missing {
-    /// The oldest segment of the log.
-    FirstSegment,
-    /// The newest segment of the log.
-    LastSegment,
-    /// All segments of the log.
-    Log,
-}
-
-impl Missing {
-    /// Reduces a sorted list of all segments to the missing ones.
-    pub fn of<T>(self, segments: &mut Vec<T>) {
-        match self {
-            Missing::FirstSegment => segments.truncate(1),
-            Missing::LastSegment => drop(segments.drain(..segments.len().saturating_sub(1))),
-            Missing::Log => {}
-        }
-    }
-}
 
 impl VirtualDisk {
     /// Tears the tail of the newest log segment in `dir` by zeroing up to three whole sectors. Does

@@ -12,12 +12,12 @@ use detcd::membership::MemberInfo;
 use detcd::mvcc::Store;
 use detcd::planted::Planted;
 use detcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
-use detcd::shell::disk::OsDisk;
 use detcd::storage::bolt::{Bolt, BoltOptions};
 use detcd::storage::disk::Disk;
 use detcd::storage::schema;
 use detcd::time::Monotonic;
 use detcd::version::Version;
+use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 

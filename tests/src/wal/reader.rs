@@ -5,9 +5,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use detcd::message::SnapshotMark;
-use detcd::shell::disk::OsDisk;
 use detcd::storage::log::{EntryKind, LogImage, LogNumber};
 use detcd::storage::wal::{LogWriter, WalSettings, snapshots};
+use detcd_os::disk::OsDisk;
 use serde_json::{Map, Value, json};
 
 use super::script::script;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use detcd::shell::usage::{cpu_time, resident_bytes};
+use detcd_os::usage::{cpu_time, resident_bytes};
 use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::Page;
 use rustix::param::clock_ticks_per_second;

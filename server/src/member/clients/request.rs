@@ -250,7 +250,7 @@ impl Server {
             _ => false,
         };
         let is_leased = self.config.defect().is(Defect::ReadLeaseWallclock)
-            && now.wall < self.waiting.reads.leased_until;
+            && self.waiting.reads.leased_until.read(|until| now.wall < *until);
         let is_planted =
             (self.config.defect().is(Defect::ReadLocal) || is_leased) && self.consensus.is_leader();
         if is_serializable || is_planted {
@@ -265,7 +265,8 @@ impl Server {
     pub(in crate::member) fn extend_read_lease(&mut self, asked: Monotonic, now: Now) {
         let since = now.wall.unix_nanos() - now.monotonic.since(asked).as_nanos() as i64;
         let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
-        self.waiting.reads.leased_until = Wall::from_unix_nanos(since + timeout);
+        let until = Wall::from_unix_nanos(since + timeout);
+        self.waiting.reads.leased_until.update(|it| *it = until);
     }
 
     pub(in crate::member) fn register_read(

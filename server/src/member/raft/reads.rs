@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::linger::Linger;
 use crate::api::ApiError;
 use crate::member::io::{Output, Outputs};
-use crate::planted::{Defect, Planted};
+use crate::planted::{Defect, Planted, Stash};
 use crate::report::{Level, LogLine};
 use crate::time::{Monotonic, Wall};
 
@@ -32,7 +32,7 @@ pub(in crate::member) struct Reads<W> {
     /// `None` if each round starts as early as possible, as in etcd.
     linger: Option<Linger>,
     /// Until when a planted defect serves reads without a read index.
-    pub leased_until: Wall,
+    pub leased_until: Stash<Wall>,
     defect: Planted,
     /// The number of stale responses and timed-out rounds.
     pub slow: u64,
@@ -72,7 +72,7 @@ impl<W> Reads<W> {
         linger: Option<Linger>,
         defect: Planted,
     ) -> Reads<W> {
-        let leased_until = Wall::default();
+        let leased_until = Stash::default();
         let waiting = Batch::new();
         Reads {
             request_timeout,

@@ -5,7 +5,7 @@ use crate::lease::{LeaseId, SCAN_INTERVAL, SCAN_LIMIT};
 use crate::member::Server;
 use crate::member::io::Outputs;
 use crate::member::server::ReadWaiter;
-use crate::planted::Defect;
+use crate::planted::{Defect, Stash};
 use crate::proto::etcdserverpb as pb;
 use crate::state::Command;
 use crate::time::{Monotonic, Now};
@@ -20,7 +20,7 @@ pub(in crate::member) struct LeaseScan {
     /// The scan waits for a read index to confirm that this member is still the leader.
     is_confirming: bool,
     /// Leases that a planted defect revoked while leadership was unconfirmed.
-    stale: Vec<LeaseId>,
+    stale: Stash<Vec<LeaseId>>,
 }
 
 impl LeaseScan {
@@ -64,7 +64,7 @@ impl Server {
         self.lease_counts.expired += expired.len() as u64;
         let is_reckless = self.config.defect().is(Defect::LeaseStaleRevoke);
         if is_reckless && self.leadership.is_doubtful() {
-            self.maintenance.lease_scan.stale.extend(&expired);
+            self.maintenance.lease_scan.stale.update(|it| it.extend(&expired));
         }
         for id in expired {
             self.propose_revoke(id);
@@ -78,7 +78,7 @@ impl Server {
 
     /// Planted defect: forwards stale revocations to the new leader.
     pub(in crate::member) fn revoke_stale(&mut self) {
-        for id in std::mem::take(&mut self.maintenance.lease_scan.stale) {
+        for id in self.maintenance.lease_scan.stale.take() {
             self.propose_revoke(id);
         }
     }

@@ -39,7 +39,7 @@ use super::schema::{DatabaseImage, HashScope};
 use crate::config::{CompatVersion, V2DataPolicy};
 use crate::id::CallId;
 use crate::message::SnapshotMark;
-use crate::planted::{Defect, Planted};
+use crate::planted::{Defect, Planted, Stash};
 use crate::report::LogLine;
 use files::{DATABASE, NewFile};
 
@@ -82,7 +82,7 @@ pub struct Backend {
     committed: DatabaseNumber,
     defect: Planted,
     /// For a planted defect: a defragmented copy that has not replaced the database yet.
-    copied: Option<String>,
+    copied: Stash<Option<String>>,
     lines: Vec<LogLine>,
 }
 
@@ -271,7 +271,7 @@ impl Backend {
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
         if self.defect.is(Defect::SnapDefragRace) {
-            self.copied = Some(copy);
+            self.copied.update(|it| *it = Some(copy));
         } else {
             self.take_copy(&copy)?;
         }

@@ -10,7 +10,7 @@ use super::files::{self, Chosen, DATABASE};
 use super::{Backend, Layout, LogStore, defragment, replace, take_received};
 use crate::config::CompatVersion;
 use crate::membership::Membership;
-use crate::planted::{Defect, Planted};
+use crate::planted::{Defect, Planted, Stash};
 use crate::report::{Level, LogLine};
 use crate::storage::database::DatabaseNumber;
 use crate::storage::disk::{Disk, Path, join};
@@ -115,7 +115,7 @@ fn begin(
         building: 0,
         committed: DatabaseNumber(0),
         defect,
-        copied: None,
+        copied: Stash::default(),
         lines: Vec::new(),
     };
     Ok(Opened { store, log, backend, database: image, v2_members })

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_reports::record::{Call, Command, ConcurrencyCall, History, Internals, Settings};
+use detsim_record::{Call, Command, ConcurrencyCall, History, Internals, Settings};
 
 use super::support::steps::each_attempt;
 

@@ -27,7 +27,7 @@ mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{CheckReport, History, Internals};
+use detsim_record::{CheckReport, History, Internals};
 
 use self::liveness::{answers, recovery};
 use self::report::Report;

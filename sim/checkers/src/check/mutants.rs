@@ -1,7 +1,7 @@
 //! Mutation tests: healthy workload histories must pass, and each injected defect must be reported
 //! under the expected rule.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, CheckReport, History, KeyValue, OpId, Operation, Outcome, Put, Reply, Target,
     TxnOp, TxnOpReply,
 };
@@ -21,7 +21,7 @@ type Check = fn(&History) -> CheckReport;
 fn healthy(kind: &str) -> History {
     let mut history = play(kind, &[], OPERATIONS, TROUBLE_PER_10K).history;
     history.members =
-        ["n1", "n2", "n3"].map(|name| detsim_reports::record::MemberName(name.to_owned())).to_vec();
+        ["n1", "n2", "n3"].map(|name| detsim_record::MemberName(name.to_owned())).to_vec();
     for operation in &mut history.operations {
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = 1;

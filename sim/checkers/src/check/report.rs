@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{CheckReport, Finding, Obligations, OpId, Operation, Severity, Time};
+use detsim_record::{CheckReport, Finding, Obligations, OpId, Operation, Severity, Time};
 
 use super::Checker;
 use super::exemptions::Exemption;

@@ -161,7 +161,7 @@ mod tests {
     fn every_rule_has_a_precedence_and_a_sentence() {
         for checker in Checker::ALL {
             for rule in checker.rules() {
-                let (name, precedence) = (checker.name(), detsim_reports::diagnosis::precedence);
+                let (name, precedence) = (checker.name(), detsim_record::diagnosis::precedence);
                 assert!(precedence(name, rule).is_some(), "add {name}/{rule} to rules.txt");
             }
         }

@@ -1,6 +1,6 @@
 //! A builder of handwritten histories for tests. Times are in microseconds.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultKind, Header, History,
     Incident, Internals, KeyValue, Mark, MemberName, MembershipChange, OpId, Operation, Outcome,
     Put, Range, RangeReply, Reply, Restored, Time, WatchMessage, Watched,

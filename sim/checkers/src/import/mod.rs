@@ -26,7 +26,7 @@ mod unsupported;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_reports::record::{History, Internals, Outcome, RunRecord};
+use detsim_record::{History, Internals, Outcome, RunRecord};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use thiserror::Error;

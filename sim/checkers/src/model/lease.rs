@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::Blob;
+use detsim_record::Blob;
 
 /// The longest TTL in seconds.
 const TTL_MAX_S: i64 = 9_000_000_000;

@@ -15,7 +15,7 @@ mod tests;
 mod txn;
 mod validate;
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Command, DeleteRange, Imported, KeyValue, Put, Range, RangeReply, Settings,
 };
 

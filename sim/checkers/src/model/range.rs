@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use detsim_reports::record::{Blob, KeyValue, Range, RangeReply, SortOrder, SortTarget};
+use detsim_record::{Blob, KeyValue, Range, RangeReply, SortOrder, SortTarget};
 
 /// Whether the range sorts by a field that keys may share. The order of such ties is unspecified.
 pub fn has_ties(range: &Range) -> bool {

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use detsim_reports::record::Blob;
+use detsim_record::Blob;
 
 /// The keys that a request addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Blob, KeyValue};
+use detsim_record::{Blob, KeyValue};
 
 use super::Span;
 

@@ -1,8 +1,6 @@
 //! Tests the model against the contract's tables.
 
-use detsim_reports::record::{
-    Compare, Operator, SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply,
-};
+use detsim_record::{Compare, Operator, SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply};
 
 use super::*;
 

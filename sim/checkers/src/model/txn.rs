@@ -3,7 +3,7 @@
 //! Comparisons, those of nested transactions on the taken path included, look at the state before
 //! the transaction; so do the checks. Operations see the effects of earlier ones.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Compare, DeleteRange, KeyValue, Operator, Put, Range, Target, Txn, TxnOp,
     TxnOpReply, TxnReply,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{Blob, Call, DeleteRange, Put, Range, Txn, TxnOp};
+use detsim_record::{Blob, Call, DeleteRange, Put, Range, Txn, TxnOp};
 
 use super::lease::ttl_is_too_large;
 use super::{Refusal, Span};

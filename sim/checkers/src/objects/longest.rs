@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::LongestOrder;
+use detsim_record::LongestOrder;
 
 use super::{Access, CellAccess, Effects, Growth, History, Shape, states};
 

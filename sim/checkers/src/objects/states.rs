@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::LongestOrder;
+use detsim_record::LongestOrder;
 
 use super::search::{Attempt, Found, Obstacle, longest, search};
 use super::values::{Content, UNOBSERVED, Value, Values};

@@ -6,23 +6,23 @@ use std::fmt::Write;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use detsim_record::{RunRecord, Verdict};
 use detsim_reports::outline::Outline;
-use detsim_reports::record::{RunRecord, Verdict};
 use detsim_reports::table::{Column, Table};
 use detsim_reports::{cells, summary};
 
 use super::bench_process;
-use crate::campaign::{Campaign, Series};
-use crate::folder::Folder;
-use crate::library::{Library, Loaded, shown};
-use crate::output::{replay_command, with_write_error};
-use crate::seeds::{self, Seeds};
-use crate::worlds::{Choice, WorldArgs};
-use crate::{Usage, pool};
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::budget::{MAX, RequestClass};
 use detsim::language::value::Value;
 use detsim::run::budgets::{Outage, Requests, longest_outage, period, show_measured};
+use detsim_campaign::campaign::{Campaign, Series};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::output::{replay_command, with_write_error};
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::{Usage, pool};
 
 /// The command line.
 #[derive(Args, Debug)]

@@ -5,17 +5,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detcd::shell::usage::{cpu_time, resident_bytes, thread_cpu_time};
-use detsim_reports::record::MemberName;
+use detcd_os::usage::{cpu_time, resident_bytes, thread_cpu_time};
+use detsim_record::MemberName;
 use detsim_reports::servers::{self as report, Report, Round};
 
-use crate::folder::{Folder, write};
-use crate::library::shown;
-use crate::worlds::named;
-use crate::{Usage, time};
-use detsim::world::process::load::{Clients, Load, Pace, RequestKind, VALUE};
-use detsim::world::process::{Links, ProcessWorld, version};
-use detsim::world::{Launch, World};
+use detsim::world::{Hosts, Launch, World};
+use detsim_campaign::folder::{Folder, write};
+use detsim_campaign::library::shown;
+use detsim_campaign::worlds::named;
+use detsim_campaign::{Usage, time};
+use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
+use detsim_process::{ProcessWorld, version};
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -103,7 +103,7 @@ struct Cluster {
 impl Cluster {
     fn start(program: &Path, members: u8) -> Result<Cluster, String> {
         let to_text = |error: detsim::world::WorldError| error.to_string();
-        let mut world = ProcessWorld::new(&[program], Links::Direct).map_err(to_text)?;
+        let mut world = ProcessWorld::new(&[program], &[]).map_err(to_text)?;
         for place in 1..=members {
             world.add_member(&MemberName(format!("n{place}"))).map_err(to_text)?;
         }

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{Certainty, Finding, RunRecord, Time};
+use detsim_record::{Certainty, Finding, RunRecord, Time};
 
-use crate::Usage;
-use crate::campaign::simulate;
-use crate::interrupt::Interrupt;
-use crate::library::Loaded;
-use crate::pool::{self, Pool};
-use crate::progress::{Goal, Progress};
 use detsim::certainty;
 use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::seed::RandomSource;
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::simulate;
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::Loaded;
+use detsim_campaign::pool::{self, Pool};
+use detsim_campaign::progress::{Goal, Progress};
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.
 const GRACE: Duration = Duration::from_millis(500);
@@ -86,7 +86,7 @@ fn kinds(script: &Script) -> Vec<RandomSource> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::library::read;
+    use detsim_campaign::library::read;
 
     #[test]
     fn added_lines_go_before_the_cluster_line() {

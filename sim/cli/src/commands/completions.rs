@@ -6,9 +6,9 @@ use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command, CommandFactory};
 use clap_complete::Shell;
 
-use super::sweep;
 use crate::Cli;
-use crate::library::Library;
+use detsim_campaign::library::Library;
+use detsim_campaign::sweep;
 
 /// The (subcommand, argument) pairs that take scenarios.
 const SCENARIOS: [(&str, &str); 6] = [

@@ -3,16 +3,16 @@
 use std::path::Path;
 
 use clap::Args;
-use detsim_reports::record::RunRecord;
+use detsim_record::RunRecord;
 use detsim_reports::story;
 
 use super::explain::{is_record, read_record};
-use crate::Usage;
-use crate::campaign::{Job, Keep, run_one};
-use crate::library::Loaded;
-use crate::worlds::Choice;
 use detsim::language::Script;
 use detsim::trace::first_difference;
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::{Job, Keep, run_one};
+use detsim_campaign::library::Loaded;
+use detsim_campaign::worlds::Choice;
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -95,7 +95,8 @@ fn find(named: &str, seed: Option<u64>, without: &[String]) -> Result<Run, Usage
         return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
     }
     // A seed in the file takes precedence over `--seed`.
-    let (loaded, seed) = crate::one(named, None).or_else(|_| crate::one(named, seed))?;
+    let (loaded, seed) =
+        detsim_campaign::one(named, None).or_else(|_| detsim_campaign::one(named, seed))?;
     let (mut script, mut name) = (loaded.script, format!("{} with seed {seed}", loaded.name));
     for text in without {
         let (rest, gone) = leave_out(&script, text);
@@ -126,7 +127,7 @@ fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::library::read;
+    use detsim_campaign::library::read;
 
     #[test]
     fn lines_are_removed_by_substring() {

@@ -2,15 +2,16 @@
 
 use std::path::Path;
 
-use detsim_reports::record::RunRecord;
+use detsim_record::RunRecord;
 use detsim_reports::story;
 
 use super::certainty;
-use crate::campaign::{self, Job, Keep};
-use crate::folder::Folder;
-use crate::library::shown;
-use crate::worlds::Choice;
-use crate::{Explain, Usage, evidence, output, pool};
+use crate::Explain;
+use detsim_campaign::campaign::{self, Job, Keep};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::shown;
+use detsim_campaign::worlds::Choice;
+use detsim_campaign::{Usage, evidence, output, pool};
 
 /// Writes the page and prints its path.
 pub fn explain(command: &Explain) -> Result<u8, Usage> {
@@ -50,7 +51,7 @@ pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
 
 /// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
-    let (loaded, seed) = crate::one(&command.run, command.seed)?;
+    let (loaded, seed) = detsim_campaign::one(&command.run, command.seed)?;
     let choice = Choice::new(&command.place)?;
     let job = Job { scenario: &loaded, seed };
     let (mut record, _) = campaign::run_one(&job, &choice, Keep::Nothing);

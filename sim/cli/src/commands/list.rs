@@ -6,15 +6,15 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use serde_json::json;
 
-use crate::folder::write;
-use crate::library::{Library, read, shown};
-use crate::{USAGE, Usage};
 use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::statements::STATEMENTS;
 use detsim::language::value::{Entry, Kind, Parameter};
-use detsim::run::{VOCABULARY, expressible_in};
-use detsim::world::process;
+use detsim_campaign::folder::write;
+use detsim_campaign::library::registry;
+use detsim_campaign::library::{Library, read, shown};
+use detsim_campaign::worlds::WORLDS;
+use detsim_campaign::{USAGE, Usage};
 
 /// What can be listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -45,9 +45,9 @@ pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
             let rows = STATEMENTS.iter().map(|it| (it.word, it.example.to_owned(), it.meaning));
             list_examples(rows, is_json);
         }
-        ListTopic::Workloads => list_entries(VOCABULARY.workloads, is_json),
-        ListTopic::Nemeses => list_entries(VOCABULARY.nemeses, is_json),
-        ListTopic::Options => list_parameters("", VOCABULARY.options, is_json),
+        ListTopic::Workloads => list_entries(registry().vocabulary().workloads, is_json),
+        ListTopic::Nemeses => list_entries(registry().vocabulary().nemeses, is_json),
+        ListTopic::Options => list_parameters("", registry().vocabulary().options, is_json),
         ListTopic::Flags => {
             let example = |name: &str, value: &str| format!("{name}={value}");
             let rows = FLAGS.iter().map(|(name, value, it)| (*name, example(name, value), *it));
@@ -86,11 +86,9 @@ pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
 
 fn list_scenarios(is_json: bool) -> Result<(), Usage> {
     for scenario in Library::find().select(&[])? {
-        let mut worlds = expressible_in(&scenario.script);
-        let has_obstacle = |(_, statement)| process::obstacle(statement).is_some();
-        if scenario.script.statements().any(has_obstacle) {
-            worlds.retain(|world| world != "process");
-        }
+        let needs = scenario.needs();
+        let able = WORLDS.iter().filter(|(_, has)| needs.iter().all(|need| has.contains(need)));
+        let worlds: Vec<&str> = able.map(|(name, _)| *name).collect();
         let story = scenario.description();
         let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
         match is_json {

@@ -1,5 +1,5 @@
-//! The subcommands of `detsim`, and the modes of them that need a module. What they share is one
-//! folder up.
+//! The subcommands of `detsim`, and the modes of them that need a module. Campaigns are in
+//! `detsim_campaign`.
 
 pub(super) mod bench;
 mod bench_process;
@@ -7,16 +7,10 @@ mod certainty;
 pub(super) mod check;
 pub(super) mod completions;
 pub(super) mod diff;
-pub(super) mod drill;
-pub(super) mod enumerate;
 pub(super) mod explain;
 pub(super) mod list;
-pub(super) mod merge;
-pub(super) mod nightly;
 pub(super) mod planted;
 pub(super) mod planted_sweep;
 pub(super) mod query;
 pub(super) mod run;
-pub(super) mod shrink;
 pub(super) mod size;
-pub(super) mod sweep;

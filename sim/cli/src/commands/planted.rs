@@ -9,19 +9,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use detcd::planted::Planted;
+use detsim_record::words::counted;
+use detsim_record::{Finding, RunRecord, Verdict};
 use detsim_reports::outline;
-use detsim_reports::record::{Finding, RunRecord, Verdict};
-use detsim_reports::words::counted;
 
-use super::shrink::shrink_run;
-use crate::Usage;
-use crate::campaign::simulate;
-use crate::interrupt::Interrupt;
-use crate::library::{Library, Loaded, read};
-use crate::pool;
-use detsim::run::{HAS_PLANTED_DEFECTS, Options};
+use detsim::HAS_PLANTED_DEFECTS;
+use detsim::run::Options;
 use detsim::shrink::Shrunk;
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::simulate;
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::{Library, Loaded, read, registry};
+use detsim_campaign::pool;
+use detsim_campaign::shrink::shrink_run;
 
 /// The minimum number of seeds that must pass with the trigger off.
 const QUIET_SEEDS: u64 = 5;
@@ -86,12 +86,6 @@ pub fn test(wanted: &[String], budget: Duration) -> Result<u8, Usage> {
     Ok(u8::from(found < scenarios.len() || silent < scenarios.len()))
 }
 
-/// Whether a scenario's defect is found as its header comment claims.
-pub fn finds(scenario: &Loaded) -> Result<bool, Usage> {
-    let claim = claim_of(scenario)?;
-    Ok(search(scenario, &claim, Duration::MAX).found.is_some())
-}
-
 /// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.
 /// The shrunk scenario must pass without the defect.
 pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
@@ -121,7 +115,7 @@ pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8,
             scenario.name,
             lines[lines.len() - 1],
             seconds[seconds.len() - 1],
-            detsim::shrink::needs(&record),
+            detsim::shrink::needs(&record, registry().vocabulary()),
             if is_silent { "" } else { "; FAILS WITHOUT ITS DEFECT" }
         );
     }
@@ -174,11 +168,8 @@ fn chosen(wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
 
 /// The defects that a scenario plants.
 pub fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
-    let planted = Options::of(&scenario.script, 1).planted().map_err(Usage)?;
-    match planted == Planted::NONE {
-        true => Err(Usage(format!("{} plants no defect", scenario.name))),
-        false => Ok(planted.to_string()),
-    }
+    let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
+    planted.ok_or_else(|| Usage(format!("{} plants no defect", scenario.name)))
 }
 
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {

@@ -10,17 +10,18 @@ use std::time::Duration;
 
 use clap::Args;
 use detcd::planted::Defect;
-use detsim_reports::record::{RunRecord, Verdict};
-use detsim_reports::words::counted;
+use detsim_record::words::counted;
+use detsim_record::{RunRecord, Verdict};
 
-use super::{planted, sweep};
-use crate::Usage;
-use crate::campaign::simulate;
-use crate::library::{Library, Loaded, read};
-use crate::pool::{self, Pool, lock};
-use crate::seeds::Seeds;
+use super::planted;
 use detsim::swarm::FAULTS;
 use detsim::swarm::explorer::{Explorer, Trial};
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::simulate;
+use detsim_campaign::library::{Library, Loaded, read};
+use detsim_campaign::pool::{self, Pool, lock};
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::sweep;
 
 /// How to sweep for defects.
 #[derive(Args, Debug)]

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detsim_reports::record::{Finding, RunRecord};
+use detsim_record::{Finding, RunRecord};
 use detsim_reports::story::moments;
 
 use super::explain::read_record;
-use crate::campaign::simulate;
-use crate::library::{Library, shown};
-use crate::{Usage, time};
 use detsim::run::planned_seed;
+use detsim_campaign::campaign::simulate;
+use detsim_campaign::library::{Library, shown};
+use detsim_campaign::{Usage, time};
 
 /// The command line.
 #[derive(Args, Debug)]

@@ -7,15 +7,15 @@ use clap::Args;
 use detsim_reports::outline::json_line;
 
 use super::planted;
-use super::shrink::AutoShrinkArgs;
-use crate::campaign::{self, Campaign, Keep, Series};
-use crate::folder::{self, Folder};
-use crate::library::{Library, shown};
-use crate::output::{ColourArgs, Output, OutputFormat, replay_command};
-use crate::progress::rough_duration;
-use crate::seeds::Seeds;
-use crate::worlds::{Choice, WorldArgs};
-use crate::{Usage, determinism, pool, time};
+use detsim_campaign::campaign::{self, Campaign, Keep, Series};
+use detsim_campaign::folder::{self, Folder};
+use detsim_campaign::library::{Library, shown};
+use detsim_campaign::output::{ColourArgs, Output, OutputFormat, replay_command};
+use detsim_campaign::progress::rough_duration;
+use detsim_campaign::seeds::Seeds;
+use detsim_campaign::shrink::AutoShrinkArgs;
+use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::{Usage, determinism, pool, time};
 
 /// The default seeds and time budget, sized for interactive use.
 const FEW: (Seeds, Duration) = (Seeds { first: 1, last: Some(5) }, Duration::from_secs(60));

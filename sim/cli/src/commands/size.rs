@@ -7,20 +7,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_record::Verdict;
 use detsim_reports::outline::Outline;
-use detsim_reports::record::Verdict;
 use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
 
-use crate::campaign::{Job, Keep, run_one};
-use crate::folder::{Folder, write_with};
-use crate::interrupt::Interrupt;
-use crate::library::{Loaded, read};
-use crate::progress::{self, Goal};
-use crate::seeds::{self, Seeds};
-use crate::worlds::{Choice, WorldArgs};
-use crate::{Usage, pool, time};
 use detsim::language::value::{Kind, Value, show_duration};
+use detsim_campaign::campaign::{Job, Keep, run_one};
+use detsim_campaign::folder::{Folder, write_with};
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::{Loaded, read};
+use detsim_campaign::progress::{self, Goal};
+use detsim_campaign::seeds::{self, Seeds};
+use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::{Usage, pool, time};
 
 /// The fault-free period in each run.
 const FAULT_FREE: Duration = Duration::from_secs(5);

@@ -24,7 +24,7 @@ fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
     std::fs::create_dir(&folder).unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
     for number in 0..40 {
-        write(&format!("real-{number}.scenario"), "worlds process\ncluster n1\nstart all\n");
+        write(&format!("real-{number}.scenario"), "needs real-processes\ncluster n1\nstart all\n");
     }
     let wipe = "cluster n1\nstart n1\nput k v\nkill n1\nstart n1 wipe\nput k w\n\
                 expect finding linearizability\ncheck linearizability\n";

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use detsim_reports::record::RunRecord;
+use detsim_record::RunRecord;
 use detsim_reports::story::{MemberTimelines, State};
 
 use super::{Place, text};

@@ -132,7 +132,7 @@ fn an_archive_of_the_oldest_format_is_continued_and_its_plans_are_replayed() {
 #[test]
 fn a_night_in_which_every_scenario_is_skipped_is_red_and_ends_at_once() {
     let place = Place::new("night-skipped");
-    place.write("real.scenario", &format!("worlds process\n{PASSES}"));
+    place.write("real.scenario", &format!("needs real-processes\n{PASSES}"));
     place.check("nightly real.scenario --budget 1h", 5, &["red, no scenario could run"]);
 }
 

@@ -33,7 +33,7 @@ use crate::config::{CompatVersion, Config, quote};
 use crate::id::MemberId;
 use crate::member::io::{Note, Output, Outputs, Role};
 use crate::message::{RaftMessage, SnapshotMark, conf_state_from_raftpb};
-use crate::planted::{Defect, Planted};
+use crate::planted::{Defect, Planted, Stash};
 use crate::proto::raftpb;
 use crate::report::{Level, LogLine};
 use crate::storage::log::{
@@ -153,7 +153,7 @@ pub(in crate::member) struct Consensus {
     /// Snapshot messages, which are sent separately.
     snapshots: Vec<(MemberId, RaftMessage)>,
     /// Reads that a planted defect confirms without raft.
-    unguarded: Vec<ReadState>,
+    unguarded: Stash<Vec<ReadState>>,
     /// The number of read index requests received from peers.
     questions: u64,
     direct_follower_reads: bool,
@@ -208,7 +208,7 @@ impl Consensus {
             installing: None,
             accepted: None,
             snapshots: Vec::new(),
-            unguarded: Vec::new(),
+            unguarded: Stash::default(),
             questions: 0,
             direct_follower_reads: config.direct_follower_reads,
             thrifty: config.thrifty_reads.then(Thrifty::default),
@@ -440,7 +440,8 @@ impl Consensus {
     /// Requests a read index under `context`. Without a leader the request is dropped.
     pub(in crate::member) fn read_index(&mut self, context: u64, now: Monotonic) {
         if self.is_leader() && self.confirms_alone() {
-            self.unguarded.push(ReadState { context, index: self.commit() });
+            let index = self.commit();
+            self.unguarded.update(|it| it.push(ReadState { context, index }));
             return;
         }
         if self.may_confirm_reads() {
@@ -539,7 +540,7 @@ impl Consensus {
     /// Processes all of raft's readies: stages writes, sends the messages that need not wait, and
     /// queues committed entries.
     pub(in crate::member) fn pump(&mut self, now: Monotonic, out: &mut Outputs) -> Changes {
-        let mut changes = Changes { read_states: take(&mut self.unguarded), soft_state: false };
+        let mut changes = Changes { read_states: self.unguarded.take(), soft_state: false };
         self.tamper();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
@@ -736,7 +737,7 @@ impl Consensus {
 
     /// Whether raft has something that `pump` would take.
     pub(in crate::member) fn has_ready(&self) -> bool {
-        self.node.has_ready() || !self.unguarded.is_empty()
+        self.node.has_ready() || self.unguarded.read(|it| !it.is_empty())
     }
 
     pub(in crate::member) fn has_to_apply(&self) -> bool {

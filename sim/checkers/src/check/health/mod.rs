@@ -9,7 +9,7 @@ mod windows;
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{History, Internals, Mark, Operation, QuietPeriod, RaftRole, Time};
+use detsim_record::{History, Internals, Mark, Operation, QuietPeriod, RaftRole, Time};
 
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Internals, Mark, RaftEvent, RaftFact, RaftRole, RaftState, Time};
+use detsim_record::{Internals, Mark, RaftEvent, RaftFact, RaftRole, RaftState, Time};
 
 use super::Health;
 use super::windows::{Scope, Window};

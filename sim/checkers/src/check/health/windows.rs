@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{
+use detsim_record::{
     Call, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, OpId, Outcome,
     Time, lasting_faults,
 };

@@ -1,7 +1,7 @@
 //! `expect reads-succeed`: a linearizable read fails only around an election, or around a restart
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
-use detsim_reports::record::{History, Mark, Operation, Outcome};
+use detsim_record::{History, Mark, Operation, Outcome};
 
 use crate::check::support::describe;
 use crate::check::support::fate::{Fate, fate, is_linearizable_read};

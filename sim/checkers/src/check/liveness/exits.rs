@@ -1,7 +1,7 @@
 //! A process must not exit by itself, unless the scenario expects it or the exit matches a cause
 //! that the harness has made: the error that was injected, and no other. A panic is never excused.
 
-use detsim_reports::record::{CheckReport, ExitCause, History, Mark, ProcessExit, Severity};
+use detsim_record::{CheckReport, ExitCause, History, Mark, ProcessExit, Severity};
 
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{
+use detsim_record::{
     Body, Call, KeyValue, Range, RangeReply, Reply, SortTarget, Txn, TxnOp, TxnOpReply, TxnReply,
     UNRECORDED,
 };
@@ -146,7 +146,7 @@ fn ties_agree(range: &Range, expected: &[KeyValue], got: &[KeyValue], is_cut: bo
 
 #[cfg(test)]
 mod tests {
-    use detsim_reports::record::{Blob, Header, SortTarget};
+    use detsim_record::{Blob, Header, SortTarget};
 
     use super::*;
 
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_wrong_reply_has_a_rule() {
-        let call = Call::Put(detsim_reports::record::Put::default());
+        let call = Call::Put(detsim_record::Put::default());
         let expected = Answer { revision: 3, body: Body::Put { prev_kv: None } };
         let reply = |revision, prev_kv| Reply {
             header: Header { revision, ..Header::default() },

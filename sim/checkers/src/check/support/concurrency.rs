@@ -2,7 +2,7 @@
 //! client could. This adds those requests to a history, so that the checkers of keys can explain
 //! what they wrote. An outcome is known only where the service's response determines it.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, CheckReport, Command, Compare, ConcurrencyCall, Contender, DeleteRange,
     History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
     SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply, TxnReply,
@@ -187,7 +187,7 @@ fn oldest(contender: &Contender) -> Range {
 
 #[cfg(test)]
 mod tests {
-    use detsim_reports::record::KeyValue;
+    use detsim_record::KeyValue;
 
     use super::*;
     use crate::check::script::{Script, found_one, get, kv};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{Blob, Body, KeyValue, RangeReply, TxnOpReply, TxnReply};
+use detsim_record::{Blob, Body, KeyValue, RangeReply, TxnOpReply, TxnReply};
 
 use super::describe;
 use super::steps::list;

@@ -1,10 +1,10 @@
 //! Short, human-readable descriptions of operations and replies, for findings.
 
-use detsim_reports::record::{
+use detsim_record::words;
+use detsim_record::{
     Blob, Body, Call, Command, History, KeyValue, Operation, Range, RangeReply, Txn, TxnOp,
     TxnOpReply, UNRECORDED,
 };
-use detsim_reports::words;
 
 /// A member's name in the scenario.
 pub(in crate::check) fn member(history: &History, member: usize) -> String {

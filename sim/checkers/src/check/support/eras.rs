@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Operation,
     Outcome, Restored, Sample, Time,
 };

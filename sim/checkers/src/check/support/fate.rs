@@ -1,6 +1,6 @@
 //! Classifies operations: whether they took effect, and whether they must be linearizable.
 
-use detsim_reports::record::{Body, Call, History, Operation, Outcome, Reply};
+use detsim_record::{Body, Call, History, Operation, Outcome, Reply};
 
 use crate::model::{Refusal, is_read_only, is_serializable};
 

@@ -12,7 +12,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, AlarmEntry, AuthCall, Call, Command, Committed, History, Internals, Txn, TxnOp,
 };
 

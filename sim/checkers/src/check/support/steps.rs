@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, History, KeyValue, Operation, Operator, Outcome, Put,
     Range, RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };

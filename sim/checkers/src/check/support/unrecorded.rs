@@ -1,7 +1,7 @@
 //! Support for imported histories, which do not record every field of a reply. An omitted field
 //! holds `UNRECORDED` and matches any value.
 
-use detsim_reports::record::{Body, History, KeyValue, TxnOpReply, TxnReply, UNRECORDED};
+use detsim_record::{Body, History, KeyValue, TxnOpReply, TxnReply, UNRECORDED};
 
 /// The create revision of a put of which it is known only that its key existed before.
 pub(crate) const CREATED_EARLIER: i64 = UNRECORDED + 1;

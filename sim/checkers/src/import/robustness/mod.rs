@@ -10,7 +10,7 @@ mod watches;
 
 use std::path::{Path, PathBuf};
 
-use detsim_reports::record::{
+use detsim_record::{
     Call, ClientId, History, MemberName, OpId, Operation, Outcome, Time, UNRECORDED, WatchMessage,
     Watched,
 };

@@ -3,7 +3,7 @@
 //! Responses lack the create revisions and leases of keys, and the revision of a compaction. Values
 //! of 20 bytes or more are recorded as hashes. A request with an `Error` may have taken effect.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Header, KeyValue, Operator, Outcome, Put, Range,
     RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply, UNRECORDED,
 };

@@ -4,7 +4,7 @@
 //! member after a lost connection. The headers of responses with events may therefore go back, and
 //! are replaced. An error ends a watch; whether it was justified is not checked.
 
-use detsim_reports::record::{Blob, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage};
+use detsim_record::{Blob, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage};
 
 use super::requests::{key_value, value};
 use super::schema::{self, WatchRequest};

@@ -1,7 +1,7 @@
 //! Turns an imported history and its verdict into what reports show. Nothing is added that the file
 //! does not say: no member, and no unit of time.
 
-use detsim_reports::record::{
+use detsim_record::{
     Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, OpId, Operation, Outcome,
     Reply, Severity, Source, Time, UNRECORDED,
 };

@@ -6,18 +6,20 @@ mod convert;
 
 use std::path::{Path, PathBuf};
 
-use detsim_reports::record::{CheckReport, Finding, Internals, RunRecord, Verdict};
+use detsim_record::diagnosis;
+use detsim_record::words::counted;
+use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict};
 use detsim_reports::story::{self, Detail};
-use detsim_reports::words::counted;
-use detsim_reports::{command, diagnosis, page};
+use detsim_reports::{command, page};
 
 use self::convert::{as_shown, finding, locate};
-use crate::folder::Folder;
-use crate::library::shown;
-use crate::{Check, USAGE, Usage, binary, output};
+use crate::Check;
 use detsim::check::{self, Checker, Selection};
 use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::library::shown;
+use detsim_campaign::{USAGE, Usage, binary, output};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
 /// the other checks, but fails the command even if they pass.

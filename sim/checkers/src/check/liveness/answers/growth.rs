@@ -1,7 +1,7 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_reports::record::{Call, History, Operation, Outcome, Severity, Time};
+use detsim_record::{Call, History, Operation, Outcome, Severity, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;

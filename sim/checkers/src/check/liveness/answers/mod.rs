@@ -12,7 +12,7 @@ mod transfers;
 
 use std::time::Duration;
 
-use detsim_reports::record::{CheckReport, History, Internals, Operation, Outcome, Severity, Time};
+use detsim_record::{CheckReport, History, Internals, Operation, Outcome, Severity, Time};
 
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;

@@ -1,6 +1,6 @@
 //! Hanging requests, and the conditions that excuse them.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Call, DeleteRange, Fault, FaultKind, Incident, Mark, OpId, RaftEvent, RaftFact, RaftRole,
     RaftState, Ready, Txn, TxnOp,
 };

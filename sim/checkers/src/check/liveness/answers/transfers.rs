@@ -1,6 +1,6 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_reports::record::{FaultKind, History, Internals, Mark, RaftRole, Severity, Time};
+use detsim_record::{FaultKind, History, Internals, Mark, RaftRole, Severity, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Scope, Window};

@@ -11,7 +11,7 @@ mod tests;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{
+use detsim_record::{
     Call, CheckReport, History, Internals, Operation, Outcome, QuietPeriod, RaftRole, RaftState,
     Severity, Time,
 };

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, AlarmEntry, Blob, Body, Call, History, Internals, Operation, Outcome, Time,
 };
 

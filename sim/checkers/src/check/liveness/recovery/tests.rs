@@ -1,6 +1,6 @@
 //! A cluster that recovers, and ones that do not.
 
-use detsim_reports::record::{Alarm, AlarmEntry, Applied, Body, Command, Committed};
+use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};

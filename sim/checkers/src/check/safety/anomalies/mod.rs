@@ -18,8 +18,8 @@ mod versions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use detsim_reports::record::{Blob, CheckReport, ClientId, History, Operation, Time};
-use detsim_reports::words;
+use detsim_record::words;
+use detsim_record::{Blob, CheckReport, ClientId, History, Operation, Time};
 
 use self::graph::{EdgeReason, Graph, Kinds, OutEdge};
 use self::nodes::{Node, Read, nodes, version_name};

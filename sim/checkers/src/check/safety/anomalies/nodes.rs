@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply};
+use detsim_record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::describe;

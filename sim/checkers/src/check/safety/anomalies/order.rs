@@ -2,7 +2,7 @@
 //! the revision that they wrote or read at. If every dependency points forward there is no cycle;
 //! otherwise the full cycle search runs.
 
-use detsim_reports::record::{Call, Outcome, Time};
+use detsim_record::{Call, Outcome, Time};
 
 use super::Dependencies;
 use super::nodes::Node;

@@ -1,6 +1,6 @@
 //! Handwritten histories: valid ones, and one for each anomaly.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, ClientId, Compare, DeleteRange, OpId, Operator, Put, Range, RangeReply,
     Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
@@ -352,9 +352,7 @@ fn several_clusters_are_not_compared() {
     let mut script = Script::new();
     script.put(10, 20, "x", "1", 2);
     script.get(30, 40, "x", None, 1);
-    if let Some(detsim_reports::record::Outcome::Ok(reply)) =
-        &mut script.history.operations[1].outcome
-    {
+    if let Some(detsim_record::Outcome::Ok(reply)) = &mut script.history.operations[1].outcome {
         reply.header.cluster_id = 2;
     }
     let report = check(&script.history);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{Blob, History, KeyValue, Operation};
+use detsim_record::{Blob, History, KeyValue, Operation};
 
 use super::nodes::{Node, Read, Write};
 use crate::check::report::{Evidence, Violation};

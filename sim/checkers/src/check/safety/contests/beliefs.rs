@@ -3,9 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
-    Blob, Body, Call, ClientId, History, Operation, Outcome, Time, TxnOp,
-};
+use detsim_record::{Blob, Body, Call, ClientId, History, Operation, Outcome, Time, TxnOp};
 
 use super::facts::{Facts, Tenure};
 

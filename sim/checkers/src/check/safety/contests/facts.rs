@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Compare, ConcurrencyCall, History, KeyValue, Operation, Operator, Range,
     Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
 };

@@ -15,8 +15,8 @@ mod facts;
 #[cfg(test)]
 mod tests;
 
-use detsim_reports::record::{Blob, CheckReport, History, Operation, Time};
-use detsim_reports::words::counted;
+use detsim_record::words::counted;
+use detsim_record::{Blob, CheckReport, History, Operation, Time};
 
 use self::facts::{Facts, Tenure, Vacancy};
 use crate::check::Checker;

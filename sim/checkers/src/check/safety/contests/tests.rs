@@ -1,6 +1,6 @@
 //! Locks and elections: a valid history, a violation of each rule, and mutated workload histories.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Event, KeyValue, OpId, Operator, Outcome, Put, Range,
     RangeReply, SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply, TxnReply, Watch,
     WatchMessage,

@@ -12,9 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
-    Call, CheckReport, Header, History, Incident, Mark, Operation, Outcome, Time,
-};
+use detsim_record::{Call, CheckReport, Header, History, Incident, Mark, Operation, Outcome, Time};
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Blob, Event, History, KeyValue, Operation, Outcome};
+use detsim_record::{Blob, Event, History, KeyValue, Operation, Outcome};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;

@@ -1,6 +1,6 @@
 //! Handwritten headers and key-value pairs: consistent ones, and a violation of each rule.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Event, FaultKind, KeyValue, OpId, Outcome, Put, Range, RangeReply, Txn, TxnOp,
     TxnOpReply, TxnReply, Watch, WatchMessage,
 };
@@ -225,7 +225,7 @@ fn events_fit_their_message_and_the_pairs_of_replies() {
 #[test]
 fn a_history_with_unrecorded_fields_is_not_checked() {
     let mut script = Script::new();
-    let unrecorded = detsim_reports::record::UNRECORDED;
+    let unrecorded = detsim_record::UNRECORDED;
     script.get(30, 31, "a", Some(kv("a", "", unrecorded, 3, 2)), 2);
     let report = check(&script.history);
     assert_eq!((report.findings.len(), report.not_checked.len()), (0, 1));

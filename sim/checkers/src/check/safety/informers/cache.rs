@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Blob, Event, KeyValue, Operation, Range, WatchMessage};
+use detsim_record::{Blob, Event, KeyValue, Operation, Range, WatchMessage};
 
 use crate::check::support::describe;
 

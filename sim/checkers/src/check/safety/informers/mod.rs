@@ -13,7 +13,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, CheckReport, ClientId, History, KeyValue, OpId, Operation, Outcome, Range,
     Severity, Watch, Watched,
 };

@@ -1,6 +1,6 @@
 //! Informers: a valid history, a violation of each rule, and mutated workload histories.
 
-use detsim_reports::record::{Event, RangeReply, WatchMessage};
+use detsim_record::{Event, RangeReply, WatchMessage};
 
 use super::*;
 use crate::check::safety::linearizability;
@@ -19,8 +19,7 @@ fn store() -> Script {
     script.put(10, 11, "p1", "a", 2);
     script.put(20, 21, "p2", "b", 3);
     script.put(60, 61, "p1", "c", 4);
-    let delete =
-        detsim_reports::record::DeleteRange { key: Blob::text("p2"), ..Default::default() };
+    let delete = detsim_record::DeleteRange { key: Blob::text("p2"), ..Default::default() };
     let body = Body::DeleteRange { deleted: 1, prev_kvs: Vec::new() };
     script.ok(70, 71, Call::DeleteRange(delete), 5, body);
     script

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use detsim_reports::record::{History, Time, lasting_faults};
+use detsim_record::{History, Time, lasting_faults};
 
 use crate::check::bounds::CLOCK_RESOLUTION;
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Event, History, KeyValue, OpId, Operation, Time, TxnOpReply, TxnReply,
 };
 

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_reports::record::{
-    Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply,
-};
+use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
 
 use super::{Signs, is_refused, leases_of};
 use crate::check::support::fate::{Fate, fate, is_linearizable_read};

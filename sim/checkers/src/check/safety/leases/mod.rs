@@ -18,7 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, CheckReport, History, Operation, Outcome, Severity, Txn, TxnOp,
 };
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Call, History, Operation, Outcome, Time};
+use detsim_record::{Call, History, Operation, Outcome, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;

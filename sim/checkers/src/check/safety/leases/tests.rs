@@ -1,6 +1,6 @@
 //! Leases: a valid history, a violation of each rule, and mutated workload histories.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Event, FaultKind, KeyValue, Mark, OpId, Put, Range, RangeReply, Time, Watch, WatchMessage,
 };
 
@@ -265,10 +265,7 @@ fn keys_are_deleted_in_one_revision() {
 #[test]
 fn a_key_that_a_client_may_have_deleted_is_not_evidence() {
     let delete = |key: &str| {
-        Call::DeleteRange(detsim_reports::record::DeleteRange {
-            key: Blob::text(key),
-            ..Default::default()
-        })
+        Call::DeleteRange(detsim_record::DeleteRange { key: Blob::text(key), ..Default::default() })
     };
     let mut script = granted();
     let body = Body::DeleteRange { deleted: 1, prev_kvs: Vec::new() };

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_reports::record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
+use detsim_record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp, UNRECORDED};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::Disagreement;

@@ -15,10 +15,8 @@ mod tests;
 mod timeline;
 mod witness;
 
-use detsim_reports::record::{
-    Call, CheckReport, History, Internals, LongestOrder, Operation, Time,
-};
-use detsim_reports::words::counted;
+use detsim_record::words::counted;
+use detsim_record::{Call, CheckReport, History, Internals, LongestOrder, Operation, Time};
 
 pub(in crate::check) use timeline::{Basis, Timeline};
 

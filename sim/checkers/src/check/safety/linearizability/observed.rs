@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, History, KeyValue, OpId, Outcome, Put, TxnOpReply, TxnReply, UNRECORDED,
     Watch, WatchMessage,
 };

@@ -2,8 +2,8 @@
 //! invoked. No order explains them, so they need no search, which would stop at the first and may
 //! run out of steps before it.
 
-use detsim_reports::record::{History, Operation};
-use detsim_reports::words;
+use detsim_record::words;
+use detsim_record::{History, Operation};
 
 use super::items::{Claim, Item};
 use crate::check::report::{Evidence, Violation};

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{Blob, LongestOrder, Time};
+use detsim_record::{Blob, LongestOrder, Time};
 
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{Blob, KeyValue, Time};
+use detsim_record::{Blob, KeyValue, Time};
 
 use crate::model::Model;
 

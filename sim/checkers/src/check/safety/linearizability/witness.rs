@@ -9,10 +9,10 @@
 
 use std::cmp::Reverse;
 
-use detsim_reports::record::{
+use detsim_record::words;
+use detsim_record::{
     Body, Call, Command, Committed, History, Internals, OpId, Operation, Reply, Time,
 };
-use detsim_reports::words;
 
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};

@@ -6,9 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use detsim_reports::record::{
-    Body, Call, CheckReport, History, Operation, Outcome, Reply, Txn, TxnOp,
-};
+use detsim_record::{Body, Call, CheckReport, History, Operation, Outcome, Reply, Txn, TxnOp};
 
 use super::linearizability::Timeline;
 use crate::check::Checker;
@@ -70,7 +68,7 @@ fn answered(
         Some(earliest_time) if earliest_time > operation.completed => {
             let text = format!(
                 "revision {revision} cannot have existed when it was answered, {} too early",
-                detsim_reports::words::duration(earliest_time.0 - operation.completed.0)
+                detsim_record::words::duration(earliest_time.0 - operation.completed.0)
             );
             return Some(("uncommitted-read", text));
         }

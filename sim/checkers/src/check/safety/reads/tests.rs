@@ -1,8 +1,6 @@
 //! Local reads may be stale, but not wrong.
 
-use detsim_reports::record::{
-    Blob, Body, DeleteRange, Put, Range, RangeReply, TxnOpReply, TxnReply,
-};
+use detsim_record::{Blob, Body, DeleteRange, Put, Range, RangeReply, TxnOpReply, TxnReply};
 
 use super::*;
 use crate::check::safety::linearizability;

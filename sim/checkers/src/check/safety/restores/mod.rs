@@ -12,7 +12,7 @@ mod watches;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Reply,
     Time,
 };

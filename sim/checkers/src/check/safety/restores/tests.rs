@@ -1,6 +1,6 @@
 //! Handwritten runs in which a cluster is restored from a snapshot.
 
-use detsim_reports::record::{
+use detsim_record::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Event, Header, KeyValue, OpId,
     Outcome, Put, Range, Reply, Watch, WatchMessage,
 };
@@ -30,7 +30,7 @@ fn rules(script: &Script) -> Vec<String> {
     let reports: Vec<CheckReport> =
         all(&script.history, Some(&script.internals), &Selection::all());
     let findings = reports.iter().flat_map(|report| &report.findings);
-    let mut rules: Vec<String> = findings.map(detsim_reports::record::Finding::signature).collect();
+    let mut rules: Vec<String> = findings.map(detsim_record::Finding::signature).collect();
     rules.dedup();
     rules
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Blob, Call, ClientId, History, OpId, Operation, Watch, WatchMessage};
+use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Watch, WatchMessage};
 
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::delivered_up_to;

@@ -14,7 +14,7 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     AuthCall, Blob, Body, Call, CheckReport, DeleteRange, History, Mark, Operation, Outcome, Put,
     Time, Txn, TxnOp, Watched,
 };

@@ -1,7 +1,7 @@
 //! The states that users and roles may be in over time. A change takes effect at some moment after
 //! its invocation: by its response if it is acknowledged, and otherwise at any time, or never.
 
-use detsim_reports::record::{AuthCall, Call, History, OpId, Operation, Outcome, Time};
+use detsim_record::{AuthCall, Call, History, OpId, Operation, Outcome, Time};
 
 use super::users::Users;
 

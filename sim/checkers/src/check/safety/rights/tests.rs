@@ -1,6 +1,6 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_reports::record::{Right, Watch, WatchMessage};
+use detsim_record::{Right, Watch, WatchMessage};
 
 use super::*;
 use crate::check::script::{Script, found_one, get, kv, put};
@@ -50,7 +50,7 @@ fn rules(script: &Script) -> Vec<String> {
 
 fn range(key: &str, end: &str) -> Call {
     let (key, range_end) = (Blob::text(key), Blob::text(end));
-    Call::Range(detsim_reports::record::Range { key, range_end, ..Default::default() })
+    Call::Range(detsim_record::Range { key, range_end, ..Default::default() })
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn prev_kv_needs_read_permission_in_a_transaction_too() {
     let put = TxnOp::Put(Put { prev_kv: true, ..blind });
     let txn = Call::Txn(Box::new(Txn { success: vec![put], ..Txn::default() }));
     let prev_kv = Some(kv("x", "2", 2, 2, 1));
-    let responses = vec![detsim_reports::record::TxnOpReply::Put { revision: 3, prev_kv }];
-    let reply = detsim_reports::record::TxnReply { succeeded: true, responses };
+    let responses = vec![detsim_record::TxnOpReply::Put { revision: 3, prev_kv }];
+    let reply = detsim_record::TxnReply { succeeded: true, responses };
     script.ok(64, 65, txn, 3, Body::Txn(reply));
     // The grant itself is reported too: anna made it, and she is not root.
     assert_eq!(rules(&script), ["not-allowed", "not-allowed"]);

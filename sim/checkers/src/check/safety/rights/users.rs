@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{AuthCall, Blob, Right};
+use detsim_record::{AuthCall, Blob, Right};
 
 /// The role that may do everything.
 const ROOT: &str = "root";

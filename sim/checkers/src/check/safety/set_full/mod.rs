@@ -12,8 +12,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_reports::record::{Blob, CheckReport, History, KeyValue, Operation, Range};
-use detsim_reports::words::counted;
+use detsim_record::words::counted;
+use detsim_record::{Blob, CheckReport, History, KeyValue, Operation, Range};
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};

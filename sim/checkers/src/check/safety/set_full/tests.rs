@@ -1,6 +1,6 @@
 //! Handwritten histories with stable, lost, stale and duplicated elements.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Operator, Put, Range, RangeReply, Target, Txn, TxnOp,
     TxnOpReply, TxnReply,
 };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{Blob, History, KeyValue, Mark, RunRecord, Sample};
+use detsim_record::{Blob, History, KeyValue, Mark, RunRecord, Sample};
 
 use crate::check::support::fate::{Fate, fate};
 use crate::check::support::steps::{Attempt, deletions, each_attempt};

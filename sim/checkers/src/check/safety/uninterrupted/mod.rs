@@ -14,11 +14,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::words;
+use detsim_record::{
     Applied, Call, Finding, Internals, OpId, Operation, Outcome, RaftEvent, RunRecord, Severity,
     Time,
 };
-use detsim_reports::words;
 
 use self::keys::Touched;
 use crate::check::support::describe;

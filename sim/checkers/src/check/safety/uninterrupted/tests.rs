@@ -1,15 +1,16 @@
 //! Compares tampered run records with the reference run.
 
-use detsim_reports::record::{Blob, KeyValue, Outcome, WatchMessage, Watched};
-use detsim_reports::record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
+use detsim_record::{Blob, KeyValue, Outcome, WatchMessage, Watched};
+use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
 
 use super::*;
 use crate::check::support::fate::NO_SPACE;
 use detsim::language::parse;
-use detsim::run::{self, Setup, VOCABULARY, loop_world};
+use detsim::loop_world;
+use detsim::run::{self, Setup, VOCABULARY};
 
 /// The scenario itself checks little: only replies, and it does no final read.
-const SCRIPT: &str = "worlds loop\noption database=pages\ncluster n1 n2 n3\nstart all\n\
+const SCRIPT: &str = "option database=pages\ncluster n1 n2 n3\nstart all\n\
                       put kept a\nput gone b\ndelete gone\nput changed c\nput leased d lease=7\n\
                       END\nput changed e; expect any\nwait 300ms\nheal\n\
                       converge within=10s\ncheck linearizability\n";

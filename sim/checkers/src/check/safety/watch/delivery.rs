@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{History, Operation, Outcome, QuietPeriod, Time, Watch};
+use detsim_record::{History, Operation, Outcome, QuietPeriod, Time, Watch};
 
 use super::watches;
 use crate::check::exemptions::Exemption;

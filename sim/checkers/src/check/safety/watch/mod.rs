@@ -13,7 +13,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Call, CheckReport, History, Internals, OpId, Operation, Severity, Watch, WatchMessage, Watched,
 };
 

@@ -5,9 +5,7 @@
 //! on its own clock, and its responses may be delayed, so the check uses the much longer recovery
 //! bound, in which neither may have been disturbed.
 
-use detsim_reports::record::{
-    History, Internals, Operation, Outcome, RaftState, Time, Watch, Watched,
-};
+use detsim_record::{History, Internals, Operation, Outcome, RaftState, Time, Watch, Watched};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;

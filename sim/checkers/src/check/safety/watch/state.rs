@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Call, Event, History, KeyValue, Operation, Outcome, Time, Watch, WatchMessage, Watched,
 };
 

@@ -1,6 +1,6 @@
 //! Handwritten watches: a valid one, and a violation of each guarantee.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, DeleteRange, Effect, Event, Fault, FaultKind, KeyValue, LinkEnd, Mark, Put,
     RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{Command, Committed, MemberEntry, MembershipChange, OpId, Time};
+use detsim_record::{Command, Committed, MemberEntry, MembershipChange, OpId, Time};
 
 /// A member's attributes; `None` where unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

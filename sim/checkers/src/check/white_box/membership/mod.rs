@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Body, Call, CheckReport, Committed, History, Internals, MemberEntry, Operation, Outcome,
     RaftEvent,
 };

@@ -1,6 +1,6 @@
 //! Handwritten member lists and configurations that match or contradict the log.
 
-use detsim_reports::record::{Applied, Command, MembershipChange, OpId, RaftFact, Time};
+use detsim_record::{Applied, Command, MembershipChange, OpId, RaftFact, Time};
 
 use super::*;
 use crate::check::script::Script;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{RaftEvent, RaftFact, Time};
+use detsim_record::{RaftEvent, RaftFact, Time};
 
 use super::Raft;
 

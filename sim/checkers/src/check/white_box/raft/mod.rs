@@ -15,7 +15,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_reports::record::{
+use detsim_record::{
     Applied, CheckReport, Command, History, Internals, MembershipChange, RaftEvent, RaftFact,
     RaftRole, RaftState, Time,
 };

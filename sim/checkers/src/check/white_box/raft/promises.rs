@@ -2,7 +2,7 @@
 //! covers everything committed when it was requested. At startup, the log and the database hold
 //! everything that was synced, and are consistent with each other.
 
-use detsim_reports::record::{RaftEvent, RaftFact, VoteSent};
+use detsim_record::{RaftEvent, RaftFact, VoteSent};
 
 use super::Raft;
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{Internals, RaftEvent, RaftFact, Time};
+use detsim_record::{Internals, RaftEvent, RaftFact, Time};
 
 use super::Raft;
 use crate::check::support::describe::identities;

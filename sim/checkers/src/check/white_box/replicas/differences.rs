@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
     MemberEntry, RaftEvent, Sample, Time,
 };

@@ -1,7 +1,7 @@
 //! The expiry of a lease takes effect, unless the leader proposed it before it had applied the
 //! entry that enables authentication.
 
-use detsim_reports::record::{Command, Committed, History, Internals, RaftRole, Time};
+use detsim_record::{Command, Committed, History, Internals, RaftRole, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Window};

@@ -12,7 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Alarm, Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Outcome,
     Sample,
 };

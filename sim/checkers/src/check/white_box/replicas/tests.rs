@@ -1,6 +1,6 @@
 //! Members that agree and members that differ.
 
-use detsim_reports::record::{AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
+use detsim_record::{AlarmEntry, Call, Command, MemberEntry, MemberName, Time};
 
 use super::*;
 use crate::check::script::{Script, kv, put};

@@ -1,7 +1,7 @@
 //! Checks file purging. Every 30 s by its own clock, a member deletes old files beyond
 //! `--max-snapshots` and `--max-wals`, except log segments that a snapshot still needs.
 
-use detsim_reports::record::{FileStats, ResourceSample};
+use detsim_record::{FileStats, ResourceSample};
 
 use super::Process;
 use crate::check::bounds::{PURGE_INTERVAL, TIMER_DELAY};

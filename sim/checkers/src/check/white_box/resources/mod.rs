@@ -14,7 +14,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_reports::record::{
+use detsim_record::{
     Call, CheckReport, History, Internals, LogStats, Operation, Outcome, ResourceSample, Severity,
 };
 

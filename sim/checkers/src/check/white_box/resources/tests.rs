@@ -1,6 +1,6 @@
 //! A member within its bounds, and one beyond each of them.
 
-use detsim_reports::record::{Body, FileStats, Txn, TxnOp, TxnOpReply, TxnReply};
+use detsim_record::{Body, FileStats, Txn, TxnOp, TxnOpReply, TxnReply};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};

@@ -7,7 +7,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use detsim_reports::record::{Blob, Time};
+use detsim_record::{Blob, Time};
 
 /// Step budget of the shortest-cycle search; once it is spent, the best cycle so far is used.
 const STEPS_MAX: usize = 2_000_000;

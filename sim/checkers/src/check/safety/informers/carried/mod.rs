@@ -10,7 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_reports::record::{
+use detsim_record::{
     Body, Call, CheckReport, ClientId, History, OpId, Operation, Outcome, Range, Severity, Time,
     Watch, WatchMessage, Watched,
 };

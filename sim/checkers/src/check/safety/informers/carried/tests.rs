@@ -1,6 +1,6 @@
 //! Handwritten histories of informers that resume on a restored cluster.
 
-use detsim_reports::record::{Blob, Command, Event, KeyValue, RangeReply};
+use detsim_record::{Blob, Command, Event, KeyValue, RangeReply};
 
 use super::*;
 use crate::check::script::{Script, kv, put, us};

@@ -2,7 +2,7 @@
 //! operation takes effect at a random point of its interval, and some have unknown outcomes. A
 //! defect may be injected.
 
-use detsim_reports::record::{
+use detsim_record::{
     Blob, Body, Call, Command, Compare, DeleteRange, OpId, Operator, Outcome, Put, Range, Reply,
     SortOrder, SortTarget, Target, Txn, TxnOp,
 };

@@ -1,6 +1,6 @@
 //! Long histories with many unobserved effects, where indirect evidence must keep the search short.
 
-use detsim_reports::record::{Blob, Body, Call, Event, Put, Watch, WatchMessage};
+use detsim_record::{Blob, Body, Call, Event, Put, Watch, WatchMessage};
 
 use super::*;
 use crate::check::script::{kv, put};

@@ -1,6 +1,6 @@
 //! Handwritten histories: a valid and an invalid one for each rule.
 
-use detsim_reports::record::{Blob, Body, Call, Command, OpId, Range, Txn, TxnOp};
+use detsim_record::{Blob, Body, Call, Command, OpId, Range, Txn, TxnOp};
 
 use super::*;
 use crate::check::script::{Script, get, kv, put};
@@ -185,9 +185,9 @@ fn a_logged_write_without_an_operation_is_reported() {
 #[test]
 fn a_refusal_must_be_justified_within_its_interval() {
     let grant = Call::LeaseGrant { id: 7, ttl_s: 10 };
-    let attach = Call::Put(detsim_reports::record::Put {
+    let attach = Call::Put(detsim_record::Put {
         lease: 7,
-        key: detsim_reports::record::Blob::text("a"),
+        key: detsim_record::Blob::text("a"),
         ..Default::default()
     });
     for (invoked, good) in [(15, true), (25, false)] {

@@ -4,7 +4,7 @@ mod generate;
 mod guided;
 mod hand;
 
-use detsim_reports::record::Time;
+use detsim_record::Time;
 
 use self::generate::{Defect, run};
 use super::items::{Item, items};

@@ -1,7 +1,7 @@
 //! Disks, logs, quorums and configurations: a valid run of two terms with three voters and a
 //! learner, and a violation of each rule.
 
-use detsim_reports::record::{Internals, RaftEvent, RaftFact, Time, VoteSent};
+use detsim_record::{Internals, RaftEvent, RaftFact, Time, VoteSent};
 
 use super::rules;
 

@@ -2,7 +2,7 @@
 
 mod facts;
 
-use detsim_reports::record::{Command, Committed, MemberEntry, MemberName, VoteSent};
+use detsim_record::{Command, Committed, MemberEntry, MemberName, VoteSent};
 
 use super::*;
 

@@ -1,0 +1,164 @@
+//! Names the faults that preceded a finding. It claims an order in time, not a cause: shrinking
+//! finds the faults that a failure needs.
+
+use std::collections::BTreeSet;
+
+use crate::words;
+use crate::{
+    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, Outcome, RunRecord, Severity, Time,
+};
+
+/// A kind of fault in words, with `#` for its members: for one, and for several.
+type Phrase = [&'static str; 2];
+
+const WIPED: Phrase = ["the disk of # was wiped", "the disks of # were wiped"];
+const RESTORED: Phrase = ["# was restored from a snapshot", "# were restored from a snapshot"];
+const COPIED: Phrase = ["# got a copy of another's disk", "# got copies of others' disks"];
+const MOVED: Phrase = ["# changed its data directory", "# changed their data directories"];
+const FORCED: Phrase = ["# was forced to be a new cluster", "# were forced to be new clusters"];
+const DAMAGED: Phrase = ["the disk of # was damaged", "the disks of # were damaged"];
+const FORGOT: Phrase = ["# lost synced data in a power loss"; 2];
+/// Faults that healing does not undo, so that they matter however long ago they were.
+const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED, FORGOT];
+
+/// A fault of one kind, on all the members that one incident concerns.
+struct Struck<'a> {
+    phrase: Phrase,
+    members: BTreeSet<usize>,
+    links: &'a [(LinkEnd, LinkEnd)],
+}
+
+/// ` after the disks of n1 and n2 were wiped`: the latest kind of permanent fault, and the latest
+/// fault since. Empty if nothing is known, as for an imported history.
+pub fn before(run: &RunRecord, finding: &Finding) -> String {
+    let history = &run.history;
+    if finding.severity == Severity::Harness {
+        return String::new();
+    }
+    // A crash does not precede itself.
+    let own =
+        super::signature::exit(history, finding).map(|exit| (exit.at, Mark::Ended(exit.member)));
+    let is_own = |it: &Incident| {
+        own.as_ref().is_some_and(|(at, mark)| it.at == *at && it.marks.contains(mark))
+    };
+    // A script goes on at the instant of the answer that it has waited for.
+    let [_, last] = super::loss::ends(history, finding);
+    let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
+    let is_later = |it: &Incident| {
+        it.at > finding.at
+            || it.at == finding.at && answered.is_some_and(|op| op.completed == it.at)
+    };
+    let earlier = || history.incidents.iter().filter(|it| !is_later(it) && !is_own(it));
+    let faults: Vec<Struck<'_>> =
+        earlier().filter_map(|it| struck(history, it, finding.at)).collect();
+    let Some(latest) = faults.last() else {
+        let is_start = |it: &Incident| matches!(it.marks.first(), Some(Mark::Started(_)));
+        let is_quiet = earlier().count() > 0 && earlier().all(is_start);
+        let is_notable = is_quiet && finding.severity != Severity::Unmet;
+        return if is_notable { ", without any fault".to_owned() } else { String::new() };
+    };
+    let Some(permanent) = faults.iter().rfind(|it| PERMANENT.contains(&it.phrase)) else {
+        return match faults.len() {
+            1 => format!(" after {}", latest.describe(history)),
+            all => format!(" after {} (the last of {all} faults)", latest.describe(history)),
+        };
+    };
+    let alike = faults.iter().filter(|it| it.phrase == permanent.phrase);
+    let members = alike.flat_map(|it| it.members.iter().copied()).collect();
+    let text = Struck { phrase: permanent.phrase, members, links: &[] }.describe(history);
+    if latest.phrase == permanent.phrase {
+        return format!(" after {text}");
+    }
+    format!(" after {text} and {}", latest.describe(history))
+}
+
+/// Members by name: `n1, n2 and n3`.
+pub fn members(history: &History, members: impl Iterator<Item = usize>) -> String {
+    let members: BTreeSet<usize> = members.collect();
+    let names = members.iter().filter_map(|it| Some(history.members.get(*it)?.0.clone()));
+    let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
+    if names.is_empty() { "a member".to_owned() } else { words::and(names) }
+}
+
+/// The gravest fault of an incident, if it has one, as seen from the time `now`.
+fn struck<'a>(history: &History, incident: &'a Incident, now: Time) -> Option<Struck<'a>> {
+    let is_back = |member: &usize| {
+        let mut since = history.incidents.iter().filter(|it| (incident.at..=now).contains(&it.at));
+        since.any(|it| it.marks.contains(&Mark::Started(*member)))
+    };
+    let one = |phrase, member: &usize| Struck { phrase, members: [*member].into(), links: &[] };
+    let has_exited = |member: &usize| {
+        history.exits.iter().any(|it| (it.at, it.member) == (incident.at, *member))
+    };
+    let is_damaged = |member: &usize| {
+        incident.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
+    };
+    let graded = incident.marks.iter().filter_map(|mark| {
+        Some(match mark {
+            Mark::Restored(member) => (0, one(RESTORED, member)),
+            Mark::Forced(member) => (1, one(FORCED, member)),
+            Mark::Copied { to, .. } => (1, one(COPIED, to)),
+            Mark::Wiped(member) => (2, one(WIPED, member)),
+            Mark::Elsewhere(member) => (3, one(MOVED, member)),
+            // Its damage is what the power loss discarded of synced data.
+            Mark::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
+            Mark::PowerLost(member) => (4, one(["# lost power"; 2], member)),
+            Mark::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
+            Mark::Begins(fault) | Mark::Happens { fault, .. } => (6, of_fault(fault)?),
+            Mark::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
+            Mark::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
+            Mark::Ended(member) => (8, one(["# went down"; 2], member)),
+            Mark::Started(_) | Mark::Ends { .. } => return None,
+        })
+    });
+    let mut graded: Vec<(u8, Struck<'a>)> = graded.collect();
+    graded.sort_by_key(|(grade, _)| *grade);
+    graded.into_iter().map(|(_, it)| it).reduce(|mut gravest, other| {
+        if other.phrase == gravest.phrase {
+            gravest.members.extend(other.members);
+        }
+        gravest
+    })
+}
+
+fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
+    let phrase = match fault.kind {
+        FaultKind::Cut => ["links of # were cut"; 2],
+        FaultKind::Link => ["links of # were degraded"; 2],
+        FaultKind::Connection => ["connections of # were reset"; 2],
+        FaultKind::HalfOpen => ["connections of # were left half-open"; 2],
+        FaultKind::Pause => ["# was paused", "# were paused"],
+        FaultKind::Processor => ["# was slowed down", "# were slowed down"],
+        FaultKind::Hang => ["the disk of # hung", "the disks of # hung"],
+        FaultKind::Disk => ["the disk of # was impaired", "the disks of # were impaired"],
+        FaultKind::DiskError => ["the disk of # became faulty", "the disks of # became faulty"],
+        FaultKind::Damage | FaultKind::BitRot => DAMAGED,
+        FaultKind::Clock => ["the clock of # was skewed", "the clocks of # were skewed"],
+        // The first two show when the process ends.
+        FaultKind::KillToCome | FaultKind::Stop | FaultKind::Operation => return None,
+    };
+    let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
+    let members = fault.members.iter().copied().chain(ends).collect();
+    let links = if fault.kind == FaultKind::Cut { &fault.links[..] } else { &[] };
+    Some(Struck { phrase, members, links })
+}
+
+impl Struck<'_> {
+    fn describe(&self, history: &History) -> String {
+        let is_in_all = |member: &usize| {
+            self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))
+        };
+        let has_clients = self.links.iter().any(|(from, to)| from.is_none() || to.is_none());
+        let is_partition = !self.links.is_empty() && !has_clients;
+        match self.members.iter().copied().find(is_in_all) {
+            Some(alone) if is_partition => {
+                let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
+                let others = members(history, ends.filter(|it| *it != alone));
+                format!("{} was partitioned from {others}", members(history, [alone].into_iter()))
+            }
+            None if is_partition => "the network was partitioned".to_owned(),
+            _ => self.phrase[usize::from(self.members.len() > 1)]
+                .replace('#', &members(history, self.members.iter().copied())),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Counts the acknowledged writes that were lost with disks. A falling revision alone does not
+//! prove a loss, since a member may be stale or number its revisions wrongly. It does once the data
+//! of a majority is gone.
+
+use crate::{
+    Body, Finding, History, Operation, Outcome, Reply, Time, TxnOpReply, TxnReply, UNRECORDED,
+};
+
+/// The first and the last operation of a finding's evidence.
+pub fn ends<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
+    [finding.operations.first(), finding.operations.last()]
+        .map(|op| history.operations.get(op?.0 as usize))
+}
+
+/// The revision that an operation had shown to its client by the time `at`.
+pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
+    let messages = history.watched.iter().filter(|it| it.op == operation.id && it.at <= at);
+    let watched = messages.map(|it| it.message.revision).max();
+    watched.or(reply(operation).map(|it| it.header.revision)).filter(|it| *it != UNRECORDED)
+}
+
+/// Acknowledged writes that are gone.
+pub struct Lost {
+    /// How many.
+    pub count: u64,
+    /// The revision of the newest.
+    pub revision: i64,
+}
+
+/// The acknowledged writes that a finding proves to be lost with disks; `None` if none.
+pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
+    let [Some(earlier), Some(later)] = ends(history, finding) else { return None };
+    let seen = || revision(history, later, finding.at).map(|it| it - i64::from(is_change(later)));
+    let (span, kept) = match (finding.checker.as_str(), finding.rule.as_str()) {
+        ("linearizability", "lost-write")
+            if history.has_lost_quorum_data(earlier.invoked, later.completed) =>
+        {
+            (Time::ZERO..=later.invoked, seen()?)
+        }
+        ("restores", "revision-decreased") => {
+            let begun = history.restored.iter().filter_map(|restored| {
+                Some((restored.entered.iter().map(|(_, at)| *at).min()?, restored.saved))
+            });
+            let mut begun = begun.filter(|(at, _)| *at <= finding.at).rev();
+            let (until, saved) = begun.next()?;
+            let since = begun.next().map_or(Time::ZERO, |(at, _)| at);
+            let saved = history.operations.get(saved.0 as usize).and_then(reply);
+            let saved = saved.and_then(|reply| match reply.body {
+                Body::Snapshot { revision, .. } if revision > 0 => Some(revision),
+                _ => None,
+            });
+            (since..=until, saved.or_else(seen)?)
+        }
+        _ => return None,
+    };
+    let is_lost = |it: &&Operation| {
+        span.contains(&it.completed)
+            && it.id != later.id
+            && is_change(it)
+            && reply(it).is_some_and(|reply| reply.header.revision > kept)
+    };
+    let lost = history.operations.iter().filter(is_lost).filter_map(reply);
+    let revisions: Vec<i64> = lost.map(|reply| reply.header.revision).collect();
+    Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
+}
+
+fn reply(operation: &Operation) -> Option<&Reply> {
+    match &operation.outcome {
+        Some(Outcome::Ok(reply)) => Some(reply),
+        _ => None,
+    }
+}
+
+/// Whether an operation was acknowledged as having changed keys.
+fn is_change(operation: &Operation) -> bool {
+    fn changes(txn: &TxnReply) -> bool {
+        txn.responses.iter().any(|response| match response {
+            TxnOpReply::Range { .. } => false,
+            TxnOpReply::Put { .. } => true,
+            TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
+            TxnOpReply::Txn(nested) => changes(nested),
+        })
+    }
+    reply(operation).is_some_and(|reply| match &reply.body {
+        Body::Put { .. } => true,
+        Body::DeleteRange { deleted, .. } => *deleted > 0,
+        Body::Txn(txn) => changes(txn),
+        _ => false,
+    })
+}

@@ -1,0 +1,117 @@
+//! One failure, one name, one sentence. A bug violates many rules; `rank` decides which finding is
+//! primary, and nothing else does. A `Diagnosis` is what every report says about it.
+
+mod catalog;
+mod faults;
+mod loss;
+mod sentence;
+mod signature;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use crate::names::Names;
+use crate::words;
+use crate::{Finding, History, RunRecord, Verdict};
+
+pub use catalog::precedence;
+pub use signature::signature;
+
+/// Rules whose two operations show histories that cannot both be true.
+const FORKS: [&str; 2] = ["headers/shared-revision", "headers/version-order"];
+const DIVERGENCE: (&str, &str) = ("replicas", "replica-divergence");
+
+/// A run's failure, as reports show it. Members are named, not given by ID.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Diagnosis<'a> {
+    /// The primary finding.
+    pub finding: &'a Finding,
+    /// The failure's name: `checker/rule`, for some rules with more in parentheses.
+    pub signature: String,
+    /// What happened to the user's data, and after which faults: one sentence on one line.
+    pub sentence: String,
+    /// The checker's explanation; empty if the sentence already has all of it.
+    pub evidence: String,
+    /// The other violated rules with their numbers of findings, in order of precedence.
+    pub consequences: Vec<(String, u64)>,
+}
+
+impl<'a> Diagnosis<'a> {
+    /// The diagnosis of a run's unexpected findings; `None` if it has none.
+    pub fn of(run: &'a RunRecord) -> Option<Diagnosis<'a>> {
+        Diagnosis::among(run, &run.findings)
+    }
+
+    /// The diagnosis of the findings that the scenario expects or allows; `None` if it has none.
+    pub fn expected(run: &'a RunRecord) -> Option<Diagnosis<'a>> {
+        Diagnosis::among(run, &run.expected)
+    }
+
+    fn among(run: &'a RunRecord, findings: &'a [Finding]) -> Option<Diagnosis<'a>> {
+        let (finding, others) = findings.split_first()?;
+        let mut consequences: Vec<(String, u64)> = Vec::new();
+        for other in others {
+            let name = other.signature();
+            if name != finding.signature() && consequences.iter().all(|(it, _)| *it != name) {
+                consequences.push((name, run.count(other)));
+            }
+        }
+        let names = Names::of(run);
+        let sentence = names.replace_ids(&sentence::of(run, finding, others)).into_owned();
+        let evidence = names.replace_ids(&finding.explanation).into_owned();
+        let evidence = if sentence.contains(&evidence) { String::new() } else { evidence };
+        let signature = signature(run, finding);
+        Some(Diagnosis { finding, signature, sentence, evidence, consequences })
+    }
+}
+
+/// Puts a run's primary finding first, and likewise among the expected ones. Sets the signature,
+/// and raises the verdict to that of the findings. Call it after any change to the findings.
+///
+/// The primary finding has the worst severity. Among those, it is the loss of acknowledged writes
+/// with the disks of a majority, since raft promises nothing from then on; otherwise it is the
+/// earliest finding of the rule that comes first in `rules.txt`.
+pub fn rank(run: &mut RunRecord) {
+    for findings in [&mut run.findings, &mut run.expected] {
+        findings.extend(divergence(&run.history, findings));
+        findings.sort_by_cached_key(|it| {
+            let precedence = precedence(&it.checker, &it.rule).unwrap_or(usize::MAX);
+            let is_loss = loss::lost_writes(&run.history, it).is_some();
+            (Reverse(Verdict::from(it.severity)), Reverse(is_loss), precedence, it.at)
+        });
+    }
+    run.signature = run.primary().map(Finding::signature).unwrap_or_default();
+    if let Some(severity) = run.primary().map(|it| it.severity) {
+        run.verdict = run.verdict.max(severity.into());
+    }
+}
+
+/// Names divergence where the members' states are not recorded, as with real servers: clients saw
+/// members contradict each other, and none contradict itself. Which rules that breaks depends on
+/// the requests that followed, so none of them would name the bug in every run.
+fn divergence(history: &History, findings: &[Finding]) -> Option<Finding> {
+    let forks = || findings.iter().filter(|it| FORKS.contains(&it.signature().as_str()));
+    let is_named = findings.iter().any(|it| (&*it.checker, &*it.rule) == DIVERGENCE);
+    if is_named || forks().any(|it| it.members.len() < 2) {
+        return None;
+    }
+    let first = forks().min_by_key(|it| it.at)?;
+    let who = faults::members(history, first.members.iter().copied());
+    Some(Finding {
+        checker: DIVERGENCE.0.to_owned(),
+        rule: DIVERGENCE.1.to_owned(),
+        explanation: format!("the answers of {who} contradict each other: {}", first.explanation),
+        ..first.clone()
+    })
+}
+
+/// Consequences on one line, naming at most `room`: `log/lost-write ×2, watch/reliable and 3 more`.
+pub fn list(consequences: &[(String, u64)], room: usize) -> String {
+    let shown = consequences.iter().take(room).map(|(name, count)| match count {
+        1 => name.clone(),
+        count => format!("{name} ×{count}"),
+    });
+    let rest = (consequences.len() > room).then(|| format!("{} more", consequences.len() - room));
+    words::and(shown.chain(rest).collect())
+}

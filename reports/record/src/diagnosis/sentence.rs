@@ -1,0 +1,99 @@
+//! Fills a rule's template with what the record says about a finding. `rules.txt` documents the
+//! placeholders.
+
+use super::{catalog, faults, loss};
+use crate::words;
+use crate::{Finding, Operation, RunRecord};
+
+/// The sentence for writes that were lost with disks, whichever rule showed it.
+const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost: {revisions}";
+/// Rules that show a risk to have become harm, the gravest first.
+const HARMS: [&str; 4] = [
+    "log/lost-write",
+    "linearizability/lost-write",
+    "replicas/replica-divergence",
+    "linearizability/stale-read",
+];
+/// Maximum number of characters shown of a request.
+const CALL_CHARS_MAX: usize = 40;
+/// Maximum number of characters shown of an explanation or a process's last words.
+const QUOTE_CHARS_MAX: usize = 240;
+
+/// The sentence for a finding, given the other findings of its run.
+pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
+    let mut template = template(run, finding);
+    let harm = HARMS.iter().find_map(|name| others.iter().find(|it| it.signature() == *name));
+    if let (Some((_, cause)), Some(harm)) = (template.split_once(" at risk:"), harm) {
+        let harm = self::template(run, harm);
+        template = format!("{}:{cause}", harm.split(':').next().unwrap_or_default());
+    }
+    if !template.contains("{after}") {
+        // Without a comma, the faults would seem to belong to the last clause.
+        template.push_str(if template.ends_with("{revisions}") { "{after}" } else { "{, after}" });
+    }
+    // One pass, since keys and messages may hold braces too.
+    let mut parts = template.split('{');
+    let mut text = parts.next().unwrap_or_default().to_owned();
+    for (name, rest) in parts.filter_map(|part| part.split_once('}')) {
+        text.push_str(&value(run, finding, name));
+        text.push_str(rest);
+    }
+    if !text.ends_with(['.', '…']) {
+        text.push('.');
+    }
+    text
+}
+
+/// A finding's template, in the singular or with its count.
+fn template(run: &RunRecord, finding: &Finding) -> String {
+    let (template, count) = match loss::lost_writes(&run.history, finding) {
+        Some(lost) => (LOST, lost.count),
+        None => (catalog::template(&finding.checker, &finding.rule), run.count(finding)),
+    };
+    let forms = template.strip_prefix('[').and_then(|it| it.split_once(']'));
+    match forms.and_then(|(forms, rest)| Some((forms.split_once('|')?, rest))) {
+        Some(((one, _), rest)) if count == 1 => format!("{one}{rest}"),
+        Some(((_, many), rest)) => format!("{}{rest}", many.replace('#', &count.to_string())),
+        None => template.to_owned(),
+    }
+}
+
+/// The highest revision before a finding, and the one that its last operation saw. The first
+/// operation is only one client's view: lost writes of others may have gone further.
+fn revisions(run: &RunRecord, finding: &Finding) -> [Option<i64>; 2] {
+    let seen = |it: Option<&Operation>| loss::revision(&run.history, it?, finding.at);
+    let [from, to] = loss::ends(&run.history, finding).map(seen);
+    [from.max(loss::lost_writes(&run.history, finding).map(|lost| lost.revision)), to]
+}
+
+fn value(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
+    let history = &run.history;
+    let [first, last] = loss::ends(history, finding);
+    let call = |operation: Option<&Operation>| match operation {
+        Some(it) => format!("`{}`", words::cut(&words::call(&it.call), CALL_CHARS_MAX)),
+        None => "a request".to_owned(),
+    };
+    let quote = |text: &str| words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX);
+    match placeholder {
+        "who" => faults::members(history, finding.members.iter().copied()),
+        "first" => call(first),
+        "last" => call(last),
+        "revisions" => match revisions(run, finding) {
+            [Some(from), Some(to)] if to < from => format!("the revision fell from {from} to {to}"),
+            [Some(from), Some(to)] if to == from => {
+                format!("{} was given revision {to} again", call(last))
+            }
+            _ => format!("{} does not reflect {}", call(last), call(first)),
+        },
+        "exit" => {
+            match super::signature::exit(history, finding).filter(|exit| !exit.reason.is_empty()) {
+                Some(exit) => format!("\"{}\"", quote(&exit.reason)),
+                None => quote(&finding.explanation),
+            }
+        }
+        "why" => quote(&finding.explanation),
+        "after" => faults::before(run, finding),
+        ", after" => faults::before(run, finding).replacen(" after ", ", after ", 1),
+        other => unreachable!("rules.txt has no placeholder {other}"),
+    }
+}

@@ -1,0 +1,69 @@
+//! A failure's name. Some rules are violated by many bugs, so their names also have what stays the
+//! same in all runs of one bug and differs between bugs.
+
+use crate::{Call, Finding, History, Internals, ProcessExit, RaftEvent, RunRecord};
+
+/// `checker/rule` and, in parentheses: for a crash the shape of its message, for divergence whether
+/// it began with loaded data, and for a missing permission check the kind of request.
+pub fn signature(run: &RunRecord, finding: &Finding) -> String {
+    let name = finding.signature();
+    let detail = match name.as_str() {
+        "replicas/replica-divergence" => onset(&run.internals, finding).map(str::to_owned),
+        "rights/not-allowed" => request(&run.history, finding).map(str::to_owned),
+        _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
+    };
+    match detail.filter(|it| !it.is_empty()) {
+        Some(detail) => format!("{name} ({detail})"),
+        None => name,
+    }
+}
+
+/// How the member that diverged had just loaded its state, if it had.
+fn onset(internals: &Internals, finding: &Finding) -> Option<&'static str> {
+    let here = (finding.at, *finding.members.first()?);
+    let process = internals.applied.iter().find(|it| (it.at, it.member) == here)?.incarnation;
+    let first =
+        internals.applied.iter().find(|it| (it.member, it.incarnation) == (here.1, process));
+    if process > 0 && first?.at == finding.at {
+        return Some("at a restart");
+    }
+    let mut facts = internals.facts.iter().filter(|it| (it.at, it.member) == here);
+    facts.any(|it| matches!(it.event, RaftEvent::Loaded { .. })).then_some("at a snapshot")
+}
+
+/// etcd's name for the request of a finding, if it is one on keys or leases.
+fn request(history: &History, finding: &Finding) -> Option<&'static str> {
+    Some(match history.operations.get(finding.operations.last()?.0 as usize)?.call {
+        Call::Range(_) => "Range",
+        Call::Put(_) => "Put",
+        Call::DeleteRange(_) => "DeleteRange",
+        Call::Txn(_) => "Txn",
+        Call::Compact { .. } => "Compact",
+        Call::Watch(_) => "Watch",
+        Call::LeaseGrant { .. }
+        | Call::LeaseRevoke { .. }
+        | Call::LeaseKeepAlive { .. }
+        | Call::LeaseTimeToLive { .. }
+        | Call::LeaseLeases => "Lease",
+        _ => return None,
+    })
+}
+
+/// The exit that a finding is about, if any.
+pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
+    let is_found = |it: &&ProcessExit| it.at == finding.at && finding.members.contains(&it.member);
+    history.exits.iter().find(is_found).filter(|_| finding.checker == "process")
+}
+
+/// A message's plain words and source files. Names, numbers and folders differ between runs, builds
+/// or machines.
+fn shape(message: &str) -> String {
+    let words = message.split(|it: char| it.is_whitespace() || ",:;()[]\"".contains(it));
+    let plain = words.filter_map(|word| {
+        if word.ends_with(".rs") {
+            return word.rsplit('/').next();
+        }
+        (!word.is_empty() && word.chars().all(char::is_alphabetic)).then_some(word)
+    });
+    plain.collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,186 @@
+//! Tests of precedence and sentences, on hand-written records.
+
+use super::*;
+use crate::samples::{History, ms, stale_read};
+use crate::{Body, Call, CheckReport, FaultKind, Mark, OpId, Restored, Severity};
+
+fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
+    let (checker, rule) = signature.split_once('/').unwrap();
+    Finding {
+        checker: checker.to_owned(),
+        rule: rule.to_owned(),
+        severity: Severity::Safety,
+        explanation: "the details".to_owned(),
+        operations: operations.to_vec(),
+        members: vec![0],
+        at: ms(at),
+    }
+}
+
+fn ranked(mut run: RunRecord, findings: Vec<Finding>) -> RunRecord {
+    run.findings = findings;
+    rank(&mut run);
+    run
+}
+
+fn sentence(run: &RunRecord) -> String {
+    Diagnosis::of(run).unwrap().sentence
+}
+
+/// Three writes are acknowledged, some disks are wiped, and the next write gets revision 2.
+fn after_wiping(members: &[usize]) -> RunRecord {
+    let mut history = History::new(3);
+    history.starts(0, &[0, 1, 2], "start n1 n2 n3");
+    let write = |history: &mut History, at: u64, revision: i64| {
+        let put = history.put(0, at, "k", "v");
+        history.wrote(put, at + 10, revision);
+        put
+    };
+    let before = [2, 3, 4].map(|revision| write(&mut history, revision as u64 * 100, revision));
+    history.stops(1_000, &[0, 1, 2], "kill all");
+    for member in members {
+        let marks = vec![Mark::Wiped(*member), Mark::Started(*member)];
+        history.marked(1_100, &[*member], "start wipe", marks);
+    }
+    let after = write(&mut history, 2_000, 2);
+    let lost = finding("linearizability/lost-write", 2_010, &[before[2], after]);
+    ranked(history.run, vec![finding("raft/log-matching", 1_500, &[]), lost])
+}
+
+#[test]
+fn writes_that_are_lost_with_a_majority_of_disks_are_primary_and_counted() {
+    let run = after_wiping(&[0, 1]);
+    assert_eq!(run.signature, "linearizability/lost-write");
+    assert_eq!(
+        sentence(&run),
+        "3 acknowledged writes were lost: the revision fell from 4 to 2 after the disks of n1 and \
+         n2 were wiped."
+    );
+    assert_eq!(Diagnosis::of(&run).unwrap().consequences, [("raft/log-matching".to_owned(), 1)]);
+}
+
+#[test]
+fn one_wiped_disk_of_three_excuses_no_broken_invariant() {
+    let run = after_wiping(&[0]);
+    assert_eq!(run.signature, "raft/log-matching");
+    assert_eq!(
+        sentence(&run),
+        "The cluster forgot changes that it had acknowledged: the log of n1 broke raft's log \
+         matching property, after the disk of n1 was wiped."
+    );
+}
+
+#[test]
+fn a_restore_loses_the_writes_after_its_snapshot() {
+    let mut history = History::new(1);
+    history.starts(0, &[0], "start n1");
+    let saved = history.invoke(0, 0, 250, Call::Snapshot { into: "monday".to_owned() });
+    let body = Body::Snapshot { size_bytes: 1, version: String::new(), revision: 2, index: 5 };
+    history.answer(saved, 260, 2, body);
+    let puts = [(200, 2), (300, 3), (400, 4), (500, 5), (2_000, 3), (2_100, 4)].map(|(at, to)| {
+        let put = history.put(0, at, "k", "v");
+        history.wrote(put, at + 10, to);
+        put
+    });
+    history.marked(1_000, &[0], "restore n1", vec![Mark::Wiped(0), Mark::Restored(0)]);
+    let entered = vec![(0, ms(1_000))];
+    history.run.history.restored.push(Restored { saved, entered, ..Restored::default() });
+    let fell = finding("restores/revision-decreased", 2_110, &[puts[3], puts[5]]);
+    assert_eq!(
+        sentence(&ranked(history.run, vec![fell])),
+        "3 acknowledged writes were lost: the revision fell from 5 to 4 after n1 was restored from \
+         a snapshot."
+    );
+}
+
+#[test]
+fn the_primary_finding_does_not_depend_on_which_symptom_came_first() {
+    for [one, other] in [[100, 200], [200, 100]] {
+        let crash = Finding { severity: Severity::Crash, ..finding("process/panic", 50, &[]) };
+        let findings = vec![
+            crash,
+            finding("watch/reliable", one, &[]),
+            finding("raft/commit-quorum", 300, &[]),
+            finding("raft/commit-quorum", other, &[]),
+        ];
+        let run = ranked(stale_read(), findings);
+        assert_eq!(run.signature, "raft/commit-quorum");
+        assert_eq!(run.primary().unwrap().at, ms(other));
+        let consequences = Diagnosis::of(&run).unwrap().consequences;
+        assert_eq!(list(&consequences, 1), "watch/reliable and 1 more");
+    }
+}
+
+#[test]
+fn members_that_contradict_only_each_other_have_diverged() {
+    let fork = |rule: &str, members: &[usize]| Finding {
+        members: members.to_vec(),
+        ..finding(rule, 100, &[])
+    };
+    for rule in FORKS {
+        let symptom = finding("linearizability/wrong-reply", 50, &[]);
+        let mut run = ranked(stale_read(), vec![symptom.clone(), fork(rule, &[2, 0])]);
+        rank(&mut run);
+        assert_eq!(
+            (run.signature.as_str(), run.findings.len()),
+            ("replicas/replica-divergence", 3)
+        );
+        assert!(sentence(&run).ends_with("on n1 and n3, without any fault."), "{}", sentence(&run));
+        let run = ranked(stale_read(), vec![symptom, fork(rule, &[2, 0]), fork(rule, &[1])]);
+        assert_eq!(run.signature, "linearizability/wrong-reply");
+    }
+}
+
+#[test]
+fn counts_include_the_findings_that_were_not_kept() {
+    let mut run = stale_read();
+    let mut report = CheckReport { checker: "linearizability".to_owned(), ..Default::default() };
+    for at in (6_004..6_016).rev() {
+        report.add(Finding { at: ms(at), ..run.findings[0].clone() });
+    }
+    report.append(report.clone());
+    run.checks = vec![report.clone()];
+    let run = ranked(run, report.findings);
+    assert_eq!((run.findings.len(), run.findings[0].at), (10, ms(6_004)));
+    let text = sentence(&run);
+    assert!(text.starts_with("24 linearizable reads returned stale data: the revision"), "{text}");
+}
+
+#[test]
+fn only_earlier_faults_are_named() {
+    let mut history = History::new(3);
+    history.starts(0, &[0, 1, 2], "start n1 n2 n3");
+    history.begins(1_000, (0, FaultKind::Pause), &[1], "pause n2");
+    history.stops(2_000, &[0, 2], "kill n1 n3");
+    history.marked(3_000, &[0], "start n1 wipe", vec![Mark::Wiped(0), Mark::Started(0)]);
+    history.begins(4_000, (1, FaultKind::Hang), &[1], "disk n2 hang");
+    let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
+    assert_eq!(
+        [500, 1_500, 2_500, 3_500, 4_500].map(before),
+        [
+            ", without any fault",
+            " after n2 was paused",
+            " after n1 and n3 went down (the last of 2 faults)",
+            " after the disk of n1 was wiped",
+            " after the disk of n1 was wiped and the disk of n2 hung"
+        ]
+    );
+}
+
+#[test]
+fn every_template_makes_one_sentence_with_or_without_evidence() {
+    for (place, (name, _)) in catalog::all().iter().enumerate() {
+        let name = if name.contains('/') { (*name).to_owned() } else { format!("{name}/{name}") };
+        for operations in [&[][..], &[OpId(2), OpId(4)]] {
+            let finding = finding(&name, 6_004, operations);
+            assert_eq!(
+                precedence(&finding.checker, &finding.rule),
+                Some(place),
+                "{name} is hidden"
+            );
+            let text = sentence(&ranked(stale_read(), vec![finding]));
+            assert!(text.ends_with('.') && !text.contains(['{', '[', '#', '|', '\n']), "{text}");
+            assert!(text.starts_with("n1") || text.starts_with(char::is_uppercase), "{text}");
+        }
+    }
+}

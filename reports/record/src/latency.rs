@@ -1,0 +1,26 @@
+//! Latencies that take more than one operation to see.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::{Call, History, Outcome, Time};
+
+/// Nanoseconds from the invocation of a put to the arrival of its event, within a period, for
+/// watches that already existed when the put was invoked.
+pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
+    let operations = history.operations.iter().filter(|it| period.start <= it.invoked);
+    let written = operations.filter_map(|it| match (&it.call, &it.outcome) {
+        (Call::Put(_), Some(Outcome::Ok(reply))) => Some((reply.header.revision, it.invoked)),
+        _ => None,
+    });
+    let written: BTreeMap<i64, Time> = written.collect();
+    let (mut created, mut took) = (BTreeMap::new(), Vec::new());
+    for watched in history.watched.iter().filter(|it| it.at < period.end) {
+        let since = *created.entry(watched.op).or_insert(watched.at);
+        let asked = watched.message.events.iter();
+        let asked = asked.filter_map(|event| written.get(&event.kv.mod_revision));
+        let asked = asked.filter(|asked| **asked > since);
+        took.extend(asked.map(|asked| watched.at.since(*asked).as_nanos() as u64));
+    }
+    took
+}

@@ -1,0 +1,42 @@
+//! The record of a run: its history of client operations, what the harness did, what the members
+//! were seen to do, and the verdict. Independent of the server: checkers know only these types.
+//!
+//! `diagnosis` ranks a run's findings and says them in a sentence, with `names` and `words`.
+
+mod auth;
+mod blob;
+mod call;
+mod certainty;
+mod check;
+mod concurrency;
+pub mod diagnosis;
+mod evidence;
+mod history;
+mod incident;
+mod internal;
+mod latency;
+mod maintenance;
+pub mod names;
+mod raft;
+mod run;
+pub mod samples;
+mod shared;
+mod source;
+pub mod words;
+
+pub use auth::*;
+pub use blob::*;
+pub use call::*;
+pub use certainty::*;
+pub use check::*;
+pub use concurrency::*;
+pub use evidence::*;
+pub use history::*;
+pub use incident::*;
+pub use internal::*;
+pub use latency::event_latencies;
+pub use maintenance::*;
+pub use raft::*;
+pub use run::*;
+pub use shared::*;
+pub use source::{Clock, LongestOrder, Source};

@@ -1,0 +1,137 @@
+//! Replaces member IDs with member names in user-facing text. etcd and the checkers refer to
+//! members by IDs of sixteen hex digits, which a reader would have to look up.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Body, Command, MembershipChange, Outcome, RunRecord};
+
+/// Member IDs are hashes, so they rarely have fewer digits than this.
+const DIGITS_MIN: usize = 12;
+const DIGITS_MAX: usize = 16;
+
+/// Member index and name, by member ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Names(BTreeMap<u64, (usize, String)>);
+
+impl Names {
+    /// Collects the names from a run's white-box observations and member lists.
+    pub fn of(run: &RunRecord) -> Names {
+        let mut places: BTreeMap<u64, usize> = BTreeMap::new();
+        let inside = run.internals.identities.iter().enumerate().map(|(place, it)| (*it, place));
+        let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
+        places.extend(inside.chain(raft));
+        for (identity, name) in listed(run) {
+            let place = run.history.members.iter().position(|member| member.0 == name);
+            if let Some(place) = place {
+                places.entry(identity).or_insert(place);
+            }
+        }
+        places.remove(&0);
+        let mut held: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
+        for (identity, place) in &places {
+            held.entry(*place).or_default().insert(*identity);
+        }
+        let name = |(identity, place): (u64, usize)| {
+            let name = &run.history.members.get(place)?.0;
+            // A host that was removed and added again has had two member IDs.
+            let is_one = held.get(&place).is_none_or(|identities| identities.len() == 1);
+            let name = if is_one { name.clone() } else { format!("{name} ({identity:x})") };
+            Some((identity, (place, name)))
+        };
+        Names(places.into_iter().filter_map(name).collect())
+    }
+
+    /// Replaces the member IDs in `text` with names.
+    pub fn replace_ids<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        let mut replaced = String::new();
+        let mut done = 0;
+        let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        let bytes = text.as_bytes();
+        let mut at = 0;
+        while at < bytes.len() {
+            let length = bytes[at..].iter().take_while(|byte| is_part(**byte)).count();
+            if (DIGITS_MIN..=DIGITS_MAX).contains(&length)
+                && let Ok(identity) = u64::from_str_radix(&text[at..at + length], 16)
+                && let Some((_, name)) = self.0.get(&identity)
+                // The ID is part of a name already: `n1 (8211f1d0f64f3269)`.
+                && !text.get(..=at + length).is_some_and(|before| before.ends_with(name))
+            {
+                replaced.push_str(&text[done..at]);
+                replaced.push_str(name);
+                done = at + length;
+            }
+            at += length.max(1);
+        }
+        if done == 0 {
+            return Cow::Borrowed(text);
+        }
+        replaced.push_str(&text[done..]);
+        Cow::Owned(replaced)
+    }
+
+    /// A member's name, or its ID in hex if the name is unknown.
+    pub fn of_identity(&self, identity: u64) -> String {
+        self.0.get(&identity).map_or_else(|| format!("{identity:x}"), |(_, name)| name.clone())
+    }
+
+    /// The member index for a member ID.
+    pub fn place(&self, identity: u64) -> Option<usize> {
+        self.0.get(&identity).map(|(place, _)| *place)
+    }
+}
+
+/// Member IDs and names from published attributes, configuration changes and member lists.
+fn listed(run: &RunRecord) -> Vec<(u64, &str)> {
+    let mut found = Vec::new();
+    for entry in &run.internals.committed {
+        match &entry.command {
+            Command::Attributes { member, name, .. } => found.push((*member, name.as_str())),
+            Command::ConfChange { change: Some(MembershipChange::Add(it)), .. } => {
+                found.push((it.id, &it.name));
+            }
+            _ => {}
+        }
+    }
+    for operation in &run.history.operations {
+        if let Some(Outcome::Ok(reply)) = &operation.outcome
+            && let Body::Members { members, .. } = &reply.body
+        {
+            found.extend(members.iter().map(|it| (it.id, it.name.as_str())));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::RaftRole;
+    use crate::samples::History;
+
+    #[test]
+    fn member_ids_in_text_are_replaced_with_names() {
+        let mut history = History::new(2);
+        history.run.internals.identities = vec![0x8211_f1d0_f64f_3269, 0x0bc3_c398_fb3c_1467];
+        let names = Names::of(&history.run);
+        assert_eq!(
+            names.replace_ids(
+                "[8211f1d0f64f3269 bc3c398fb3c1467] of 8211f1d0f64f32690, x8211f1d0f64f3269"
+            ),
+            "[n1 n2] of 8211f1d0f64f32690, x8211f1d0f64f3269"
+        );
+        assert_eq!(names.replace_ids("äö 8211f1d0f64f3269 ü"), "äö n1 ü");
+        assert!(matches!(names.replace_ids("nobody"), Cow::Borrowed("nobody")));
+    }
+
+    #[test]
+    fn a_host_with_two_member_ids_is_named_with_the_id() {
+        let mut history = History::new(1);
+        history.raft(1, 0, RaftRole::Follower, 1, 0);
+        history.run.internals.raft[0].identity = 0x8211_f1d0_f64f_3269;
+        history.run.internals.identities = vec![0x91bc_3c39_8fb3_c146];
+        let names = Names::of(&history.run);
+        assert_eq!(names.replace_ids("8211f1d0f64f3269 is gone"), "n1 (8211f1d0f64f3269) is gone");
+        assert_eq!(names.replace_ids("n1 (8211f1d0f64f3269)"), "n1 (8211f1d0f64f3269)");
+    }
+}

@@ -1,0 +1,211 @@
+//! Runs scenarios and seeds in parallel from a shared queue, each run on one thread. Jobs are
+//! ordered by seed, so that every scenario runs once before any runs again.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::{Duration, Instant};
+
+use detcd_os::usage::thread_cpu_time;
+use detsim_record::{Finding, RunRecord, Severity, Time, Verdict};
+
+use crate::interrupt::Interrupt;
+use crate::library::{Loaded, registry};
+use crate::progress::{self, Goal, Progress};
+use crate::seeds::Seeds;
+use crate::worlds::Choice;
+use crate::{Usage, binary, pool};
+use detsim::run::{self, Setup};
+use detsim::world::WorldError;
+
+/// One run to do.
+#[derive(Clone, Copy, Debug)]
+pub struct Job<'a> {
+    /// The scenario.
+    pub scenario: &'a Loaded,
+    /// The seed.
+    pub seed: u64,
+}
+
+/// A scenario with its seeds.
+#[derive(Clone, Copy, Debug)]
+pub struct Series<'a> {
+    /// The scenario.
+    pub scenario: &'a Loaded,
+    /// The seeds.
+    pub seeds: Seeds,
+}
+
+/// Runs to do.
+#[derive(Debug)]
+pub struct Campaign<'a> {
+    /// What is run.
+    pub series: Vec<Series<'a>>,
+    /// No run starts after this time, except each scenario's first.
+    pub budget: Option<Duration>,
+    /// The number of parallel runs.
+    pub threads: usize,
+    /// The world to run in.
+    pub choice: Choice,
+}
+
+/// What to keep of a run beside its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keep {
+    /// Nothing.
+    Nothing,
+    /// A line for each event.
+    Trace,
+}
+
+impl<'a> Campaign<'a> {
+    /// The number of runs; `None` if unbounded.
+    pub fn count(&self) -> Option<u64> {
+        let add = |sum: u64, series: &Series<'_>| Some(sum.saturating_add(series.seeds.count()?));
+        self.series.iter().try_fold(0, add)
+    }
+
+    /// Runs all jobs, passing each record to `finished` as it arrives.
+    pub fn run(
+        &self,
+        finished: &mut dyn FnMut(&Job<'a>, RunRecord, &mut Progress),
+    ) -> Result<Interrupt, Usage> {
+        self.each(|job| run_one(job, &self.choice, Keep::Nothing).0, finished)
+    }
+
+    /// Runs `work` on all jobs in parallel, passing each result to `finished` as it arrives. Stops
+    /// early on an interrupt, which the return value reports.
+    pub fn each<T: Send>(
+        &self,
+        work: impl Fn(&Job<'a>) -> T + Sync,
+        finished: &mut dyn FnMut(&Job<'a>, T, &mut Progress),
+    ) -> Result<Interrupt, Usage> {
+        let interrupt = Interrupt::catch()?;
+        let goal = Goal { runs: self.count(), time: self.budget, least: self.series.len() as u64 };
+        let work = |job: Job<'a>| (job, work(&job));
+        let jobs = self.within(pool::deadline(self.budget));
+        progress::follow(
+            (self.threads, None),
+            goal,
+            &interrupt,
+            jobs,
+            work,
+            &mut |done, progress| {
+                let (job, result) = done;
+                finished(&job, result, progress);
+            },
+        );
+        Ok(interrupt)
+    }
+
+    /// Yields jobs until the deadline, and each scenario's first job regardless.
+    fn within(&self, deadline: Option<Instant>) -> impl Iterator<Item = Job<'a>> + Send {
+        let is_in_time = move || deadline.is_none_or(|deadline| Instant::now() < deadline);
+        let jobs = self.jobs().take_while(move |(round, _)| *round == 0 || is_in_time());
+        jobs.map(|(_, job)| job)
+    }
+
+    /// All jobs, seed by seed, each with its round number.
+    fn jobs(&self) -> impl Iterator<Item = (u64, Job<'a>)> + Send {
+        let counts = self.series.iter().map(|series| series.seeds.count().unwrap_or(u64::MAX));
+        (0..counts.max().unwrap_or(0)).flat_map(move |round| {
+            self.series.iter().filter_map(move |series| {
+                let seed = series.seeds.at(round)?;
+                Some((round, Job { scenario: series.scenario, seed }))
+            })
+        })
+    }
+}
+
+/// Does one run in the loop world.
+pub fn simulate(scenario: &Loaded, seed: u64) -> RunRecord {
+    run_one(&Job { scenario, seed }, &Choice::Loop, Keep::Nothing).0
+}
+
+/// Runs a job in a fresh world and measures its CPU time. Returns the trace if requested.
+pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
+    let script = &job.scenario.script;
+    let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
+    let began = thread_cpu_time();
+    // The world outlives a panic of the harness, so that what its members left is not lost.
+    let mut made = None;
+    let ran = catch_unwind(AssertUnwindSafe(|| {
+        let world = made.insert(choice.make(job.scenario, job.seed)?);
+        if let Some(simulation) = world.simulation_mut().filter(|_| keep == Keep::Trace) {
+            simulation.keep_trace();
+        }
+        let record = run::run_with(registry(), &setup, world.as_mut());
+        Ok::<_, WorldError>((record, world.simulation().map(|it| it.trace()).unwrap_or_default()))
+    }));
+    let (mut record, trace) = match ran {
+        Ok(Ok(ran)) => ran,
+        Ok(Err(error)) => (broken(&setup, error.to_string()), Vec::new()),
+        Err(panic) => {
+            let text = panic.downcast_ref::<String>().cloned();
+            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
+            let what = format!("the harness panicked: {}", text.unwrap_or_default());
+            (broken(&setup, what), Vec::new())
+        }
+    };
+    if let Some(mut world) = made {
+        record.evidence = world.evidence();
+        if record.history.members.is_empty() {
+            record.history.members = world.members().to_vec();
+        }
+    }
+    record.cpu_ns = thread_cpu_time().saturating_sub(began).as_nanos() as u64;
+    record.binary = binary::digest().to_owned();
+    (record, trace)
+}
+
+/// The record of a run in which the harness itself failed.
+fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
+    let finding = Finding {
+        checker: "harness".to_owned(),
+        rule: "broken".to_owned(),
+        severity: Severity::Harness,
+        explanation: what,
+        operations: Vec::new(),
+        members: Vec::new(),
+        at: Time::ZERO,
+    };
+    RunRecord {
+        verdict: Verdict::Harness,
+        signature: finding.signature(),
+        findings: vec![finding],
+        plan: setup.script.to_string(),
+        ..RunRecord::of(setup.scenario, setup.seed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::library::read;
+
+    fn loaded(name: &str) -> Loaded {
+        let script = read(name, "cluster n1").expect("it is legal");
+        Loaded { name: name.to_owned(), script, story: Vec::new() }
+    }
+
+    #[test]
+    fn every_scenario_runs_once_before_any_repeats_even_past_the_deadline() {
+        let (one, plan, other) = (loaded("one"), loaded("plan"), loaded("other"));
+        let (few, own) = (Seeds { first: 1, last: Some(3) }, Seeds::one(7));
+        let campaign = Campaign {
+            series: [(&one, few), (&plan, own), (&other, few)]
+                .map(|(scenario, seeds)| Series { scenario, seeds })
+                .to_vec(),
+            budget: None,
+            threads: 1,
+            choice: Choice::Loop,
+        };
+        let shown = |deadline| {
+            let jobs = campaign.within(deadline);
+            jobs.map(|job| format!("{} {}", job.scenario.name, job.seed)).collect::<Vec<_>>()
+        };
+        let first = ["one 1", "plan 7", "other 1"];
+        assert_eq!(shown(None), [&first[..], &["one 2", "other 2", "one 3", "other 3"]].concat());
+        assert_eq!(shown(Some(Instant::now())), first);
+        assert_eq!(campaign.count(), Some(7));
+    }
+}

@@ -1,0 +1,503 @@
+//! `detsim enumerate`: crashes a member at each disk operation of a scenario in turn. Operations
+//! are those that modify or sync any of a member's files, in device order. A crash point is one
+//! operation of one member with one kind of crash: a kill after it, a power loss after it, or a
+//! power loss halfway through it, which may tear a write.
+//!
+//! Each point runs the same script with a `kill-at` line added before anything starts, so a failure
+//! is saved as an ordinary plan. Up to the crash, the run is identical to the crash-free run. Data
+//! loss is detected by the script's checkers and by comparison with the crash-free run. A plan
+//! replay lacks that comparison; to reproduce its findings, enumerate the single point.
+#![allow(clippy::disallowed_types, reason = "points per second are of real time")]
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use detsim_record::words::counted;
+use detsim_record::{FaultKind, Incident, Mark, RunRecord, Time, Verdict};
+use detsim_reports::command;
+use detsim_reports::outline::Outline;
+
+use crate::campaign::{Campaign, Job, Keep, Series, run_one};
+use crate::folder::Folder;
+use crate::library::{Library, Loaded, registry, shown};
+use crate::output::{program, with_write_error};
+use crate::seeds::Seeds;
+use crate::worlds::Choice;
+use crate::{Usage, pool};
+use detsim::check::{self, Uninterrupted};
+use detsim::fault::{CrashTrigger, Side, Trap};
+use detsim::language::Script;
+use detsim::language::ast::{Action, Line, Statement, Target};
+use detsim::language::value::{duration, show_duration};
+use detsim::loop_world;
+use detsim::run::{self, Setup};
+use detsim::world::{Hosts, Simulation};
+
+/// Maximum number of points listed per kind of failure.
+const SHOWN_MAX: usize = 10;
+
+/// What to enumerate.
+#[derive(Args, Debug)]
+pub struct Enumerate {
+    /// A scenario's name or file.
+    pub scenario: String,
+    /// The seed.
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Members to crash. Default: all.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub members: Vec<String>,
+    /// How a member crashes.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = CrashKind::ALL)]
+    pub ending: Vec<CrashKind>,
+    /// Crash only at every nth operation.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub every: u64,
+    /// Crash only at the operation with this number.
+    #[arg(long, value_name = "N", conflicts_with = "every")]
+    pub at: Option<u32>,
+    /// How long a member stays down.
+    #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = time)]
+    pub back: Duration,
+    /// Number of parallel runs. Default: one per core.
+    #[arg(long, short)]
+    pub jobs: Option<usize>,
+    /// Where pages, records and plans of failed points go: an empty folder. Default: a new one
+    /// under `reports/out/enumerate` in the project, and `detsim-out/enumerate` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+}
+
+impl Enumerate {
+    /// Every crash point of a scenario, with seed 1.
+    pub fn new(scenario: &str) -> Enumerate {
+        crate::defaults(&["--".as_ref(), scenario.as_ref()])
+    }
+}
+
+/// The result of an enumeration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Enumerated {
+    /// How many crash points were run.
+    pub points: usize,
+    /// How many of them failed.
+    pub failed: usize,
+    /// That of the worst run.
+    pub exit_code: u8,
+}
+
+/// How a member crashes at an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum CrashKind {
+    /// The process is killed after the operation.
+    Kill,
+    /// The host loses power after the operation.
+    Power,
+    /// The host loses power halfway through the operation.
+    Torn,
+}
+
+impl CrashKind {
+    const ALL: [CrashKind; 3] = [CrashKind::Kill, CrashKind::Power, CrashKind::Torn];
+
+    fn name(self) -> &'static str {
+        match self {
+            CrashKind::Kill => "kill",
+            CrashKind::Power => "power",
+            CrashKind::Torn => "torn",
+        }
+    }
+
+    /// The trap that crashes a member at disk operation `count`, counted from 1.
+    fn trap(self, count: u32, back: Duration) -> Trap {
+        let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
+        let power = self != CrashKind::Kill;
+        Trap { side, occasion: CrashTrigger::Disk, count, power, back: Some(back) }
+    }
+}
+
+/// A crash point: a member, a disk operation and a kind of crash.
+struct Point<'a> {
+    member: &'a str,
+    at: u32,
+    ending: CrashKind,
+    /// The scenario with the `kill-at` line added.
+    scenario: Loaded,
+}
+
+impl Point<'_> {
+    /// The command that runs only this point.
+    fn command(&self, command: &Enumerate) -> String {
+        let (seed, at) = (command.seed.to_string(), self.at.to_string());
+        let back = show_duration(command.back);
+        command::line([
+            program().as_str(),
+            "enumerate",
+            &command.scenario,
+            "--seed",
+            &seed,
+            "--members",
+            self.member,
+            "--ending",
+            self.ending.name(),
+            "--at",
+            &at,
+            "--back",
+            &back,
+        ])
+    }
+}
+
+fn time(text: &str) -> Result<Duration, String> {
+    duration(text)
+        .ok_or_else(|| format!("expected a duration like `200ms` or `1s`, found `{text}`"))
+}
+
+/// Runs a scenario once for every point.
+pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
+    let scenario = Library::find().one(&command.scenario)?;
+    if command.every == 0 {
+        return Err(Usage("--every: expected a positive number".to_owned()));
+    }
+    let whole = uninterrupted(&scenario, command)?;
+    let operations = operations(&scenario, command)?;
+    let listed: Vec<String> =
+        operations.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    println!(
+        "{} with seed {}: disk operations of {}",
+        scenario.name,
+        command.seed,
+        listed.join(", ")
+    );
+    let points = points(&scenario, &operations, command);
+    if let (Some(at), true) = (command.at, points.is_empty()) {
+        return Err(Usage(format!("--at: there is no disk operation {at}")));
+    }
+    let seeds = Seeds::one(command.seed);
+    let series = points.iter().map(|it| Series { scenario: &it.scenario, seeds }).collect();
+    let threads = pool::threads(command.jobs).clamp(1, points.len().max(1));
+    let campaign = Campaign { series, budget: None, threads, choice: Choice::Loop };
+    let folder = Folder::open(command.out.as_deref(), "enumerate")?;
+    let mut failures = Failures { folder, by_kind: BTreeMap::new(), write_error: None };
+    let (mut worst, mut healed, mut done) = (Verdict::Passed, 0, 0);
+    let began = Instant::now();
+    let reference = Uninterrupted::new(&whole);
+    let compared = |job: &Job<'_>| {
+        let (mut record, _) = run_one(job, &campaign.choice, Keep::Nothing);
+        compare(&reference, &mut record);
+        record
+    };
+    let named = points.iter().map(|point| (point.scenario.name.as_str(), point));
+    let named: BTreeMap<&str, &Point<'_>> = named.collect();
+    let interrupt = campaign.each(compared, &mut |job, record, progress| {
+        done += 1;
+        worst = worst.max(record.verdict);
+        healed += usize::from(!has_crashed(&record));
+        let has_failed = failures.keep(&record, || named[&*job.scenario.name].command(command));
+        progress.done(has_failed);
+    })?;
+    let seconds = began.elapsed().as_secs_f64().max(0.001);
+    let failed = failures.print();
+    println!(
+        "{} of {} passed, {:.0} per second",
+        done - failed,
+        counted(done, "crash points"),
+        done as f64 / seconds
+    );
+    if interrupt.is_requested() {
+        println!("interrupted: the scenario has {}", counted(points.len(), "points"));
+    }
+    if healed > 0 {
+        println!("{healed} of them had no effect: the script had healed all faults by then");
+    }
+    failures.print_replay();
+    let code = with_write_error(worst.exit_code(), failures.write_error.as_deref());
+    Ok(Enumerated { points: done, failed, exit_code: interrupt.code(code) })
+}
+
+/// The incident that ended the point's trap: the crash, or the heal that disarmed it. The point's
+/// trap is the first `KillToCome` fault of the run.
+fn end(record: &RunRecord) -> Option<&Incident> {
+    let incidents = &record.history.incidents;
+    let trap =
+        incidents.iter().flat_map(|incident| &incident.marks).find_map(|mark| match mark {
+            Mark::Begins(fault) if fault.kind == FaultKind::KillToCome => Some(fault.id),
+            _ => None,
+        })?;
+    let is_end = |mark: &Mark| matches!(mark, Mark::Ends { fault, .. } if *fault == trap);
+    incidents.iter().find(|incident| incident.marks.iter().any(is_end))
+}
+
+/// Whether the point's crash happened.
+fn has_crashed(record: &RunRecord) -> bool {
+    let is_crash = |mark: &Mark| matches!(mark, Mark::Ended(_) | Mark::ToolKilled(_));
+    end(record).is_some_and(|incident| incident.marks.iter().any(is_crash))
+}
+
+/// Compares a point's run with the crash-free run, and adds any findings.
+fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
+    if record.verdict == Verdict::Harness {
+        return;
+    }
+    let until = end(record).map_or(Time::NEVER, |incident| incident.at);
+    let found = reference.compare(record, until);
+    record.findings.extend(found);
+    detsim_record::diagnosis::rank(record);
+}
+
+/// Runs the unmodified scenario, which must pass.
+fn uninterrupted(scenario: &Loaded, command: &Enumerate) -> Result<RunRecord, Usage> {
+    let mut world = loop_world(&scenario.script, command.seed);
+    let setup = Setup { scenario: &scenario.name, script: &scenario.script, seed: command.seed };
+    let record = run::run_with(registry(), &setup, &mut world);
+    if record.verdict != Verdict::Passed {
+        let why = match record.reason.as_str() {
+            "" => record.signature.clone(),
+            reason => reason.to_owned(),
+        };
+        let what = format!("{} does not pass unmodified with seed {}", scenario.name, command.seed);
+        return Err(Usage(format!("{what}: {} {why}", record.verdict.name())));
+    }
+    Ok(record)
+}
+
+/// Counts each member's disk operations up to the first `heal`, which disarms all traps.
+fn operations(scenario: &Loaded, command: &Enumerate) -> Result<Vec<(String, u64)>, Usage> {
+    let lines = &scenario.script.lines;
+    let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
+    let healed = lines.iter().position(heals).unwrap_or(lines.len());
+    let script = Script { lines: lines[..healed].to_vec() };
+    let mut world = loop_world(&script, command.seed);
+    let setup = Setup { scenario: &scenario.name, script: &script, seed: command.seed };
+    run::run_with(registry(), &setup, &mut world);
+    let names: Vec<String> = world.members().iter().map(|name| name.0.clone()).collect();
+    if let Some(unknown) = command.members.iter().find(|name| !names.contains(name)) {
+        let meant = detsim::language::nearest(unknown, names.iter().map(String::as_str))
+            .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+        return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
+    }
+    let counted = names.into_iter().enumerate().map(|(place, name)| {
+        let count = world.disk(place).changes;
+        (name, count)
+    });
+    let is_wanted = |name: &String| command.members.is_empty() || command.members.contains(name);
+    Ok(counted.filter(|(name, _)| is_wanted(name)).collect())
+}
+
+/// The crash points that the command selects.
+fn points<'a>(
+    scenario: &Loaded,
+    operations: &'a [(String, u64)],
+    command: &Enumerate,
+) -> Vec<Point<'a>> {
+    let mut points = Vec::new();
+    for (member, count) in operations {
+        let all = (1..=*count as u32).step_by(command.every as usize);
+        for at in all.filter(|at| command.at.is_none_or(|only| only == *at)) {
+            points.extend(command.ending.iter().map(|&ending| {
+                let scenario = with_end(scenario, member, at, ending, command.back);
+                Point { member, at, ending, scenario }
+            }));
+        }
+    }
+    points
+}
+
+/// The scenario with a point's `kill-at` line.
+fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
+    let trap = Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.trap(at, back)));
+    let script = scenario.script.with(Statement::Do(trap), |line| !is_before_all(line));
+    let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
+    let name = format!("{base}@{member}-{at}-{}", ending.name());
+    Loaded { name, script, story: scenario.story.clone() }
+}
+
+/// Whether a line comes before any process is started.
+fn is_before_all(line: &Line) -> bool {
+    matches!(
+        line.statement,
+        None | Some(
+            Statement::Needs(_)
+                | Statement::Seed(_)
+                | Statement::From(_)
+                | Statement::Option(_)
+                | Statement::Cluster { .. }
+                | Statement::Member { .. }
+        )
+    )
+}
+
+/// Failed points by signature.
+struct Failures {
+    folder: Folder,
+    by_kind: BTreeMap<String, Vec<Outline>>,
+    write_error: Option<String>,
+}
+
+impl Failures {
+    /// Saves a run if it failed, and returns whether it did. `alone` builds the command that reruns
+    /// the point with the comparison.
+    fn keep(&mut self, record: &RunRecord, alone: impl FnOnce() -> String) -> bool {
+        let mut outline = Outline::of(record);
+        if !outline.has_failed() {
+            return false;
+        }
+        let name = self.folder.name(record);
+        outline.command = match record.findings.iter().all(|it| it.checker == check::UNINTERRUPTED)
+        {
+            true => alone(),
+            false => {
+                let plan = self.folder.path().join(format!("{name}.plan"));
+                command::line([program().as_str(), "replay", &shown(&plan)])
+            }
+        };
+        if let Err(error) = self.folder.keep(&name, record, &mut outline) {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+        }
+        self.by_kind.entry(outline.failure().to_owned()).or_default().push(outline);
+        true
+    }
+
+    /// Prints the failures and returns their count.
+    fn print(&self) -> usize {
+        for (kind, outlines) in &self.by_kind {
+            println!("\n{kind}: {}", counted(outlines.len(), "points"));
+            for outline in outlines.iter().take(SHOWN_MAX) {
+                println!("  {}: {}", outline.scenario, outline.explanation);
+            }
+        }
+        self.by_kind.values().map(Vec::len).sum()
+    }
+
+    fn print_replay(&self) {
+        let all = self.by_kind.values().flatten();
+        let order = |it: &&Outline| (std::cmp::Reverse(it.verdict), it.operations);
+        if let Some(first) = all.min_by_key(order) {
+            println!("{}", shown(self.folder.path()));
+            println!("{}", first.command);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detsim::language::parse;
+    use detsim::run::VOCABULARY;
+
+    fn scenario(text: &str) -> Loaded {
+        let script = parse("a/b", text, VOCABULARY).expect("it is legal");
+        Loaded { name: "a/b".to_owned(), script, story: Vec::new() }
+    }
+
+    fn command() -> Enumerate {
+        Enumerate {
+            scenario: "a/b".to_owned(),
+            seed: 1,
+            members: Vec::new(),
+            ending: CrashKind::ALL.to_vec(),
+            every: 1,
+            at: None,
+            back: Duration::from_millis(200),
+            jobs: None,
+            out: None,
+        }
+    }
+
+    const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\
+                          workload register clients=2 rate=10/s keys=1\nrun 2s\nheal\n\
+                          converge within=10s\ncheck all\n";
+
+    #[test]
+    fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
+        let back = Duration::from_secs(1);
+        let point = with_end(&scenario(SCRIPT), "n1", 7, CrashKind::Torn, back);
+        assert_eq!(point.name, "a/b@n1-7-torn");
+        let text = point.script.to_string();
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(
+            lines[2..5],
+            ["cluster n1", "kill-at n1 within=disk count=7 power back=1s", "start all"]
+        );
+    }
+
+    #[test]
+    fn each_operation_of_each_member_is_a_point_for_each_ending() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = operations(&scenario, &command).expect("it passes");
+        let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
+        assert_eq!(name, "n1");
+        assert!(*count > 10, "a start and a put take more than {count} operations");
+        let points = points(&scenario, &counted, &command);
+        assert_eq!(points.len() as u64, 3 * count);
+        let fewer = Enumerate { every: 4, ending: vec![CrashKind::Kill], ..command };
+        let points = super::points(&scenario, &counted, &fewer);
+        assert_eq!(points.len() as u64, count.div_ceil(4));
+    }
+
+    #[test]
+    fn the_command_of_a_point_selects_only_that_point() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            enumerate: Enumerate,
+        }
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = vec![("n1".to_owned(), 40)];
+        let all = points(&scenario, &counted, &command);
+        let point = &all[100];
+        let line = point.command(&command);
+        let Line { enumerate } = clap::Parser::parse_from(line.split(' ').skip(1));
+        let alone = points(&scenario, &counted, &enumerate);
+        let names: Vec<&str> = alone.iter().map(|it| it.scenario.name.as_str()).collect();
+        assert_eq!(names, [point.scenario.name.as_str()]);
+        assert_eq!((enumerate.seed, enumerate.members), (1, vec!["n1".to_owned()]));
+    }
+
+    #[test]
+    fn members_crash_and_restart_at_every_point() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let counted = operations(&scenario, &command).expect("it passes");
+        let whole = uninterrupted(&scenario, &command).expect("it passes");
+        let reference = Uninterrupted::new(&whole);
+        let mut crashed = 0;
+        for Point { scenario: point, .. } in points(&scenario, &counted, &command) {
+            let mut world = loop_world(&point.script, 1);
+            let setup = Setup { scenario: &point.name, script: &point.script, seed: 1 };
+            let mut record = run::run_with(registry(), &setup, &mut world);
+            compare(&reference, &mut record);
+            assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
+            let starts = record.history.incidents.iter();
+            let starts = starts.filter(|incident| incident.what.starts_with("start")).count();
+            assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
+            crashed += usize::from(has_crashed(&record));
+        }
+        assert!(crashed > 100, "only {crashed} points come before healing");
+    }
+
+    #[test]
+    fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
+        let (scenario, command) = (scenario(SCRIPT), command());
+        let whole = uninterrupted(&scenario, &command).expect("it passes");
+        let point = with_end(&scenario, "n1", 30, CrashKind::Power, Duration::from_millis(200));
+        let mut world = loop_world(&point.script, 1);
+        let setup = Setup { scenario: &point.name, script: &point.script, seed: 1 };
+        let mut record = run::run_with(registry(), &setup, &mut world);
+        for sample in &mut record.internals.samples {
+            sample.revision = 1;
+        }
+        assert_eq!(record.verdict, Verdict::Passed);
+        compare(&Uninterrupted::new(&whole), &mut record);
+        assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
+        assert_eq!(record.signature, "uninterrupted/key-differs");
+    }
+
+    #[test]
+    fn an_unknown_member_is_reported_with_a_suggestion() {
+        let command = Enumerate { members: vec!["n11".to_owned()], ..command() };
+        let Usage(text) = operations(&scenario(SCRIPT), &command).expect_err("there is no n11");
+        assert_eq!(text, "--members: there is no member `n11`; did you mean `n1`?");
+    }
+}

@@ -1,0 +1,296 @@
+//! Finds scenarios: in the nearest `scenarios` folder in or above the current directory, or else
+//! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or page,
+//! which contain its plan.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use detsim_record::words::counted;
+use detsim_reports::page;
+use serde::Deserialize;
+
+use crate::Usage;
+use detsim::capability::Capability;
+use detsim::language::ast::{Expect, Statement};
+use detsim::language::{Script, SyntaxError, refuse_idle};
+use detsim::run::Registry;
+
+/// The scenarios embedded at build time, by name.
+const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
+
+/// Maximum number of errors reported per file.
+const ERRORS_MAX: usize = 10;
+
+/// Begins the line of a header comment that recommends a scenario to newcomers: `Showcase: 1.`
+const SHOWCASE: &str = "Showcase:";
+
+static REGISTRY: OnceLock<Registry> = OnceLock::new();
+
+/// Decides what scripts can name in all campaigns of this process. It is the program's, like its
+/// build: fresh processes of the same program replay its runs.
+///
+/// # Panics
+///
+/// If that is decided already, as it is once a script has been read.
+pub fn register(registry: Registry) {
+    assert!(REGISTRY.set(registry).is_ok(), "register before the first script is read");
+}
+
+/// What scripts can name: what is built in, unless [`register`] was called.
+pub fn registry() -> &'static Registry {
+    REGISTRY.get_or_init(|| Registry::BUILT_IN)
+}
+
+/// A parsed scenario or plan.
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    /// `partition/leader-isolated`, or a file's path as given.
+    pub name: String,
+    /// The script.
+    pub script: Script,
+    /// The lines of its header comment.
+    pub story: Vec<String>,
+}
+
+impl Loaded {
+    /// Names a script and extracts its header comment.
+    pub fn new(name: &str, script: Script) -> Loaded {
+        let story = script.story().into_iter().map(str::to_owned).collect();
+        Loaded { name: name.to_owned(), script, story }
+    }
+
+    /// The header comment as one paragraph.
+    pub fn description(&self) -> String {
+        let prose = self.story.iter().filter(|line| !line.starts_with(SHOWCASE));
+        prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
+    }
+
+    /// Its place among the scenarios that are recommended to newcomers, if it is one of them.
+    pub fn showcase(&self) -> Option<u32> {
+        let said = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
+        said.trim().trim_end_matches('.').parse().ok()
+    }
+
+    /// The capabilities that it needs of a world.
+    pub fn needs(&self) -> Vec<Capability> {
+        let needs = detsim::language::needs(&self.script, registry().vocabulary());
+        needs.map(|need| need.capability).collect()
+    }
+
+    /// Whether it passes only with a finding.
+    pub fn expects_finding(&self) -> bool {
+        self.script.statements().any(|(_, it)| matches!(it, Statement::Expect(Expect::Finding(_))))
+    }
+}
+
+/// The available scenarios.
+#[derive(Debug)]
+pub struct Library {
+    /// Names and sources, sorted by name.
+    entries: Vec<(String, Text)>,
+}
+
+#[derive(Debug)]
+enum Text {
+    File(PathBuf),
+    Embedded(&'static str),
+}
+
+impl Library {
+    /// Finds the `scenarios` folder, falling back to the embedded copies.
+    pub fn find() -> Library {
+        let here = std::env::current_dir().unwrap_or_default();
+        let root = here.ancestors().map(|above| above.join("scenarios")).find(|it| it.is_dir());
+        if let Some(root) = root {
+            return Library::in_folder(&root);
+        }
+        Library::embedded()
+    }
+
+    /// The scenarios that were shipped with the binary.
+    pub fn embedded() -> Library {
+        let embedded =
+            EMBEDDED.iter().map(|(name, text)| ((*name).to_owned(), Text::Embedded(text)));
+        Library::sorted(embedded.collect())
+    }
+
+    /// The scenarios in and below `root`.
+    pub fn in_folder(root: &Path) -> Library {
+        let mut entries = Vec::new();
+        collect(root, root, &mut entries);
+        Library::sorted(entries)
+    }
+
+    fn sorted(mut entries: Vec<(String, Text)>) -> Library {
+        entries.sort_by(|one, other| one.0.cmp(&other.0));
+        Library { entries }
+    }
+
+    /// The scenarios' names.
+    pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
+        self.entries.iter().map(|(name, _)| name.as_str())
+    }
+
+    /// The scenario files; empty for embedded scenarios.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let files = self.entries.iter().filter_map(|(_, text)| match text {
+            Text::File(path) => Some(path.clone()),
+            Text::Embedded(_) => None,
+        });
+        files.collect()
+    }
+
+    /// Loads scenarios by name, group (the part before the slash), file or folder; all if none is
+    /// named.
+    pub fn select(&self, wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
+        if wanted.is_empty() {
+            return self.entries.iter().map(|(name, text)| load(name, text)).collect();
+        }
+        let mut selected = Vec::new();
+        for wanted in wanted {
+            selected.extend(self.matching(wanted)?);
+        }
+        Ok(selected)
+    }
+
+    /// Loads exactly one scenario or plan.
+    pub fn one(&self, wanted: &str) -> Result<Loaded, Usage> {
+        match self.matching(wanted)?.as_slice() {
+            [one] => Ok(one.clone()),
+            many => Err(Usage(format!("`{wanted}` matches {} scenarios: choose one", many.len()))),
+        }
+    }
+
+    fn matching(&self, wanted: &str) -> Result<Vec<Loaded>, Usage> {
+        // The user's folder may be named like a group.
+        let files = Library::in_folder(Path::new(wanted)).files();
+        if !files.is_empty() {
+            let load = |path: PathBuf| load(&path.display().to_string(), &Text::File(path));
+            return files.into_iter().map(load).collect();
+        }
+        let group = format!("{}/", wanted.trim_end_matches('/'));
+        let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
+            let entries = library.entries.iter();
+            let found = entries.filter(|(name, _)| name == wanted || name.starts_with(&group));
+            found.map(|(name, text)| load(name, text)).collect()
+        };
+        let found = named_in(self)?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        let path = Path::new(wanted);
+        if path.is_file() {
+            return Ok(vec![load(wanted, &Text::File(path.to_owned()))?]);
+        }
+        // A folder of the user's own scenarios does not hide the shipped ones.
+        let shipped = named_in(&Library::embedded())?;
+        if !shipped.is_empty() {
+            return Ok(shipped);
+        }
+        if path.is_dir() {
+            return Err(Usage(format!("the folder {wanted} has no file named *.scenario")));
+        }
+        let names = self.names();
+        let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
+        let meant = detsim::language::nearest(wanted, names.chain(groups))
+            .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+        Err(Usage(format!("there is no scenario and no file `{wanted}`{meant}")))
+    }
+}
+
+fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
+    // A folder that cannot be read holds no scenarios.
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let path = entry.path();
+        // Reports have scenarios too: those of failed runs.
+        if path.ends_with("detsim-out") || path.join("sweep.jsonl").exists() {
+            continue;
+        }
+        if path.is_dir() {
+            collect(root, &path, entries);
+        } else if path.extension().is_some_and(|extension| extension == "scenario") {
+            let name = path.strip_prefix(root).unwrap_or(&path).with_extension("");
+            entries.push((name.display().to_string(), Text::File(path)));
+        }
+    }
+}
+
+fn load(name: &str, text: &Text) -> Result<Loaded, Usage> {
+    let (file, text) = match text {
+        Text::Embedded(text) => (format!("scenarios/{name}.scenario"), (*text).to_owned()),
+        Text::File(path) => {
+            let text = std::fs::read_to_string(path)
+                .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
+            (shown(path), planned(path, text)?)
+        }
+    };
+    let script = read(&file, &text)?;
+    refuse_idle(&file, &script, registry().vocabulary())
+        .map_err(|errors| syntax_errors(&file, &errors))?;
+    Ok(Loaded::new(name, script))
+}
+
+/// A script's text, or the plan in a record or page of a run.
+fn planned(path: &Path, text: String) -> Result<String, Usage> {
+    #[derive(Deserialize)]
+    struct Record {
+        plan: String,
+    }
+    let (what, plan) = match text.trim_start().chars().next() {
+        Some('{') => {
+            let record: Option<Record> = serde_json::from_str(&text).ok();
+            ("record", record.map(|record| record.plan))
+        }
+        Some('<') => ("page", page::plan_of(&text)),
+        _ => return Ok(text),
+    };
+    let plan = plan.filter(|plan| !plan.is_empty());
+    plan.ok_or_else(|| Usage(format!("{}: not a {what} of a run with a plan", shown(path))))
+}
+
+/// Parses a script, reporting errors by line.
+pub fn read(name: &str, text: &str) -> Result<Script, Usage> {
+    registry().parse(name, text).map_err(|errors| syntax_errors(name, &errors))
+}
+
+/// Formats only a file's first errors, since later ones often have the same cause.
+fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
+    let mut shown: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
+    if errors.len() > ERRORS_MAX {
+        shown.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
+    }
+    Usage(shown.join("\n"))
+}
+
+/// A path for display, relative to the current directory if it is below it.
+pub fn shown(path: &Path) -> String {
+    let here = std::env::current_dir().unwrap_or_default();
+    path.strip_prefix(&here).unwrap_or(path).display().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_reported_errors_is_capped() {
+        let text = "cluster n1\n".to_owned() + &"nonsense\n".repeat(200);
+        let Usage(message) = read("it", &text).expect_err("it is not legal");
+        let lines: Vec<&str> = message.lines().collect();
+        assert_eq!(lines.len(), ERRORS_MAX + 1);
+        assert_eq!(lines[ERRORS_MAX], "it: and 190 more errors");
+    }
+
+    #[test]
+    fn the_plan_is_extracted_from_a_run_record() {
+        let plan = "seed 7\ncluster n1\nput k \"<a & b>\"\n";
+        let path = Path::new("run.any");
+        let planned = |text: String| planned(path, text).map_err(|Usage(what)| what);
+        assert_eq!(planned(plan.to_owned()).as_deref(), Ok(plan));
+        let record = serde_json::json!({"scenario": "it", "plan": plan});
+        assert_eq!(planned(record.to_string()).as_deref(), Ok(plan));
+        let refused = planned("{}".to_owned()).unwrap_err();
+        assert_eq!(refused, "run.any: not a record of a run with a plan");
+        assert!(planned("<!doctype html>".to_owned()).is_err());
+    }
+}

@@ -1,0 +1,344 @@
+//! `detsim nightly`: sweeps fresh seeds and compares the results with all earlier nights.
+//!
+//! A night has two halves. The first runs seeds and replays earlier failures; the second adds the
+//! runs up, judges them and archives them. Shards do the first, and `detsim merge` the second.
+
+mod acknowledged;
+mod archive;
+mod tally;
+
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use clap::Args;
+use detsim_record::Verdict;
+use detsim_reports::command;
+use detsim_reports::nights::{self, Format, Night, Report, State, failure_name};
+use detsim_reports::outline::Outline;
+use serde::{Deserialize, Serialize};
+
+use self::acknowledged::Acknowledgements;
+use self::archive::Archive;
+use super::sweep::{self, Suite, SuiteArgs, Sweep, SweepRecorder};
+use crate::campaign::{Job, Keep, run_one, simulate};
+use crate::folder::{self, Folder};
+use crate::interrupt::Interrupt;
+use crate::library::{Library, read, shown};
+use crate::seeds::Seeds;
+use crate::{Usage, binary, output, time};
+use detsim::HAS_PLANTED_DEFECTS;
+use detsim::run::planned_seed;
+
+/// A planted defect that a working harness finds at once.
+const DEFECT: &str = "planted/read-local";
+const SELF_TEST_SEEDS: u64 = 20;
+/// The file in which a shard leaves its `Shard`.
+const SHARD: &str = "night-shard.json";
+/// The page of the night's runs.
+const RUNS: &str = "runs.html";
+/// A night's own files, beside those of its sweep.
+pub const OWN_FILES: [&str; 5] = [SHARD, RUNS, "night.json", "night.xml", "night.md"];
+
+/// The command line.
+#[derive(Args, Debug)]
+pub struct Nightly {
+    /// Time budget for fresh seeds: `8h`, `30m`. Each scenario runs at least once.
+    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "seeds")]
+    pub budget: Option<Duration>,
+    /// Run at most this many fresh seeds, in all shards together.
+    #[arg(long, value_name = "COUNT")]
+    pub seeds: Option<NonZeroU64>,
+    #[command(flatten)]
+    pub suite: SuiteArgs,
+    #[command(flatten)]
+    pub memory: ArchiveArgs,
+    /// Where the report goes: an empty folder. Default: a new one under `reports/out/sweep` in the
+    /// project, and `detsim-out/sweep` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+}
+
+impl Nightly {
+    /// A night of generated scenarios with this budget.
+    pub fn new(budget: Duration) -> Nightly {
+        Nightly { budget: Some(budget), ..crate::defaults(&["--budget=1s".as_ref()]) }
+    }
+}
+
+/// What is known from earlier nights.
+#[derive(Args, Debug)]
+pub struct ArchiveArgs {
+    /// The archive of nights, created if missing. Keep it between nightly runs.
+    #[arg(long, value_name = "DIR", default_value = "detsim-archive")]
+    pub archive: PathBuf,
+    /// The failures that do not make a night red, one per line. Keep it under version control.
+    /// Default: `detsim-acknowledged.txt`, if it exists.
+    #[arg(long, value_name = "FILE")]
+    pub acknowledged: Option<PathBuf>,
+    /// Keep the single runs of only this many nights; a core-hour adds some 50 MB to the archive.
+    /// Each night's figures and failures always stay. Default: all.
+    #[arg(long, value_name = "NIGHTS")]
+    pub keep_runs: Option<NonZeroUsize>,
+}
+
+/// What a shard leaves for `detsim merge`, beside its sweep.
+#[derive(Serialize, Deserialize)]
+struct Shard {
+    /// The night without the sweep's runs.
+    night: Night,
+    /// The folder that its commands name.
+    folder: String,
+}
+
+/// Runs a night, or one shard of it, and reports the results.
+pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
+    let suite = Suite::new(&command.suite)?;
+    let known = Acknowledgements::read(command.memory.acknowledged.as_deref())?;
+    let (place, shard) = (&command.memory.archive, command.suite.shard);
+    let archive = shard.is_none().then(|| Archive::open(place)).transpose()?;
+    let earlier =
+        archive.as_ref().map_or_else(|| Archive::read(place), |it| Ok(it.nights.clone()))?;
+    let mut night = next_night(&earlier);
+    let first = night.first_seed;
+    let seeds =
+        Seeds { first, last: command.seeds.map(|count| first.saturating_add(count.get() - 1)) };
+    let sweep = Sweep::of_a_night(&command.suite, seeds, command.budget, command.out.clone());
+    let (mut recorder, interrupt) = sweep::execute(&sweep, &suite)?;
+    if shard.unwrap_or_default().is_first() {
+        test_harness(&suite, &mut night)?;
+        replay_known(&suite, &earlier, &mut recorder, &interrupt, &mut night);
+    }
+    if interrupt.is_requested() {
+        night.remarks.push("the night was interrupted before its budget was spent".to_owned());
+    }
+    if shard.is_some() {
+        let part = Shard { night: night.clone(), folder: shown(recorder.folder.path()) };
+        recorder.put(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
+    }
+    let end =
+        End { memory: &command.memory, known, archive, shard: shard.map(|it| it.to_string()) };
+    Ok(interrupt.code(end.conclude(earlier, night, recorder, &sweep.report)))
+}
+
+/// Whether a folder holds a shard of a night.
+pub fn is_shard(folder: &Path) -> bool {
+    folder.join(SHARD).is_file()
+}
+
+/// Archives and reports the night whose shards are in `folders`, and whose runs `recorder` has.
+pub fn merge(
+    folders: &[PathBuf],
+    recorder: SweepRecorder,
+    memory: &ArchiveArgs,
+    report: &sweep::Report,
+) -> Result<u8, Usage> {
+    let mut night = join(folders, &recorder.folder)?;
+    let known = Acknowledgements::read(memory.acknowledged.as_deref())?;
+    let archive = Archive::open(&memory.archive)?;
+    let mut earlier = archive.nights.clone();
+    let is_same =
+        |it: &Night, night: &Night| (it.number, it.first_seed) == (night.number, night.first_seed);
+    // A night may be merged again, with a shard that came late. It loses no failure by that.
+    if let Some(before) = earlier.pop_if(|last| is_same(last, &night)) {
+        for (name, failure) in before.failures {
+            night.failures.entry(name).or_insert(nights::Failure { page: None, ..failure });
+        }
+        night.next_seed = night.next_seed.max(before.next_seed);
+    } else if !is_same(&next_night(&earlier), &night) {
+        return Err(Usage(format!(
+            "these are shards of night {}, but the archive in {} expects night {}: give the shards \
+             and `merge` the same archive",
+            night.number,
+            shown(&memory.archive),
+            next_night(&earlier).number
+        )));
+    }
+    let end = End { memory, known, archive: Some(archive), shard: None };
+    Ok(end.conclude(earlier, night, recorder, report))
+}
+
+/// One night from what its shards left. Their files have been copied `into` a folder.
+fn join(folders: &[PathBuf], into: &Folder) -> Result<Night, Usage> {
+    let (mut joined, mut gaps): (Option<Night>, _) = (None, Vec::new());
+    for folder in folders {
+        let part = std::fs::read(folder.join(SHARD)).unwrap_or_default();
+        let Ok(Shard { night: mut part, folder: named }) = serde_json::from_slice(&part) else {
+            gaps.push(format!("{} was cut short", shown(folder)));
+            continue;
+        };
+        for failure in part.failures.values_mut() {
+            let (from, to) = (format!("{named}/"), format!("{}/", shown(into.path())));
+            failure.command = failure.command.replacen(&from, &to, 1);
+        }
+        let night = joined.get_or_insert_with(|| part.clone());
+        if (part.number, part.first_seed) != (night.number, night.first_seed) {
+            let what =
+                format!("is of night {}, and the first of night {}", part.number, night.number);
+            return Err(Usage(format!(
+                "{} {what}: give all shards the same archive",
+                shown(folder)
+            )));
+        }
+        night.failures.extend(part.failures);
+        night.remarks.extend(part.remarks);
+        night.is_blind |= part.is_blind;
+        night.found_defect = part.found_defect.max(night.found_defect.clone());
+    }
+    let night = joined.ok_or_else(|| Usage(format!("no shard has a readable {SHARD}")))?;
+    Ok(Night { gaps, ..night })
+}
+
+/// The night after `earlier`, before any run.
+fn next_night(earlier: &[Night]) -> Night {
+    let first_seed = earlier.iter().map(|night| night.next_seed).fold(1, u64::max);
+    Night {
+        number: earlier.last().map_or(1, |night| night.number + 1),
+        binary: binary::digest().to_owned(),
+        commit: git(&["rev-parse", "--short", "HEAD"]).unwrap_or_default(),
+        first_seed,
+        next_seed: first_seed,
+        ..Night::default()
+    }
+}
+
+/// What git prints, if it succeeds.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+/// Self-test: whether the harness finds a planted defect, in builds that have them.
+fn test_harness(suite: &Suite, night: &mut Night) -> Result<(), Usage> {
+    if HAS_PLANTED_DEFECTS {
+        night.is_blind = {
+            let scenario = Library::embedded().one(DEFECT)?;
+            !(1..=SELF_TEST_SEEDS).any(|seed| simulate(&scenario, seed).verdict == Verdict::Safety)
+        };
+        night.found_defect = if night.is_blind { "" } else { DEFECT }.to_owned();
+    } else if suite.generates {
+        let what = "the harness did not test itself: that needs a build with `--features planted`";
+        night.remarks.push(what.to_owned());
+    }
+    Ok(())
+}
+
+/// Replays the unresolved failures of earlier nights, and adds the runs that fail. The user's
+/// scenarios run as they are now, since the fix may be in them; generated ones from their plans.
+fn replay_known(
+    suite: &Suite,
+    earlier: &[Night],
+    recorder: &mut SweepRecorder,
+    interrupt: &Interrupt,
+    night: &mut Night,
+) {
+    let world = suite.world();
+    let tonight = tally::failures(recorder);
+    for known in nights::failure_histories(earlier) {
+        if known.state == State::Resolved
+            || tonight.contains_key(known.name)
+            || interrupt.is_requested()
+        {
+            continue;
+        }
+        let (failure, is_it) =
+            (known.failure, |name| tally::test(name, &world) == known.failure.test);
+        let scenario = match suite.scenarios.iter().find(|it| is_it(&it.name)) {
+            Some(scenario) => scenario.clone(),
+            None if suite.generates && is_it(sweep::NAME) => {
+                match read(known.name, &failure.plan) {
+                    Ok(script) => sweep::loaded(script),
+                    Err(_) => {
+                        night.remarks.push(format!("this build cannot replay {}", known.name));
+                        continue;
+                    }
+                }
+            }
+            None => continue,
+        };
+        let seed = planned_seed(&scenario.script).unwrap_or(failure.seed);
+        let (record, _) = run_one(&Job { scenario: &scenario, seed }, &suite.choice, Keep::Nothing);
+        let mut outline = Outline::of(&record);
+        if !outline.has_failed() {
+            continue;
+        }
+        let name = recorder.folder.free(format!("replayed/{}", night.failures.len() + 1));
+        let plan = shown(&recorder.folder.path().join(format!("{name}.plan")));
+        let words = [vec![output::program(), "replay".to_owned(), plan], suite.choice.arguments()];
+        outline.command = command::line(words.iter().flatten().map(String::as_str));
+        let kept = recorder.folder.keep(&name, &record, &mut outline);
+        recorder.note(kept);
+        let again = tally::failure(&outline, &failure.test, 0, &recorder.folder);
+        night.failures.insert(failure_name(outline.failure(), &failure.test), again);
+    }
+}
+
+/// The second half of a night.
+struct End<'a> {
+    memory: &'a ArchiveArgs,
+    known: Acknowledgements,
+    /// `None` for a shard, which changes no archive.
+    archive: Option<Archive>,
+    shard: Option<String>,
+}
+
+impl End<'_> {
+    /// Completes, archives and reports the night. Returns the exit code.
+    fn conclude(
+        self,
+        mut nights: Vec<Night>,
+        mut night: Night,
+        mut recorder: SweepRecorder,
+        options: &sweep::Report,
+    ) -> u8 {
+        tally::add_runs(&mut night, &recorder);
+        night.acknowledged = Some(self.known.reasons());
+        night.remarks.extend(self.archive.iter().flat_map(|it| it.repairs.iter().cloned()));
+        nights.push(night);
+        if let Some(archive) = &self.archive {
+            let oldest = self.memory.keep_runs.and_then(|it| nights.iter().nth_back(it.get() - 1));
+            let oldest_seed = oldest.map_or(0, |night| night.first_seed);
+            if let Err(Usage(what)) =
+                archive.keep(&nights[nights.len() - 1], &recorder.runs, oldest_seed)
+            {
+                recorder.write_error = Some(what);
+            }
+        }
+        let (file, goals) = (shown(&self.known.file), sweep::coverage().goals);
+        // A shard has seen too few runs to tell what is stale.
+        let warnings = if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) };
+        let report =
+            Report { nights: &nights, shard: self.shard, file: &file, warnings, goals: &goals };
+        recorder.write_reports(&report.heading(), RUNS);
+        recorder.put("night.json", report.json());
+        recorder.put("night.xml", report.junit());
+        recorder.put("night.md", report.text(Format::Markdown));
+        recorder.put("index.html", report.page(RUNS));
+        recorder
+            .note(options.junit.as_ref().map_or(Ok(()), |it| folder::write(it, report.junit())));
+        if options.json {
+            print!("{}", report.json());
+        } else {
+            if std::env::var_os("GITHUB_ACTIONS").is_some() && report.shard.is_none() {
+                print!("{}", report.annotations());
+            }
+            let page = shown(&recorder.folder.path().join("index.html"));
+            println!("{}\n{page}", report.text(Format::Plain));
+        }
+        output::with_write_error(
+            nights::verdict(&nights).exit_code(),
+            recorder.write_error.as_deref(),
+        )
+    }
+
+    fn warnings(&self, nights: &[Night]) -> Vec<String> {
+        let (mut warnings, file) = (self.known.warnings(nights), shown(&self.known.file));
+        if git(&["ls-files", "--", &file]).is_some_and(|it| it.is_empty())
+            && self.known.file.exists()
+        {
+            warnings.push(format!("{file} is not under version control: `git add` it"));
+        }
+        warnings
+    }
+}

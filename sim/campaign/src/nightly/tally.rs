@@ -1,0 +1,98 @@
+//! Adds a sweep's runs up to the record of a night.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::Verdict;
+use detsim_reports::nights::{Coverage, Failure, Night, failure_name};
+use detsim_reports::outline::Outline;
+use detsim_reports::summary;
+use detsim_reports::sweep::swarm::reached;
+
+use crate::folder::Folder;
+use crate::sweep::{self, SweepRecorder};
+
+/// A scenario's name as a test. `world` is that of `Suite::world`.
+pub fn test(scenario: &str, world: &str) -> String {
+    if world == sweep::LOOP { scenario.to_owned() } else { format!("{scenario} on {world}") }
+}
+
+/// Adds the figures, the coverage and the failures of the runs.
+pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
+    let (mut seeds, mut skipped) = (BTreeSet::new(), BTreeMap::new());
+    for run in recorder.runs.iter().map(|run| &run.outline) {
+        night.cpu_ns += run.cpu_ns;
+        let test = test(&run.scenario, &recorder.head.world);
+        if run.verdict == Verdict::Skipped {
+            skipped.entry(test.clone()).or_insert((0, &run.explanation)).0 += 1;
+        }
+        *night.tests.entry(test).or_default() +=
+            u64::from(run.branch == 0 && run.verdict != Verdict::Skipped);
+        seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
+    }
+    night.seeds = seeds.len() as u64;
+    night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last + 1));
+    for (test, (runs, why)) in skipped {
+        let often = if night.runs_of(&test) == 0 {
+            String::new()
+        } else {
+            format!(" in {runs} of its runs")
+        };
+        night.remarks.push(format!("{test} was skipped{often}: {why}"));
+    }
+    night.gaps.extend(recorder.gaps.iter().cloned());
+    night.gaps.extend((night.runs() == 0).then(|| "no scenario could run".to_owned()));
+    for list in [&mut night.gaps, &mut night.remarks] {
+        list.sort();
+        list.dedup();
+    }
+    let all = sweep::coverage();
+    let goals = reached(&recorder.runs, &all.goals).into_iter();
+    let outcomes: BTreeSet<_> = recorder.runs.iter().flat_map(|run| &run.requests).collect();
+    night.coverage = Coverage {
+        goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
+        outcomes: (
+            outcomes.len() as u64,
+            (all.asked.requests.len() * all.asked.endings.len()) as u64,
+        ),
+    };
+    night.failures.extend(failures(recorder));
+}
+
+/// The failures of a sweep, by name.
+pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
+    let mut failed: BTreeMap<String, Vec<Outline>> = BTreeMap::new();
+    for run in recorder.runs.iter().map(|run| &run.outline).filter(|run| run.has_failed()) {
+        failed.entry(test(&run.scenario, &recorder.head.world)).or_default().push(run.clone());
+    }
+    let mut failures = BTreeMap::new();
+    for (test, runs) in &failed {
+        for group in summary::groups(runs) {
+            let shown = group.runs.iter().find(|run| run.page.is_some()).unwrap_or(&group.runs[0]);
+            let failure = failure(shown, test, group.runs.len() as u64, &recorder.folder);
+            failures.insert(
+                failure_name(group.name, test),
+                Failure { verdict: group.verdict, ..failure },
+            );
+        }
+    }
+    failures
+}
+
+/// A failure of this many `runs`, as shown by one of them, whose files are in `folder`.
+pub fn failure(run: &Outline, test: &str, runs: u64, folder: &Folder) -> Failure {
+    let plan =
+        run.page.as_ref().and_then(|page| Some(format!("{}.plan", page.strip_suffix(".html")?)));
+    let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);
+    let script = script.filter(|_| run.scenario == sweep::NAME).and_then(|file| folder.read(&file));
+    Failure {
+        test: test.to_owned(),
+        verdict: run.verdict,
+        runs,
+        seed: run.seed,
+        explanation: run.explanation.clone(),
+        needs: run.small.as_ref().map(|small| small.needs.clone()).unwrap_or_default(),
+        command: run.command.clone(),
+        page: run.page.clone(),
+        plan: script.unwrap_or_default(),
+    }
+}

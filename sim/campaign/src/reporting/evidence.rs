@@ -1,0 +1,92 @@
+//! Writes a run's page with what its members left. Beside `NAME.html`, the folder `NAME.members`
+//! has each member's log and, for real servers, their data directories and the saved snapshots.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use detsim_process::copy_folder;
+use detsim_record::{Directory, RunRecord, file_stem, members_folder};
+use detsim_reports::outline::Outline;
+use detsim_reports::{page, summary};
+
+use super::folder::{Folder, write};
+use crate::Usage;
+use crate::library::shown;
+
+/// Writes the page of a run to `file`, and the members' files beside it. `command` replays the run.
+pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<()> {
+    // Nothing can lie beside a pipe or a terminal.
+    let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
+    let is_stream = is_device || file.metadata().is_ok_and(|it| !it.is_file());
+    if is_stream || record.evidence.logs.is_empty() {
+        return write(file, page::page_with(record, command));
+    }
+    let folder = destination(file, record);
+    let name = folder.file_name().unwrap_or_default().to_string_lossy();
+    write(file, page::page_beside(record, command, Some(&name)))?;
+    match &record.evidence.directory {
+        Some(directory) if is_same(directory.path(), &folder) => Ok(()),
+        Some(directory) if directory.path().exists() => copy_folder(directory.path(), &folder),
+        _ => write_logs(&folder, record),
+    }
+}
+
+/// Writes the logs alone into `folder`: the real servers' own files, or else the record's lines.
+pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
+    let members = record.history.members.iter().zip(&record.evidence.logs);
+    for (member, (name, log)) in members.enumerate() {
+        let name = format!("{}.log", file_stem(name, member));
+        let own = record.evidence.directory.as_ref().map(|it| it.path().join(&name));
+        let text = own.and_then(|own| std::fs::read(own).ok());
+        write(&folder.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
+    }
+    Ok(())
+}
+
+/// Keeps a replay with real servers that found something: the next one would be another run. Says
+/// on standard error where it is.
+pub fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
+    let mut outline = Outline { command: command.to_owned(), ..Outline::of(record) };
+    if outline.servers.is_empty() || !outline.has_failed() && record.expected.is_empty() {
+        return Ok(());
+    }
+    let mut folder = Folder::open(None, "replay")?;
+    let (name, place) = (folder.name(record), shown(folder.path()));
+    let kept = folder.keep(&name, record, &mut outline);
+    kept.map_err(|error| Usage(format!("cannot write reports to {place}: {error}")))?;
+    eprintln!("{place}/{name}.html");
+    summary::evidence(&outline, &place).iter().for_each(|line| eprintln!("{line}"));
+    Ok(())
+}
+
+/// Gives a record that was read from `file` the real servers' files that were kept beside it.
+pub fn find_beside(file: &Path, record: &mut RunRecord) {
+    let folder = beside(&file.with_extension("html"));
+    if !record.evidence.servers.is_empty() && holds_disks(&folder) {
+        record.evidence.directory = Some(Directory(Arc::new(folder)));
+    }
+}
+
+/// The usual folder of the members' files for a page.
+pub fn beside(page: &Path) -> PathBuf {
+    members_folder(&page.to_string_lossy()).into()
+}
+
+/// The usual folder, or a numbered one if that has another run's data directories, which nothing
+/// could make again.
+fn destination(page: &Path, record: &RunRecord) -> PathBuf {
+    let usual = beside(page);
+    let own = record.evidence.directory.as_ref();
+    let is_free = |it: &PathBuf| !holds_disks(it) || own.is_some_and(|own| is_same(own.path(), it));
+    let numbered = (2..).map(|number| usual.with_extension(format!("members-{number}")));
+    std::iter::once(usual.clone()).chain(numbered).find(is_free).expect("numbers do not end")
+}
+
+fn holds_disks(folder: &Path) -> bool {
+    std::fs::read_dir(folder).into_iter().flatten().flatten().any(|entry| entry.path().is_dir())
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}

@@ -1,0 +1,383 @@
+//! Output folders. Each invocation gets its own: the next numbered folder for its subcommand, with
+//! a `latest` symlink, or an empty folder that the user names. Output is therefore never
+//! overwritten or mixed.
+//!
+//! To bound the output, records and pages are kept only for the first few runs of each failure, and
+//! for any later run that is shorter. Plans are always kept, and so are the logs of real servers,
+//! which no plan can make again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use detsim_record::RunRecord;
+use detsim_reports::outline::Outline;
+use detsim_reports::sweep::catalog::{self, Catalog};
+use detsim_reports::{Markup, junit, sweep};
+
+use super::evidence;
+use crate::Usage;
+use crate::library::shown;
+
+/// The number of runs per failure whose records and pages are kept regardless of length.
+const ALIKE: u32 = 10;
+/// The link to the newest of a command's folders.
+const LATEST: &str = "latest";
+
+/// How the folder was obtained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// Created with the next number.
+    Numbered,
+    /// Created with the user's name for it.
+    Named,
+    /// It already existed.
+    Found,
+}
+
+/// An open output folder. If newly created and still empty, it is removed on drop.
+#[derive(Debug)]
+pub struct Folder {
+    directory: PathBuf,
+    /// An exclusive lock, held while the folder is open.
+    _lock: Option<File>,
+    origin: Origin,
+    /// The run names already assigned.
+    names: BTreeSet<String>,
+    /// How many records are kept of a scenario's failure, and the fewest operations among them.
+    kept: BTreeMap<(String, String), (u32, u64)>,
+}
+
+impl Folder {
+    /// Creates the command's next numbered folder, or opens the named one, which must be empty.
+    pub fn open(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
+        let place = named.map_or_else(|| usual(command), Path::to_owned);
+        let fail = |error: io::Error| {
+            let why = format!("cannot write reports to {}: {error}", shown(&place));
+            Usage(if named.is_none() {
+                format!("{why}; `--out` names another folder")
+            } else {
+                why
+            })
+        };
+        let Some(directory) = named else {
+            let directory = numbered(&place).map_err(fail)?;
+            return Folder::of(directory, Origin::Numbered);
+        };
+        let origin = if directory.exists() { Origin::Found } else { Origin::Named };
+        fs::create_dir_all(directory).map_err(fail)?;
+        let folder = Folder::of(directory.to_owned(), origin)?;
+        if fs::read_dir(directory).map_err(fail)?.next().is_some() {
+            let what = format!("--out: {} already contains files", shown(directory));
+            return Err(Usage(format!("{what}: remove them, or name another folder")));
+        }
+        Ok(folder)
+    }
+
+    /// Reopens the named folder, or the command's newest.
+    pub fn resume(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
+        let place = usual(command);
+        let newest = || Some(place.join(newest(&place)?.to_string()));
+        match named.map(Path::to_owned).or_else(newest) {
+            Some(directory) => Folder::of(directory, Origin::Found),
+            None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&place)))),
+        }
+    }
+
+    /// Locks the directory; fails if another command holds it.
+    fn of(directory: PathBuf, origin: Origin) -> Result<Folder, Usage> {
+        let lock = File::open(&directory)
+            .map_err(|error| Usage(format!("{}: {error}", shown(&directory))))?;
+        let lock = match lock.try_lock() {
+            Ok(()) => Some(lock),
+            Err(TryLockError::WouldBlock) => {
+                let what = format!("{} is being written by another command", shown(&directory));
+                return Err(Usage(what));
+            }
+            // A file system without locks.
+            Err(TryLockError::Error(_)) => None,
+        };
+        let (names, kept) = (BTreeSet::new(), BTreeMap::new());
+        Ok(Folder { directory, _lock: lock, origin, names, kept })
+    }
+
+    /// The folder's path.
+    pub fn path(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Writes a file and returns its path.
+    pub fn put(&self, name: &str, contents: impl AsRef<[u8]>) -> io::Result<PathBuf> {
+        let path = self.directory.join(name);
+        write(&path, contents)?;
+        self.link();
+        Ok(path)
+    }
+
+    /// Writes the page of a run, with its members' files beside it, and returns its path.
+    pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> io::Result<PathBuf> {
+        let path = self.directory.join(name);
+        evidence::write_page(&path, record, command)?;
+        self.link();
+        Ok(path)
+    }
+
+    /// Writes the page of a measurement, which shows the command line, and prints where it is.
+    pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
+        let words: Vec<String> = std::env::args().skip(1).collect();
+        let page = self.put("index.html", page(&format!("detsim {}", words.join(" "))));
+        let page = page.map_err(|error| Usage(format!("cannot write the page: {error}")))?;
+        println!("\n{}", shown(&page));
+        Ok(())
+    }
+
+    /// Reads a file in the folder, if it exists.
+    pub fn read(&self, name: &str) -> Option<String> {
+        fs::read_to_string(self.directory.join(name)).ok()
+    }
+
+    /// Points `latest` here. Best effort: it is a convenience, and symlinks may be unsupported.
+    fn link(&self) {
+        let (Some(parent), Some(name)) = (self.directory.parent(), self.directory.file_name())
+        else {
+            return;
+        };
+        let link = parent.join(LATEST);
+        if self.origin != Origin::Numbered || fs::read_link(&link).is_ok_and(|it| it == name) {
+            return;
+        }
+        let beside = parent.join(format!(".{LATEST}-{}", std::process::id()));
+        let linked = symlink(name, &beside).and_then(|()| fs::rename(&beside, &link));
+        if linked.is_err() {
+            let _ = fs::remove_file(&beside);
+        }
+    }
+
+    /// A unique base name for a run's files, in the subfolder of its scenario's group.
+    pub fn name(&mut self, record: &RunRecord) -> String {
+        self.free(file_name(record))
+    }
+
+    /// Reserves `name`, adding a numeric suffix if it is taken.
+    pub fn free(&mut self, name: String) -> String {
+        let numbered = (2..).map(|number| format!("{name}-{number}"));
+        let mut names = std::iter::once(name.clone()).chain(numbered);
+        let free = names.find(|name| !self.names.contains(name)).expect("numbers do not end");
+        self.names.insert(free.clone());
+        free
+    }
+
+    /// Saves a failed run under `name`. If a page is written, its path is stored in `outline`.
+    pub fn keep(
+        &mut self,
+        name: &str,
+        record: &RunRecord,
+        outline: &mut Outline,
+    ) -> io::Result<()> {
+        self.put(&format!("{name}.plan"), &record.plan)?;
+        let alike = (outline.scenario.clone(), outline.failure().to_owned());
+        let (many, fewest) = self.kept.get(&alike).copied().unwrap_or((0, u64::MAX));
+        if many >= ALIKE && record.operations >= fewest {
+            if record.evidence.directory.is_some() {
+                let page = self.directory.join(format!("{name}.html"));
+                evidence::write_logs(&evidence::beside(&page), record)?;
+            }
+            return Ok(());
+        }
+        self.kept.insert(alike, (many + 1, record.operations.min(fewest)));
+        self.put(&format!("{name}.json"), record.to_json())?;
+        let file = format!("{name}.html");
+        self.put_run(&file, record, &outline.command)?;
+        outline.page = Some(file);
+        Ok(())
+    }
+
+    /// Writes the scenarios' texts and the index of all runs, and returns the index's path.
+    pub fn index(
+        &self,
+        runs: &[Outline],
+        catalog: &Catalog,
+        sections: &Markup,
+    ) -> io::Result<PathBuf> {
+        self.put(catalog::FILE, catalog.page())?;
+        self.put("index.html", sweep::index("detsim run", runs, catalog, sections))
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        if self.origin != Origin::Found {
+            // This succeeds only if the folder is empty.
+            let _ = fs::remove_dir(&self.directory);
+        }
+    }
+}
+
+/// The default parent of a command's folders: under `reports/out` in the project, or under
+/// `detsim-out` in the current directory elsewhere.
+fn usual(command: &str) -> PathBuf {
+    let here = std::env::current_dir().unwrap_or_default();
+    let root = project(&here).map_or_else(|| here.join("detsim-out"), |it| it.join("reports/out"));
+    root.join(command)
+}
+
+/// The root of the enclosing project, if any.
+fn project(here: &Path) -> Option<&Path> {
+    here.ancestors()
+        .find(|above| above.join("scenarios").is_dir() && above.join("reports/src").is_dir())
+}
+
+/// The highest number among a command's folders.
+fn newest(place: &Path) -> Option<u64> {
+    let entries = fs::read_dir(place).ok()?.flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max()
+}
+
+/// Creates the next numbered folder. Concurrent commands each get their own.
+fn numbered(place: &Path) -> io::Result<PathBuf> {
+    fs::create_dir_all(place)?;
+    let mut number = newest(place).map_or(1, |newest| newest + 1);
+    loop {
+        let directory = place.join(number.to_string());
+        match fs::create_dir(&directory) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            made => return made.map(|()| directory),
+        }
+    }
+}
+
+/// Copies a folder's files and subfolders, except those at its top that are `left_out`.
+pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        if left_out.iter().any(|it| name == *it) {
+            continue;
+        }
+        if kind.is_dir() {
+            copy_tree(&entry.path(), &to.join(name), &[])?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), to.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes all runs as JUnit XML.
+pub fn write_junit(path: &Path, runs: &[Outline]) -> io::Result<()> {
+    write(path, junit::xml(runs))
+}
+
+/// Writes a file atomically, creating its parent folders.
+pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
+    write_with(path, |out| out.write_all(contents.as_ref()))
+}
+
+/// Like `write`, for contents that are too large to hold in memory.
+pub fn write_with(
+    path: &Path,
+    fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let create = |path: &Path| {
+        let mut out = io::BufWriter::new(File::create(path)?);
+        fill(&mut out).and_then(|()| io::Write::flush(&mut out))
+    };
+    // Write through a symlink instead of replacing it.
+    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let before = fs::metadata(path).ok();
+    if before.as_ref().is_some_and(|it| !it.is_file()) {
+        // A pipe or a terminal.
+        return create(path);
+    }
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    let mut beside = path.as_os_str().to_owned();
+    beside.push(format!(".{}.part", std::process::id()));
+    let written = create(beside.as_ref())
+        .and_then(|()| match &before {
+            Some(before) => fs::set_permissions(&beside, before.permissions()),
+            None => Ok(()),
+        })
+        .and_then(|()| fs::rename(&beside, path));
+    if written.is_err() {
+        let _ = fs::remove_file(&beside);
+    }
+    written
+}
+
+/// The scenario's name and the seed. Of a file, only the stem counts: its folders may be those of
+/// an earlier command's output, where its name ends with the seed already.
+fn file_name(record: &RunRecord) -> String {
+    let path = Path::new(&record.scenario);
+    let is_file = path.extension().is_some() || path.is_file();
+    let stem = path.file_stem().filter(|_| is_file).map(|stem| stem.to_string_lossy());
+    let name = stem.as_deref().unwrap_or(&record.scenario);
+    let parts: Vec<&str> =
+        name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
+    let (name, seed) = (parts.join("/"), format!("-{}", record.seed));
+    let is_output = path.extension().is_some_and(|it| it != "scenario") && name.ends_with(&seed);
+    if is_output { name } else { name + &seed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A temporary folder for one test.
+    fn scratch(name: &str) -> PathBuf {
+        let process = std::process::id();
+        let folder = std::env::temp_dir().join(format!("detsim-folder-{process}-{name}"));
+        let _ = fs::remove_dir_all(&folder);
+        fs::create_dir_all(&folder).unwrap();
+        folder
+    }
+
+    #[test]
+    fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
+        let place = scratch("numbers");
+        let open = || Folder::of(numbered(&place).unwrap(), Origin::Numbered).unwrap();
+        let (one, other) = (open(), open());
+        one.put("index.html", "one").unwrap();
+        other.put("a/b-1.plan", "other").unwrap();
+        assert_eq!(fs::read_to_string(place.join("1/index.html")).unwrap(), "one");
+        assert_eq!(fs::read_to_string(place.join("latest/a/b-1.plan")).unwrap(), "other");
+        let empty = open();
+        assert_eq!(newest(&place), Some(3));
+        drop(empty);
+        assert_eq!(newest(&place), Some(2));
+        fs::remove_dir_all(place).unwrap();
+    }
+
+    #[test]
+    fn a_named_folder_must_be_empty_and_unlocked() {
+        let place = scratch("named");
+        let out = place.join("out");
+        let refusal = || Folder::open(Some(&out), "run").unwrap_err().0;
+        let folder = Folder::open(Some(&out), "run").unwrap();
+        assert!(refusal().ends_with("is being written by another command"));
+        folder.put("index.html", "").unwrap();
+        drop(folder);
+        assert!(refusal().ends_with("remove them, or name another folder"), "{}", refusal());
+        assert!(Folder::resume(Some(&out), "run").is_ok());
+        fs::remove_dir_all(place).unwrap();
+    }
+
+    #[test]
+    fn writes_are_atomic_and_preserve_the_file_mode() {
+        use std::os::unix::fs::PermissionsExt;
+        let place = scratch("whole");
+        let file = place.join("script");
+        write(&file, "one").unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o750)).unwrap();
+        write(&file, "two").unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "two");
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o750);
+        assert!(write(&file.join("below"), "three").is_err());
+        assert_eq!(fs::read_dir(&place).unwrap().count(), 1);
+        fs::remove_dir_all(place).unwrap();
+    }
+}

@@ -1,0 +1,329 @@
+//! The output of `detsim run`: failures as they occur, a verdict table, failures by signature, the
+//! report's path, and the replay command of the worst failure. Alternatively, JSON lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use detsim_record::words::counted;
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::outline::{Outline, json_line};
+use detsim_reports::summary::Colours;
+use detsim_reports::sweep::catalog::{Catalog, Entry};
+use detsim_reports::sweep::requests::{RequestCoverage, Table};
+use detsim_reports::{command, summary};
+
+use super::demonstrations::Demonstrations;
+use super::folder::{Folder, write_junit};
+use super::progress::Progress;
+use crate::HARNESS;
+use crate::interrupt::Interrupt;
+use crate::library::{Loaded, shown};
+use crate::shrink::AutoShrinkArgs;
+use crate::worlds::Choice;
+use detsim::swarm::requests;
+
+/// Maximum number of scenarios that get a row each by default.
+const ROWS_MAX: usize = 40;
+
+/// Colour options.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct ColourArgs {
+    /// Colours: `auto` uses them in a terminal, unless `NO_COLOR` is set.
+    #[arg(
+        long,
+        visible_alias = "color",
+        value_name = "WHEN",
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "auto",
+        default_missing_value = "always"
+    )]
+    colour: When,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum When {
+    Auto,
+    Always,
+    Never,
+}
+
+impl ColourArgs {
+    /// The colour mode for standard output.
+    pub fn colours(self) -> Colours {
+        let is_plain = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        let is_shown = match self.colour {
+            When::Always => true,
+            When::Never => false,
+            When::Auto => std::io::stdout().is_terminal() && !is_plain("NO_COLOR"),
+        };
+        if is_shown { Colours::Ansi } else { Colours::None }
+    }
+}
+
+/// The output format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutputFormat {
+    /// A table with a row per scenario, or per folder if there are many scenarios.
+    Table(Colours),
+    /// A table with a row for each scenario.
+    Rows(Colours),
+    /// A line of JSON for each run.
+    Json,
+}
+
+/// Collects and prints the results of runs.
+pub struct Output {
+    form: OutputFormat,
+    folder: Folder,
+    junit: Option<PathBuf>,
+    choice: Choice,
+    runs: Vec<Outline>,
+    demonstrations: Demonstrations,
+    catalog: Catalog,
+    /// The runs' request coverage.
+    asked: RequestCoverage,
+    /// The (scenario, failure) pairs already printed.
+    printed: BTreeSet<(String, String)>,
+    write_error: Option<String>,
+    remarks: Vec<String>,
+    /// Skipped runs, and passes with a remark, count as undecided.
+    is_strict: bool,
+}
+
+impl Output {
+    /// Creates the output for runs in the world `choice`.
+    pub fn new(
+        form: OutputFormat,
+        folder: Folder,
+        junit: Option<PathBuf>,
+        choice: Choice,
+    ) -> Output {
+        Output {
+            form,
+            folder,
+            junit,
+            choice,
+            runs: Vec::new(),
+            demonstrations: Demonstrations::default(),
+            catalog: Catalog::default(),
+            asked: RequestCoverage::default(),
+            printed: BTreeSet::new(),
+            write_error: None,
+            remarks: Vec::new(),
+            is_strict: false,
+        }
+    }
+
+    /// Runs that were skipped, or passed with a remark, fail as undecided ones do.
+    pub fn set_strict(&mut self) {
+        self.is_strict = true;
+    }
+
+    /// Adds a line to print after the table.
+    pub fn remark(&mut self, remark: String) {
+        self.remarks.push(remark);
+    }
+
+    /// The minimum and maximum number of runs per scenario.
+    pub fn runs_per_scenario(&self) -> (usize, usize) {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for run in &self.runs {
+            *counts.entry(&run.scenario).or_default() += 1;
+        }
+        let least = counts.values().min().copied().unwrap_or(0);
+        (least, counts.values().max().copied().unwrap_or(0))
+    }
+
+    /// Records a finished run.
+    pub fn finished(&mut self, loaded: &Loaded, record: &RunRecord, progress: &mut Progress) {
+        let mut outline = Outline::of(record);
+        outline.command = replay_command(loaded, record, &self.choice);
+        progress.done(outline.has_failed());
+        if outline.has_failed() {
+            let name = self.folder.name(record);
+            if let Err(error) = self.folder.keep(&name, record, &mut outline) {
+                self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+            }
+            if self.printed.insert((outline.scenario.clone(), outline.failure().to_owned())) {
+                progress.suspend(|| eprintln!("{}", at_once(&outline)));
+            }
+        }
+        if let Err(error) = self.demonstrations.add(loaded, record, &mut outline, &mut self.folder)
+        {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+        }
+        self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
+            description: loaded.description(),
+            text: loaded.script.to_string(),
+            explain: outline.command.replacen(" replay ", " explain ", 1),
+        });
+        if self.form == OutputFormat::Json {
+            progress.suspend(|| println!("{}", json_line(record, &outline.command)));
+        }
+        self.asked.add(&outline, &requests::reached(record));
+        self.runs.push(outline);
+    }
+
+    /// Shrinks the failures.
+    pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
+        how.shrink(self.runs.iter_mut().collect(), &self.folder, threads, interrupt);
+    }
+
+    /// Writes the reports, prints the summary, and returns the exit code.
+    pub fn conclude(mut self) -> u8 {
+        // Runs arrived in completion order.
+        self.runs
+            .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        // Request coverage is meaningful only across many scenarios.
+        let table = if self.is_long() { request_table() } else { Table::default() };
+        self.catalog.found = self.demonstrations.found();
+        let report = match self.folder.index(&self.runs, &self.catalog, &self.asked.section(&table))
+        {
+            Ok(path) => shown(&path),
+            Err(error) => {
+                self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+                String::new()
+            }
+        };
+        if let Some(path) = &self.junit
+            && let Err(error) = write_junit(path, &self.runs)
+        {
+            self.write_error = Some(format!("{}: {error}", shown(path)));
+        }
+        let worst = self.runs.iter().max_by_key(|run| run.verdict);
+        let mut verdict = worst.map_or(Verdict::Skipped, |run| run.verdict);
+        let unproved = summary::inconclusive(&self.runs);
+        if self.is_strict && unproved > 0 {
+            verdict = verdict.max(Verdict::Undecided);
+        }
+        let rows = match self.form {
+            OutputFormat::Table(colours) => Some(summary::table(&self.rows(), colours)),
+            OutputFormat::Rows(colours) => Some(summary::table(&self.runs, colours)),
+            OutputFormat::Json => None,
+        };
+        if let Some(rows) = rows {
+            let failures = summary::failures(&self.runs, &shown(self.folder.path()));
+            print!("{rows}{}", self.asked.summary(&table));
+            for remark in self.skipped().iter().chain(&self.remarks) {
+                println!("{remark}");
+            }
+            if !self.is_long() {
+                print!("{}", self.demonstrations.all());
+            }
+            if failures.is_empty() {
+                println!("\n{report}");
+                if self.is_long() {
+                    print!("{}", self.demonstrations.showcase());
+                }
+            } else {
+                println!("\n{failures}\n{report}");
+                // Print the command for the worst failure's shortest run last, for easy copying.
+                let groups = summary::groups(&self.runs);
+                if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
+                    println!("{}", first.command);
+                }
+            }
+            if self.is_strict && unproved > 0 && failures.is_empty() {
+                let all = counted(self.runs.len(), "runs");
+                println!("{unproved} of {all} skipped or passed with a remark (--strict)");
+            }
+        }
+        with_write_error(verdict.exit_code(), self.write_error.as_deref())
+    }
+
+    /// One line on the scenarios that were skipped, if the table has no row for each.
+    fn skipped(&self) -> Option<String> {
+        let mut reasons: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for run in self.runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
+            reasons.entry(&run.explanation).or_default().insert(&run.scenario);
+        }
+        let all: usize = reasons.values().map(BTreeSet::len).sum();
+        let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
+        let some =
+            if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
+        let world = if matches!(self.choice, Choice::Loop) { "process" } else { "loop" };
+        let all = counted(all, "scenarios");
+        let line = format!("skipped {all}: {some}{reason}; try `--world {world}`");
+        (self.is_long() && matches!(self.form, OutputFormat::Table(_))).then_some(line)
+    }
+
+    fn scenarios(&self) -> BTreeSet<&str> {
+        self.runs.iter().map(|run| run.scenario.as_str()).collect()
+    }
+
+    /// Whether there are too many scenarios for a row each.
+    fn is_long(&self) -> bool {
+        self.scenarios().len() > ROWS_MAX
+    }
+
+    /// The runs for the table, renamed after their folders if there are too many scenarios.
+    fn rows(&self) -> Vec<Outline> {
+        if !self.is_long() {
+            return self.runs.clone();
+        }
+        let scenarios = self.scenarios();
+        let folder = |scenario: &str| scenario.rsplit_once('/').map(|(it, _)| format!("{it}/"));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
+            *counts.entry(folder).or_default() += 1;
+        }
+        let row = |run: &Outline| {
+            let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
+            let mut row = run.clone();
+            row.scenario = counted.unwrap_or(row.scenario);
+            if run.verdict == Verdict::Skipped {
+                // `skipped` says it once for all rows.
+                row.explanation.clear();
+            }
+            row
+        };
+        self.runs.iter().map(row).collect()
+    }
+}
+
+/// All requests by all outcomes.
+pub fn request_table() -> Table<'static> {
+    Table { requests: requests::KINDS.to_vec(), endings: requests::ENDINGS.to_vec() }
+}
+
+/// The line printed as soon as a failure occurs.
+fn at_once(outline: &Outline) -> String {
+    let (verdict, seed) = (outline.verdict.name(), outline.seed);
+    let signature = match outline.signature.as_str() {
+        "" => String::new(),
+        signature => format!(" {signature}"),
+    };
+    format!(
+        "{verdict}{signature} in {} with seed {seed}: {}",
+        outline.scenario, outline.explanation
+    )
+}
+
+/// Prints the error if reports could not be saved, and then turns success into a harness error.
+pub fn with_write_error(code: u8, write_error: Option<&str>) -> u8 {
+    let Some(write_error) = write_error else { return code };
+    eprintln!("reports could not be saved: {write_error}");
+    if code == 0 { HARNESS } else { code }
+}
+
+/// The name this program was invoked by, so that printed commands work in the same shell.
+pub fn program() -> String {
+    std::env::args().next().unwrap_or_else(|| "detsim".to_owned())
+}
+
+/// The command that replays a run.
+pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
+    let (seed, arguments) = (record.seed.to_string(), choice.arguments());
+    let program = program();
+    let mut words = vec![program.as_str(), "replay", &loaded.name];
+    // A generated scenario contains its seed, but `--seed` is needed to generate it again.
+    let is_drawn = loaded.name == crate::sweep::NAME;
+    if is_drawn || detsim::run::planned_seed(&loaded.script) != Some(record.seed) {
+        words.extend(["--seed", &seed]);
+    }
+    words.extend(arguments.iter().map(String::as_str));
+    command::line(words)
+}

@@ -1,0 +1,150 @@
+//! Sharding of seeds across machines. The shard is given explicitly or read from the job
+//! scheduler's environment.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::seeds::Seeds;
+
+/// Every nth seed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shard {
+    /// 0-based.
+    index: u64,
+    /// The number of shards.
+    of: u64,
+}
+
+impl Shard {
+    /// The single shard that holds all seeds.
+    pub const ALL: Shard = Shard { index: 0, of: 1 };
+
+    /// The shards not in `among`, whose first element gives the shard count.
+    pub fn missing(among: &[Shard]) -> Vec<Shard> {
+        let of = among.first().map_or(0, |first| first.of);
+        let all = (0..of).map(|index| Shard { index, of });
+        all.filter(|shard| !among.contains(shard)).collect()
+    }
+
+    /// Whether this is the shard that does what only one of them should.
+    pub const fn is_first(self) -> bool {
+        self.index == 0
+    }
+
+    /// Whether a seed belongs to this shard.
+    pub const fn has(self, seed: u64) -> bool {
+        seed % self.of == self.index
+    }
+
+    /// How many of `seeds` belong to this shard; `None` if unbounded.
+    pub fn count(self, seeds: Seeds) -> Option<u64> {
+        // The number of this shard's seeds below `bound`.
+        let below = |bound: u64| (bound + self.of - 1 - self.index) / self.of;
+        seeds.last.map(|last| below(last.saturating_add(1)) - below(seeds.first))
+    }
+
+    /// Parses a shard; `variable` looks up the scheduler's environment variables.
+    fn read(text: &str, variable: impl Fn(&str) -> Option<u64>) -> Result<Shard, String> {
+        let legal = |index: u64, of: u64| (index < of).then_some(Shard { index, of });
+        let slurm = || {
+            let first = variable("SLURM_ARRAY_TASK_MIN").unwrap_or(0);
+            let step = variable("SLURM_ARRAY_TASK_STEP").unwrap_or(1).max(1);
+            Some((variable("SLURM_ARRAY_TASK_ID")?.checked_sub(first)?) / step)
+        };
+        let index = || slurm().or_else(|| variable("JOB_COMPLETION_INDEX"));
+        let missing = |what: &str| {
+            Err(format!("`{text}` needs {what}: give the shard and the shard count, such as `3/8`"))
+        };
+        let (part, of) = match text.split_once('/') {
+            None if text == "auto" => match (slurm(), variable("SLURM_ARRAY_TASK_COUNT")) {
+                (Some(index), Some(of)) => (Some(index), of),
+                _ => return missing("the variables of a Slurm array"),
+            },
+            Some(("auto", of)) => match index() {
+                Some(index) => (Some(index), of.parse().unwrap_or(0)),
+                None => return missing("the variables of a Slurm array or an indexed job"),
+            },
+            Some((part, of)) => {
+                let part: Option<u64> = part.parse().ok();
+                (part.and_then(|part| part.checked_sub(1)), of.parse().unwrap_or(0))
+            }
+            None => (None, 0),
+        };
+        let shard = part.and_then(|index| legal(index, of));
+        shard.ok_or_else(|| {
+            format!("expected a shard like `3/8`, `auto/8` or `auto`, found `{text}`")
+        })
+    }
+}
+
+impl Default for Shard {
+    fn default() -> Shard {
+        Shard::ALL
+    }
+}
+
+impl FromStr for Shard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Shard, String> {
+        Shard::read(text, |name| std::env::var(name).ok()?.parse().ok())
+    }
+}
+
+impl fmt::Display for Shard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.index + 1, self.of)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_seed_is_in_exactly_one_shard() {
+        let seeds = Seeds { first: 5, last: Some(27) };
+        for of in 1..=7 {
+            let parts = (0..of).map(|index| Shard { index, of });
+            for seed in seeds.iter() {
+                assert_eq!(parts.clone().filter(|part| part.has(seed)).count(), 1);
+            }
+            for part in parts {
+                let many = seeds.iter().filter(|seed| part.has(*seed)).count() as u64;
+                assert_eq!(part.count(seeds), Some(many), "{part}");
+            }
+        }
+    }
+
+    #[test]
+    fn missing_shards_are_listed() {
+        let part = |text: &str| text.parse::<Shard>().expect("it is one");
+        assert_eq!(Shard::missing(&[part("3/3"), part("1/3")]), [part("2/3")]);
+        assert_eq!(Shard::missing(&[Shard::ALL]), []);
+    }
+
+    #[test]
+    fn the_shard_is_read_from_scheduler_variables() {
+        let slurm = |name: &str| match name {
+            "SLURM_ARRAY_TASK_ID" => Some(7),
+            "SLURM_ARRAY_TASK_MIN" => Some(3),
+            "SLURM_ARRAY_TASK_STEP" => Some(2),
+            "SLURM_ARRAY_TASK_COUNT" => Some(4),
+            _ => None,
+        };
+        let job = |name: &str| (name == "JOB_COMPLETION_INDEX").then_some(2);
+        let third = Shard { index: 2, of: 4 };
+        assert_eq!(Shard::read("auto", slurm), Ok(third));
+        assert_eq!(Shard::read("auto/4", job), Ok(third));
+        assert_eq!(Shard::read("3/4", |_| None), Ok(third));
+        let refusal = |text: &str, variable: fn(&str) -> Option<u64>| {
+            Shard::read(text, variable).expect_err("it is refused")
+        };
+        assert!(refusal("auto", job).starts_with("`auto` needs the variables of a Slurm array"));
+        for wrong in ["0/4", "5/4", "4", "1/0", "a/b"] {
+            assert!(refusal(wrong, |_| None).contains("expected a shard like `3/8`"), "{wrong}");
+        }
+    }
+}

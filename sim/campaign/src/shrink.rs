@@ -1,0 +1,368 @@
+//! `detsim shrink`: shrinks a failing run on all cores and prints the result.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
+
+use std::collections::BTreeSet;
+use std::mem::{Discriminant, discriminant};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::words::counted;
+use detsim_record::{Call, Finding, RunRecord, Verdict};
+use detsim_reports::outline::{self, Outline, ShrunkRun};
+use detsim_reports::{command, summary};
+
+use crate::campaign::simulate;
+use crate::folder::{Folder, write};
+use crate::interrupt::Interrupt;
+use crate::library::{Library, Loaded, read, registry, shown};
+use crate::pool::{self, Pool};
+use crate::progress::{Goal, Progress};
+use crate::{Usage, output, time};
+use detsim::language::ast::Line;
+use detsim::language::steps::PIN;
+use detsim::language::value::{duration, show_duration};
+use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk};
+
+/// How many seeds are searched for a failure if none is given.
+const SEEDS: u64 = 100;
+/// Maximum number of failure signatures shrunk automatically, worst first.
+const KINDS_MAX: usize = 5;
+
+/// The command line.
+#[derive(Args, Debug)]
+pub struct Shrink {
+    /// A plan, a record or a page of a run that failed, or a scenario's name or file.
+    run: String,
+    /// The seed, if the file has none. Default: the first seed that fails.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Time budget: `10m`, `90s`. Shrinking stops earlier when it makes no more progress.
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
+    budget: Duration,
+    /// Keep the lines that contain this text as they are, as a comment `# pin` on them does.
+    #[arg(long, value_name = "TEXT")]
+    pin: Vec<String>,
+    /// Number of parallel runs. Default: one per core.
+    #[arg(long, short)]
+    jobs: Option<usize>,
+    /// The scenario's file. Default: in a new folder under `reports/out/shrink` in the project, and
+    /// `detsim-out/shrink` elsewhere.
+    #[arg(long, short, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+/// Options for automatic shrinking.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct AutoShrinkArgs {
+    /// Time budget for shrinking the shortest run of each kind of failure, as `detsim shrink` does;
+    /// `0s` disables it.
+    #[arg(long, value_name = "TIME", value_parser = time_or_none, default_value = "20s")]
+    pub shrink: Duration,
+}
+
+fn time_or_none(text: &str) -> Result<Duration, String> {
+    duration(text).ok_or_else(|| format!("expected a time like `30s`, or `0s`, found `{text}`"))
+}
+
+impl AutoShrinkArgs {
+    /// Shrinks the shortest run of each failure from its plan in `folder`, and saves the result
+    /// there. A run that cannot be shrunk is left as it is.
+    pub fn shrink(
+        &self,
+        mut runs: Vec<&mut Outline>,
+        folder: &Folder,
+        threads: usize,
+        interrupt: &Interrupt,
+    ) {
+        let outlines: Vec<Outline> = runs.iter().map(|run| (**run).clone()).collect();
+        let is_wanted = |run: &&Outline| {
+            run.verdict >= Verdict::Unmet && run.world == "loop" && !self.shrink.is_zero()
+        };
+        let groups = summary::groups(&outlines);
+        let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
+        for run in shortest.filter(is_wanted).take(KINDS_MAX) {
+            if interrupt.is_requested() {
+                return;
+            }
+            let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
+            eprintln!("shrinking {what}");
+            let small = match self.shrink_one(run, folder, threads, interrupt) {
+                Ok(small) => small,
+                Err(Usage(why)) => {
+                    eprintln!("{what} was not shrunk: {why}");
+                    continue;
+                }
+            };
+            if let Some(run) = runs.iter_mut().find(|it| ***it == *run) {
+                run.small = Some(small);
+            }
+        }
+    }
+
+    fn shrink_one(
+        &self,
+        run: &Outline,
+        folder: &Folder,
+        threads: usize,
+        interrupt: &Interrupt,
+    ) -> Result<ShrunkRun, Usage> {
+        let page = run.page.as_deref().unwrap_or_default();
+        let name = page.strip_suffix(".html").unwrap_or(page);
+        let plan = folder.path().join(format!("{name}.plan"));
+        let plan = Library::find().one(&plan.to_string_lossy())?;
+        let loaded = Loaded { name: run.scenario.clone(), ..plan };
+        let record = simulate(&loaded, run.seed);
+        if outline::signature(&record) != run.signature {
+            return Err(Usage("its plan does not fail the same way".to_owned()));
+        }
+        let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
+        let unfinished = if shrunk.is_unfinished { " or less (`--shrink` ran out)" } else { "" };
+        let small = ShrunkRun {
+            needs: shrink::needs(&shrunk.record, registry().vocabulary()) + unfinished,
+            scenario: format!("{name}-small.scenario"),
+            page: format!("{name}-small.html"),
+        };
+        let command = command::line(["detsim", "replay", &small.scenario]);
+        folder
+            .put(&small.scenario, scenario_text(&loaded, &shrunk))
+            .and_then(|_| folder.put_run(&small.page, &shrunk.record, &command))
+            .map_err(|error| Usage(format!("{}: {error}", shown(folder.path()))))?;
+        Ok(small)
+    }
+}
+
+/// Shrinks a run and prints the resulting scenario.
+pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
+    let interrupt = Interrupt::catch()?;
+    let (loaded, record) = failing(command)?;
+    eprintln!("{} with seed {}: {}", loaded.name, record.seed, record.signature);
+    let (threads, seed) = (pool::threads(command.jobs), record.seed);
+    let shrunk = shrink_run(&loaded, record, threads, command.budget, &interrupt)?;
+    let text = scenario_text(&loaded, &shrunk);
+    let kept = match &command.out {
+        Some(file) => write(file, &text).map(|()| file.clone()),
+        None => {
+            let mut folder = Folder::open(None, "shrink")?;
+            let name = folder.name(&RunRecord::of(&loaded.name, seed));
+            folder.put(&format!("{name}.scenario"), &text)
+        }
+    };
+    let kept = kept.map_err(|error| Usage(format!("cannot write the scenario: {error}")))?;
+    print!("{text}");
+    println!();
+    if shrunk.is_unfinished && !interrupt.is_requested() {
+        let (budget, program) = (show_duration(command.budget), output::program());
+        println!("The budget of {budget} ran out; `{program} shrink {}` goes on.", shown(&kept));
+    }
+    println!("{} replay {}", output::program(), shown(&kept));
+    Ok(interrupt.code(0))
+}
+
+/// The named run, or the scenario's first failing run.
+fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
+    let (mut loaded, seeds) = match crate::one(&command.run, command.seed) {
+        Ok((loaded, seed)) => (loaded, seed..=seed),
+        Err(_) if command.seed.is_none() => (Library::find().one(&command.run)?, 1..=SEEDS),
+        Err(usage) => return Err(usage),
+    };
+    command.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+    let mut last = None;
+    for seed in seeds.clone() {
+        let record = simulate(&loaded, seed);
+        if record.verdict >= Verdict::Unmet {
+            return Ok((loaded, record));
+        }
+        last = Some(record);
+    }
+    let name = &loaded.name;
+    let Some(record) = last.filter(|_| seeds.start() == seeds.end()) else {
+        return Err(Usage(format!("{name} fails with none of the seeds 1..{SEEDS}")));
+    };
+    let (verdict, seed, reason) = (record.verdict.name(), record.seed, &record.reason);
+    let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    Err(Usage(format!("{name} with seed {seed} has nothing to shrink (verdict: {verdict}{why})")))
+}
+
+/// Pins the lines that contain `text`.
+fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
+    let has_it =
+        |line: &&mut Line| Line { comment: None, ..(**line).clone() }.to_string().contains(text);
+    let lines: Vec<&mut Line> = loaded.script.lines.iter_mut().filter(has_it).collect();
+    if lines.is_empty() || text.trim().is_empty() {
+        return Err(Usage(format!("--pin: no line of {} contains `{text}`", loaded.name)));
+    }
+    lines.into_iter().for_each(|line| line.comment = Some(PIN.to_owned()));
+    Ok(())
+}
+
+/// Shrinks a failing run within a time budget.
+pub fn shrink_run(
+    loaded: &Loaded,
+    record: RunRecord,
+    threads: usize,
+    budget: Duration,
+    interrupt: &Interrupt,
+) -> Result<Shrunk, Usage> {
+    let goal = Goal { runs: None, time: Some(budget), least: 0 };
+    let mut runs = Runs {
+        name: &loaded.name,
+        failure: Failure::of(&record),
+        cause: Cause::of(&record, registry().vocabulary()),
+        threads,
+        deadline: pool::deadline(Some(budget)),
+        interrupt,
+        progress: Progress::new(goal),
+    };
+    // Prefer the plan, whose faults are explicit. If it does not reproduce the failure, fall back
+    // to the scenario.
+    let plan = read(&loaded.name, &record.plan)?;
+    let attempt = Attempt { script: plan, seed: record.seed, operations_max: u64::MAX };
+    let (script, record) = match runs.first(std::slice::from_ref(&attempt)) {
+        Some((_, record)) => (attempt.script, record),
+        None => (loaded.script.clone(), record),
+    };
+    let shrunk = shrink::shrink(&script, registry().vocabulary(), record, &mut runs);
+    runs.progress.end();
+    Ok(shrunk)
+}
+
+/// The shrunk scenario's text, with a header on its origin, finding and requirements.
+fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
+    let Shrunk { script, record, often, is_unfinished } = shrunk;
+    let often = match often {
+        Some(often) => format!(" {often} of {SAMPLE} other seeds fail the same way."),
+        None => String::new(),
+    };
+    let needs = shrink::needs(record, registry().vocabulary());
+    let found = Diagnosis::of(record).map(|it| it.sentence).unwrap_or_default();
+    let mut comments = vec![
+        format!("{}, from {}.", record.signature, loaded.name),
+        found,
+        format!("Needs {needs}.{often}"),
+    ];
+    if record.verdict == Verdict::Unmet {
+        comments.push("The lines that its expectation may depend on were kept.".to_owned());
+    }
+    if *is_unfinished {
+        comments.push("Shrinking ran out of time: it may need less.".to_owned());
+    }
+    let mut script = script.clone();
+    let comments = comments
+        .into_iter()
+        .map(|text| Line { comment: Some(format!(" {text}")), ..Line::default() });
+    script.lines.splice(0..0, comments);
+    script.to_string()
+}
+
+/// What identifies a failure: verdict, signature, and the kinds of requests in its evidence.
+struct Failure {
+    verdict: Verdict,
+    signature: String,
+    calls: Vec<Discriminant<Call>>,
+    /// The signatures of all findings.
+    rules: BTreeSet<String>,
+    /// Part of the run was undecided.
+    is_undecided: bool,
+}
+
+impl Failure {
+    fn of(record: &RunRecord) -> Failure {
+        let operations = &record.history.operations;
+        let first = record.findings.first();
+        let proof = first.map_or(&[][..], |finding| &finding.operations);
+        let calls = proof.iter().filter_map(|op| operations.get(op.0 as usize));
+        let calls = calls.map(|operation| discriminant(&operation.call)).collect();
+        Failure {
+            verdict: record.verdict,
+            signature: outline::signature(record),
+            calls,
+            rules: record.findings.iter().map(Finding::signature).collect(),
+            is_undecided: !record.reason.is_empty(),
+        }
+    }
+
+    /// Whether another run fails the same way, with no new kinds of requests as evidence and no
+    /// additional problems, so that it will pass once the bug is fixed.
+    fn is_like(&self, record: &RunRecord) -> bool {
+        let other = Failure::of(record);
+        (other.verdict, &other.signature) == (self.verdict, &self.signature)
+            && other.rules.is_subset(&self.rules)
+            && other.is_undecided <= self.is_undecided
+            && other.calls.iter().all(|call| self.calls.contains(call))
+    }
+}
+
+/// Runs attempts in the loop world until the deadline.
+struct Runs<'a> {
+    /// The scenario's name.
+    name: &'a str,
+    failure: Failure,
+    cause: Cause,
+    threads: usize,
+    deadline: Option<Instant>,
+    interrupt: &'a Interrupt,
+    progress: Progress,
+}
+
+impl Runs<'_> {
+    /// Runs attempts in parallel and returns those that reproduce the failure. Unless `wants_all`
+    /// is set, attempts after the first such one are not started.
+    fn judge(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
+        let pool =
+            Pool { threads: self.threads, deadline: self.deadline, stop: self.interrupt.flag() };
+        let first = AtomicUsize::new(usize::MAX);
+        let (name, failure, cause) = (self.name, &self.failure, &self.cause);
+        let work = |(at, attempt): (usize, &Attempt)| {
+            if at > first.load(Ordering::Relaxed) && !wants_all {
+                return None;
+            }
+            let record = run(name, attempt);
+            let fails = failure.is_like(&record)
+                && record.operations <= attempt.operations_max
+                && cause.is_kept_by(&record);
+            if fails {
+                first.fetch_min(at, Ordering::Relaxed);
+            }
+            Some((at, fails.then_some(record)))
+        };
+        let mut failed = Vec::new();
+        self.progress.follow(&pool, attempts.iter().enumerate(), work, &mut |done, progress| {
+            let Some((at, record)) = done else { return };
+            progress.done(false);
+            failed.extend(record.map(|record| (at, record)));
+        });
+        failed
+    }
+}
+
+impl Judge for Runs<'_> {
+    fn has_time(&self) -> bool {
+        let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        !is_late && !self.interrupt.is_requested()
+    }
+
+    fn run(&mut self, attempt: &Attempt) -> RunRecord {
+        self.progress.done(false);
+        run(self.name, attempt)
+    }
+
+    fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)> {
+        self.judge(attempts, false).into_iter().min_by_key(|(at, _)| *at)
+    }
+
+    fn count(&mut self, attempts: &[Attempt]) -> Option<u64> {
+        let failed = self.judge(attempts, true).len() as u64;
+        self.has_time().then_some(failed)
+    }
+
+    fn now_has(&mut self, lines: usize) {
+        self.progress.set_status(counted(lines, "lines left"));
+    }
+}
+
+fn run(name: &str, attempt: &Attempt) -> RunRecord {
+    simulate(&Loaded::new(name, attempt.script.clone()), attempt.seed)
+}

@@ -1,0 +1,360 @@
+//! `detsim sweep`: swarm testing, or the user's scenarios over many seeds. Each result is logged as
+//! it finishes. Failed runs are saved with record, page, plan and generated scenario. A sweep stops
+//! when its seeds or budget run out or it is interrupted, and can be resumed.
+
+mod recorder;
+mod state;
+mod suite;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use detsim_record::{Finding, RunRecord, Severity, Verdict};
+use detsim_reports::obligations::Counts;
+use detsim_reports::outline::{Outline, json_line};
+use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals, SeedResult, labels};
+
+pub use self::recorder::SweepRecorder;
+use self::state::Head;
+pub use self::suite::{LOOP, Suite, SuiteArgs};
+use crate::campaign::{Job, Keep, run_one};
+use crate::determinism::fresh;
+use crate::interrupt::Interrupt;
+use crate::library::{Loaded, shown};
+use crate::output::{self, ColourArgs, replay_command};
+use crate::progress::{self, Goal, rough_duration};
+use crate::seeds::Seeds;
+use crate::{Usage, pool, time};
+use detsim::check::Checker;
+use detsim::language::Script;
+use detsim::language::value::{Kind, Value, show_duration, show_percent};
+use detsim::seed::{Draw, Streams};
+use detsim::swarm::explorer::{Explorer, Trial};
+use detsim::swarm::{self, goals, requests};
+
+/// The name of all generated scenarios; the seed identifies each.
+pub const NAME: &str = detsim_reports::nights::GENERATED;
+/// The sweep's own files. All others in its folder belong to failed runs.
+pub const OWN_FILES: [&str; 3] = [state::NAME, "sweep.json", "index.html"];
+/// The default budget for an unbounded seed range.
+const BUDGET: Duration = Duration::from_secs(60);
+
+/// How to sweep.
+#[derive(Args, Clone, Debug)]
+pub struct Sweep {
+    /// An inclusive or open range of seeds: `1..500`, `1000..`.
+    #[arg(long, value_name = "A..B")]
+    pub seeds: Option<Seeds>,
+    /// Time budget: `10m`, `90s`, `8h`. Default: one minute, unless the seed range has an end.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub budget: Option<Duration>,
+    #[command(flatten)]
+    pub suite: SuiteArgs,
+    /// Run this share of the seeds a second time in a fresh process, and compare the traces.
+    #[arg(
+        long,
+        value_name = "SHARE",
+        value_parser = share,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "0%",
+        default_missing_value = "1%"
+    )]
+    pub check_determinism: u32,
+    /// Resume the latest sweep, or the one in `--out`, skipping finished seeds.
+    #[arg(long)]
+    pub resume: bool,
+    /// Print this seed's generated scenario without running it.
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "budget", "resume", "json", "scenarios"])]
+    pub show: Option<u64>,
+    /// Print each seed's generated scenario when it finishes.
+    #[arg(long, conflicts_with = "json")]
+    pub print: bool,
+    #[command(flatten)]
+    pub report: Report,
+}
+
+/// Output options of a sweep.
+#[derive(Args, Clone, Debug)]
+pub struct Report {
+    /// Print JSON instead of the table: one object per run, then one for the sweep.
+    #[arg(long)]
+    pub json: bool,
+    #[command(flatten)]
+    pub look: ColourArgs,
+    /// The output folder, which must be empty. Default: a new one below `reports/out/sweep`
+    /// in the project, and `detsim-out/sweep` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+    /// Write the verdicts to this file as JUnit XML.
+    #[arg(long, value_name = "FILE")]
+    pub junit: Option<PathBuf>,
+}
+
+impl Default for Sweep {
+    fn default() -> Sweep {
+        crate::defaults(&[])
+    }
+}
+
+impl Sweep {
+    /// The sweep of a night, in which 1% of the simulated runs are checked for determinism.
+    pub fn of_a_night(
+        suite: &SuiteArgs,
+        seeds: Seeds,
+        budget: Option<Duration>,
+        out: Option<PathBuf>,
+    ) -> Sweep {
+        let defaults: Sweep = crate::defaults(&["--check-determinism".as_ref()]);
+        let report = Report { out, ..defaults.report };
+        Sweep { seeds: Some(seeds), budget, suite: suite.clone(), report, ..defaults }
+    }
+}
+
+fn share(text: &str) -> Result<u32, String> {
+    match Kind::Percent.read(text) {
+        Some(Value::Percent(rate)) => Ok(rate),
+        _ => Err(format!("expected a share like `1%`, found `{text}`")),
+    }
+}
+
+/// Parses the value of `--branches`.
+pub fn branch_share(text: &str) -> Result<u32, String> {
+    match share(text)? {
+        share @ ..10_000 => Ok(share),
+        _ => Err("fresh seeds need some of the time: expected less than 100%".to_owned()),
+    }
+}
+
+/// Runs a sweep and reports the results.
+pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
+    let suite = Suite::new(&command.suite)?;
+    if let Some(seed) = command.show {
+        print!("{}", suite.fit(swarm::draw(seed, command.suite.faults).script));
+        return Ok(0);
+    }
+    if command.check_determinism > 0 && !suite.is_simulated() {
+        return Err(Usage("--check-determinism: real processes are not deterministic".to_owned()));
+    }
+    let (recorder, interrupt) = execute(command, &suite)?;
+    let code = recorder.conclude(&command.report);
+    if interrupt.is_requested() {
+        eprintln!("interrupted: not all seeds were run; continue with `--resume`");
+    }
+    Ok(interrupt.code(code))
+}
+
+/// Runs the seeds and shrinks the failures.
+pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interrupt), Usage> {
+    let options = &command.suite;
+    let shard = options.shard.unwrap_or_default();
+    if let Some(seeds) = command.seeds.filter(|seeds| shard.count(*seeds) == Some(0)) {
+        return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty")));
+    }
+    let (faults, repeated) =
+        (show_duration(options.faults), show_percent(command.check_determinism));
+    let (head, out) = (Head::new(faults, repeated, shard).of(suite), command.report.out.as_deref());
+    let open = if command.resume { SweepRecorder::resume } else { SweepRecorder::begin };
+    let mut recorder = open(head, out)?;
+    let interrupt = Interrupt::catch()?;
+    run(command, suite, &mut recorder, &interrupt);
+    let is_finished = !interrupt.is_requested();
+    let runs = recorder.runs.iter_mut().map(|run| &mut run.outline).collect();
+    options.afterwards.shrink(runs, &recorder.folder, pool::threads(options.jobs), &interrupt);
+    recorder.log_shrunk_runs();
+    if is_finished {
+        recorder.finish();
+    }
+    Ok((recorder, interrupt))
+}
+
+/// One run of a sweep.
+enum Task<'a> {
+    Generated(Trial),
+    Given(Job<'a>),
+}
+
+/// Does the runs that `recorder` does not have yet.
+fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: &Interrupt) {
+    let (options, seeds) =
+        (&command.suite, command.seeds.unwrap_or(Seeds { first: 1, last: None }));
+    let budget = command.budget.or(seeds.last.is_none().then_some(BUDGET));
+    let (shard, threads) = (options.shard.unwrap_or_default(), pool::threads(options.jobs));
+    let time = budget.map(|it| format!(" for {}", rough_duration(it))).unwrap_or_default();
+    let part = options.shard.map(|it| format!(", shard {it}")).unwrap_or_default();
+    let folder = shown(recorder.folder.path());
+    eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
+
+    let done = recorder.runs.iter().map(|run| (run.outline.scenario.clone(), run.outline.seed));
+    let done: BTreeSet<(String, u64)> = done.collect();
+    let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
+    let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
+    let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
+    let explorer = Mutex::new(Explorer::new(generated, options.faults, options.branches));
+    let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
+    let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
+    let all =
+        shard.count(seeds).map(|it| it.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
+    // The number of branches is not known in advance.
+    let runs = all.filter(|_| options.branches == 0).map(|it| it.saturating_sub(done.len() as u64));
+    // Each scenario runs once, whatever the budget.
+    let goal = Goal { runs, time: budget, least: per_seed + fixed.len() as u64 };
+    let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
+    let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
+    let tasks =
+        in_turns(given.flatten().filter(left), std::iter::from_fn(|| pool::lock(&explorer).next()));
+    let deadline = pool::deadline(budget);
+    let tasks = (0..).zip(fixed.into_iter().filter(left).map(Task::Given).chain(tasks));
+    let tasks = tasks.take_while(|(count, _)| *count < goal.least || !pool::is_past(deadline));
+    let work = |(_, task)| {
+        let (swept, record) = sweep_one(&task, suite, command.check_determinism);
+        match &task {
+            Task::Generated(trial) => pool::lock(&explorer).observe(trial, &record),
+            Task::Given(job) if record.verdict == Verdict::Skipped => {
+                suite.skip(&job.scenario.name)
+            }
+            Task::Given(_) => {}
+        }
+        let wanted = swept.outline.has_failed() || command.report.json;
+        (swept, wanted.then(|| Box::new(record)))
+    };
+    progress::follow(
+        (threads, None),
+        goal,
+        interrupt,
+        tasks,
+        work,
+        &mut |(swept, record), progress| {
+            progress.done(swept.outline.has_failed());
+            let script = swept.script.clone();
+            let again = recorder.add(swept, record.as_deref(), &suite.choice);
+            match record {
+                Some(record) if command.report.json => {
+                    progress.suspend(|| println!("{}", json_line(&record, again)))
+                }
+                _ if command.print => progress.suspend(|| println!("{script}")),
+                _ => {}
+            }
+        },
+    );
+    recorder.runs.sort_by_key(state::key);
+}
+
+/// Both kinds of runs, in the order of their seeds.
+fn in_turns<'a>(
+    given: impl Iterator<Item = Job<'a>>,
+    mut generated: impl Iterator<Item = Trial>,
+) -> impl Iterator<Item = Task<'a>> {
+    let (mut given, mut reached) = (given.peekable(), 0);
+    std::iter::from_fn(move || {
+        if let Some(job) = given.next_if(|job| job.seed <= reached) {
+            return Some(Task::Given(job));
+        }
+        let Some(trial) = generated.next() else { return given.next().map(Task::Given) };
+        reached = reached.max(trial.seed);
+        Some(Task::Generated(trial))
+    })
+}
+
+/// Does one run. Of 10,000 seeds, `check_per_10k` run twice if they are simulated.
+fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult, RunRecord) {
+    let generated;
+    let (job, branch, features, script) = match task {
+        Task::Given(job) => (*job, 0, Vec::new(), String::new()),
+        Task::Generated(Trial { seed, drawn, branch, .. }) => {
+            generated = loaded(suite.fit(drawn.script.clone()));
+            let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
+            (job, *branch, labels(&drawn.features), script.to_string())
+        }
+    };
+    let (mut record, _) = run_one(&job, &suite.choice, Keep::Nothing);
+    let repeated = suite.is_simulated()
+        && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
+    if repeated {
+        compare(&mut record, job.scenario);
+    }
+    let mut outline = Outline { branch, ..Outline::of(&record) };
+    outline.command = match branch {
+        0 => replay_command(job.scenario, &record, &suite.choice),
+        // A branch replays from its scenario's file, which is written if it fails.
+        _ => String::new(),
+    };
+    let (mut goals, mut requests, mut obligations) = (Vec::new(), Vec::new(), Counts::default());
+    // Branches are many, and only those that fail count in any statistic.
+    if branch == 0 || outline.has_failed() {
+        goals = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
+        requests = requests::reached(&record);
+        obligations = Counts::of(&record);
+    }
+    let (goals, requests) = (labels(&goals), labels(&requests));
+    (SeedResult { outline, features, goals, requests, obligations, repeated, script }, record)
+}
+
+/// All that runs could reach.
+pub fn coverage() -> CoverageGoals<'static> {
+    let goals = goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+    let rules = Checker::ALL
+        .iter()
+        .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
+    CoverageGoals { goals: goals.collect(), asked: output::request_table(), rules: rules.collect() }
+}
+
+/// A drawn scenario.
+pub fn loaded(script: Script) -> Loaded {
+    Loaded::new(NAME, script)
+}
+
+/// Repeats a run in a fresh process. A different trace is a harness error.
+fn compare(record: &mut RunRecord, scenario: &Loaded) {
+    let here = record.trace_hash.map(|hash| format!("{hash:016x}")).unwrap_or_default();
+    let explanation = match again(scenario, record.seed) {
+        Ok(there) if there == here => return,
+        Ok(there) => format!("the same run had trace {here} here and {there} in a fresh process"),
+        Err(what) => format!("the run could not be repeated in a fresh process: {what}"),
+    };
+    add_determinism_finding(record, explanation);
+}
+
+/// Records a failed determinism check. More severe findings keep the verdict and the signature.
+fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
+    let finding = Finding {
+        checker: "determinism".to_owned(),
+        rule: "trace-hash".to_owned(),
+        severity: Severity::Harness,
+        explanation,
+        operations: Vec::new(),
+        members: Vec::new(),
+        at: detsim_record::Time(record.simulated_ns),
+    };
+    record.findings.push(finding);
+    detsim_record::diagnosis::rank(record);
+}
+
+/// The trace hash of a run in a fresh process.
+fn again(scenario: &Loaded, seed: u64) -> Result<String, String> {
+    // Neither seed nor trace tells two runs apart that are repeated at the same time.
+    static REPEATED: AtomicU64 = AtomicU64::new(0);
+    let number = REPEATED.fetch_add(1, Ordering::Relaxed);
+    let name = format!("detsim-{}-{number}.scenario", std::process::id());
+    let file = std::env::temp_dir().join(name);
+    let run = || {
+        std::fs::write(&file, scenario.script.to_string())?;
+        let options = ["--json", "--seed", &seed.to_string()];
+        fresh(&std::env::current_exe()?).arg("replay").arg(&file).args(options).output()
+    };
+    let output = run();
+    let _ = std::fs::remove_file(&file);
+    let output = output.map_err(|error| error.to_string())?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let line: Option<serde_json::Value> =
+        text.lines().last().and_then(|it| serde_json::from_str(it).ok());
+    let hash = line.as_ref().and_then(|line| line.get("trace_hash")?.as_str());
+    let stderr = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    hash.map(str::to_owned).ok_or_else(stderr)
+}

@@ -1,0 +1,193 @@
+//! Records a sweep's results in its folder, and reports them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use detsim_record::{RunRecord, Verdict};
+use detsim_reports::outline::Outline;
+use detsim_reports::sweep::swarm::{self as report, SeedResult};
+use detsim_reports::{command, summary};
+
+use super::state::{Head, State};
+use super::{LOOP, NAME, Report, coverage};
+use crate::Usage;
+use crate::folder::{Folder, write_junit};
+use crate::library::shown;
+use crate::output::{self, with_write_error};
+use crate::worlds::Choice;
+use detsim::language::value::show_duration;
+use detsim::swarm::FAULTS;
+
+/// Of the runs of a scenario that fail alike, so many are saved, and then only shorter ones. One
+/// that fails with every seed would fill the disk in a night.
+const SAVED_MAX: u32 = 100;
+
+/// A sweep's results.
+pub struct SweepRecorder {
+    state: State,
+    /// What is swept.
+    pub head: Head,
+    /// The output folder.
+    pub folder: Folder,
+    /// The finished runs.
+    pub runs: Vec<SeedResult>,
+    /// Why a report could not be written.
+    pub write_error: Option<String>,
+    /// Missing or unfinished shards of a merge.
+    pub gaps: Vec<String>,
+    /// By scenario and failure: how many runs were saved, and the fewest operations among them.
+    saved: BTreeMap<(String, String), (u32, u64)>,
+}
+
+impl SweepRecorder {
+    /// Begins a sweep in the named folder, or in a new one.
+    pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::open(out, "sweep")?;
+        Ok(SweepRecorder::new(State::begin(&folder, &head)?, head, folder, Vec::new()))
+    }
+
+    /// Continues the sweep in the named folder, or the newest.
+    pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
+        let folder = Folder::resume(out, "sweep")?;
+        let (state, mut runs) = State::resume(folder.path(), &head)?;
+        runs.iter_mut().for_each(SeedResult::forget_details);
+        Ok(SweepRecorder::new(state, head, folder, runs))
+    }
+
+    /// Merges compatible sweeps into `folder`, counting each run once.
+    pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
+        let (state, head, runs, gaps) = State::merge(folders, &folder)?;
+        Ok(SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, runs) })
+    }
+
+    fn new(state: State, head: Head, folder: Folder, runs: Vec<SeedResult>) -> SweepRecorder {
+        let (write_error, gaps, saved) = Default::default();
+        SweepRecorder { state, head, folder, runs, write_error, gaps, saved }
+    }
+
+    /// Remembers it if something could not be written.
+    pub fn note<T>(&mut self, written: io::Result<T>) {
+        if let Err(error) = written {
+            self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+        }
+    }
+
+    /// Writes a file of the report.
+    pub fn put(&mut self, name: &str, contents: String) {
+        self.note(self.folder.put(name, contents));
+    }
+
+    /// Records a finished run, with its record if it failed. Returns its replay command.
+    pub(super) fn add(
+        &mut self,
+        mut swept: SeedResult,
+        record: Option<&RunRecord>,
+        choice: &Choice,
+    ) -> &str {
+        if let Some(record) = record.filter(|_| swept.outline.has_failed()) {
+            let saved = self.save(&mut swept, record, choice);
+            self.note(saved);
+        }
+        let logged = self.state.add(&swept);
+        self.note(logged);
+        swept.forget_details();
+        self.runs.push(swept);
+        &self.runs[self.runs.len() - 1].outline.command
+    }
+
+    /// Saves a failed run, and its scenario if that was generated.
+    fn save(
+        &mut self,
+        swept: &mut SeedResult,
+        record: &RunRecord,
+        choice: &Choice,
+    ) -> io::Result<()> {
+        let (run, is_generated) = (&mut swept.outline, record.scenario == NAME);
+        let alike = (run.scenario.clone(), run.failure().to_owned());
+        let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
+        if !is_generated && *count >= SAVED_MAX && run.operations >= *fewest {
+            return Ok(());
+        }
+        (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
+        let name = self.folder.name(record);
+        if is_generated {
+            let file = self.folder.put(&format!("{name}.scenario"), &swept.script)?;
+            // The seed alone reproduces only its own scenario, as it is simulated by default.
+            if self.head.faults != show_duration(FAULTS)
+                || run.branch > 0
+                || self.head.world != LOOP
+            {
+                let words = [
+                    vec![output::program(), "replay".to_owned(), shown(&file)],
+                    choice.arguments(),
+                ];
+                run.command = command::line(words.iter().flatten().map(String::as_str));
+            }
+        }
+        self.folder.keep(&name, record, run)
+    }
+
+    /// Logs shrunk runs again, so that `detsim merge` sees their results.
+    pub(super) fn log_shrunk_runs(&mut self) {
+        let mut shrunk = self.runs.iter().filter(|run| run.outline.small.is_some());
+        let logged = shrunk.try_for_each(|run| self.state.add(run));
+        self.note(logged);
+    }
+
+    /// Marks the sweep as complete.
+    pub(super) fn finish(&mut self) {
+        let logged = self.state.finish();
+        self.note(logged);
+    }
+
+    /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
+    pub fn write_reports(&mut self, title: &str, page: &str) -> String {
+        let coverage = coverage();
+        let json = report::json(&self.runs, &coverage);
+        self.put(page, report::page(title, &self.runs, &coverage));
+        self.put("sweep.json", json.clone());
+        json
+    }
+
+    /// Writes the reports and prints the summary. Returns the worst run's exit code, or a harness
+    /// error instead of success if reports or shards are missing.
+    pub fn conclude(mut self, command: &Report) -> u8 {
+        let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
+        let (mut title, mut cases) = ("detsim sweep".to_owned(), outlines.clone());
+        let mut code = report::worst(&self.runs).exit_code();
+        if !self.gaps.is_empty() {
+            let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
+            eprintln!("{explanation}");
+            title = format!("{title}, {explanation}");
+            code = if code == 0 { Verdict::Harness.exit_code() } else { code };
+            let merge = Outline::of(&RunRecord::of("merge", 0));
+            cases.push(Outline {
+                verdict: Verdict::Harness,
+                explanation,
+                command: String::new(),
+                ..merge
+            });
+        }
+        let json = self.write_reports(&title, "index.html");
+        self.note(command.junit.as_ref().map_or(Ok(()), |it| write_junit(it, &cases)));
+        let code = with_write_error(code, self.write_error.as_deref());
+        if command.json {
+            println!("{json}");
+            return code;
+        }
+        print!("{}", summary::table(&outlines, command.look.colours()));
+        // The goals are those of generated scenarios. For others they are only on the page.
+        if outlines.iter().any(|run| run.scenario == NAME) {
+            print!("{}", report::summary(&self.runs, &coverage()));
+        }
+        let failures = summary::failures(&outlines, &shown(self.folder.path()));
+        let gap = if failures.is_empty() { "" } else { "\n" };
+        println!("{gap}{failures}\n{}", shown(&self.folder.path().join("index.html")));
+        let groups = summary::groups(&outlines);
+        if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
+            println!("{}", first.command);
+        }
+        code
+    }
+}

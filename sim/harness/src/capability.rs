@@ -1,0 +1,88 @@
+//! What a world may or may not be able to do. Worlds declare their capabilities, and statements and
+//! nemeses their needs (`language::needs`), so a scenario names no world.
+
+use std::borrow::Cow;
+
+macro_rules! capabilities {
+    ($($variant:ident $name:literal $phrase:literal;)*) => {
+        /// Something that a scenario needs and not every world can do.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Capability { $(#[doc = concat!("To ", $phrase, ".")] $variant,)* }
+
+        impl Capability {
+            /// All capabilities.
+            pub const ALL: &[Capability] = &[$(Capability::$variant,)*];
+            /// Their names in a `needs` statement, in the same order.
+            pub const NAMES: &[&str] = &[$($name,)*];
+
+            /// What a world that lacks it cannot do, as a verb phrase.
+            pub const fn phrase(self) -> &'static str {
+                match self { $(Capability::$variant => $phrase,)* }
+            }
+        }
+    };
+}
+
+capabilities! {
+    VirtualTime "virtual-time" "run in virtual time";
+    Internals "internals" "look into its members";
+    RealProcesses "real-processes" "run real processes";
+    LinkFaults "link-faults" "break links";
+    MessageClasses "message-classes" "distinguish message classes";
+    HostNames "host-names" "change what a name resolves to";
+    PowerLoss "power-loss" "cut the power";
+    CrashPoints "crash-points" "kill a process at a chosen moment";
+    DiskFaults "disk-faults" "make a disk slow or faulty";
+    FullDisks "full-disks" "fill a disk";
+    ClockFaults "clock-faults" "change clocks";
+    SlowProcessors "slow-processors" "slow a processor down";
+    Backups "backups" "save, restore or defragment database files";
+    Imports "imports" "import a snapshot";
+    RangeStream "range-stream" "stream ranges";
+    PlantedDefects "planted-defects" "plant defects";
+}
+
+impl Capability {
+    /// Its name in a `needs` statement.
+    pub fn name(self) -> &'static str {
+        Capability::NAMES[self as usize]
+    }
+
+    /// The capability with this name.
+    pub fn named(name: &str) -> Option<Capability> {
+        Capability::ALL.iter().copied().find(|it| it.name() == name)
+    }
+}
+
+/// What a world can do, and why it cannot do the rest.
+#[derive(Clone, Debug, Default)]
+pub struct Capabilities {
+    present: Vec<Capability>,
+    reasons: Vec<(Capability, Cow<'static, str>)>,
+}
+
+impl Capabilities {
+    /// These and no others, so that no world claims a new capability by default.
+    pub fn of(present: &[Capability]) -> Capabilities {
+        Capabilities { present: present.to_vec(), reasons: Vec::new() }
+    }
+
+    /// Removes a capability, with a reason that follows "cannot ...:".
+    pub fn deny(&mut self, capability: Capability, reason: impl Into<Cow<'static, str>>) {
+        self.present.retain(|it| *it != capability);
+        self.reasons.push((capability, reason.into()));
+    }
+
+    /// Whether the world has a capability.
+    pub fn has(&self, capability: Capability) -> bool {
+        self.present.contains(&capability)
+    }
+
+    /// What the world cannot do for lack of a capability, as a verb phrase with its reason.
+    pub fn explain(&self, capability: Capability) -> String {
+        match self.reasons.iter().find(|(it, _)| *it == capability) {
+            Some((_, reason)) => format!("{}: {reason}", capability.phrase()),
+            None => capability.phrase().to_owned(),
+        }
+    }
+}

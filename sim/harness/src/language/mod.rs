@@ -1,0 +1,24 @@
+//! The scenario language: scenarios, plans and findings are scripts in it. `scenarios/README.md`
+//! documents the grammar.
+//!
+//! `parse` reads a script, printing gives its canonical text, and the two round-trip. `refuse_idle`
+//! finds statements that can never take effect. The `run` module executes scripts.
+
+pub mod ast;
+pub mod budget;
+mod error;
+pub mod flags;
+mod idle;
+mod lexer;
+mod needs;
+mod parser;
+mod print;
+pub mod statements;
+pub mod steps;
+pub mod value;
+
+pub use ast::Script;
+pub use error::{Problem, SyntaxError, nearest};
+pub use idle::refuse_idle;
+pub use needs::{Need, needs};
+pub use parser::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL, Vocabulary, parse};

@@ -1,0 +1,163 @@
+//! The capabilities that a script needs of its world. They are known before anything starts.
+
+use super::ast::{Action, Flag, Named, Request, Statement};
+use super::value::{Entry, Value};
+use super::{Script, Vocabulary, flags};
+use crate::capability::Capability;
+use crate::fault::{DiskFault, MessageClass};
+
+/// A capability, and the statement that needs it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Need<'a> {
+    /// What is needed.
+    pub capability: Capability,
+    /// The statement's line, from 1.
+    pub line: u32,
+    /// The statement.
+    pub statement: &'a Statement,
+}
+
+/// All needs of a script, in its order.
+pub fn needs(script: &Script, vocabulary: Vocabulary) -> impl Iterator<Item = Need<'_>> {
+    script.statements().flat_map(move |(line, statement)| {
+        let needed = of_statement(statement, vocabulary).into_iter();
+        needed.map(move |capability| Need { capability, line, statement })
+    })
+}
+
+fn of_statement(statement: &Statement, vocabulary: Vocabulary) -> Vec<Capability> {
+    let declared = |entries: &[Entry], named: &Named| {
+        let entry = entries.iter().find(|entry| entry.name == named.kind);
+        entry.map_or_else(Vec::new, |entry| entry.needs.to_vec())
+    };
+    let need = match statement {
+        Statement::Needs(capabilities) => return capabilities.clone(),
+        Statement::Nemesis(nemesis) => return declared(vocabulary.nemeses, nemesis),
+        Statement::Workload(workload) => {
+            let streams = workload.settings.number("streams").is_some_and(|share| share > 0);
+            let mut needed = declared(vocabulary.workloads, workload);
+            needed.extend(streams.then_some(Capability::RangeStream));
+            return needed;
+        }
+        Statement::Do(action) | Statement::At(_, action) => of_action(action),
+        Statement::Operation(operation) => of_request(&operation.request),
+        Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => of_flags(flags),
+        Statement::From(_) => Some(Capability::VirtualTime),
+        Statement::Option(settings) => {
+            let plants = |(name, value): &(String, Value)| {
+                name == "planted" && *value != Value::Text("none".to_owned())
+            };
+            settings.0.iter().any(plants).then_some(Capability::PlantedDefects)
+        }
+        Statement::Import { .. } => Some(Capability::Imports),
+        Statement::Restore(_)
+        | Statement::DefragmentOffline { .. }
+        | Statement::Inspect { .. }
+        | Statement::Spoil { .. } => Some(Capability::Backups),
+        Statement::Seed(_)
+        | Statement::Let { .. }
+        | Statement::Run(_)
+        | Statement::Wait(_)
+        | Statement::Settle
+        | Statement::Converge { .. }
+        | Statement::Check { .. }
+        | Statement::Expect(_)
+        | Statement::Allow(_) => None,
+    };
+    need.into_iter().collect()
+}
+
+fn of_action(action: &Action) -> Option<Capability> {
+    match action {
+        Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
+        Action::PowerLoss(_) => Some(Capability::PowerLoss),
+        Action::KillAt(_, trap) => trap.map(|_| Capability::CrashPoints),
+        Action::Cut(_, MessageClass::All)
+        | Action::Reset(_)
+        | Action::HalfOpen(_)
+        | Action::Link(..) => Some(Capability::LinkFaults),
+        Action::Cut(..) => Some(Capability::MessageClasses),
+        Action::Disk(_, fault) => of_disk_fault(fault),
+        Action::Clock(..) => Some(Capability::ClockFaults),
+        Action::Resolve(..) => Some(Capability::HostNames),
+        Action::Processor(_, step) => (!step.is_zero()).then_some(Capability::SlowProcessors),
+        Action::Ask(operation) => of_request(&operation.request),
+        Action::Stop(_)
+        | Action::Kill(_)
+        | Action::Pause(_)
+        | Action::Resume(_)
+        | Action::Heal(_)
+        | Action::CopyDisk(..) => None,
+    }
+}
+
+/// Any world can change files at rest.
+fn of_disk_fault(fault: &DiskFault) -> Option<Capability> {
+    match fault {
+        DiskFault::Recover
+        | DiskFault::TearLogTail
+        | DiskFault::CorruptLogMiddle
+        | DiskFault::Rot
+        | DiskFault::Lose(_)
+        | DiskFault::FileDamage(_)
+        | DiskFault::Remember
+        | DiskFault::RollBack => None,
+        DiskFault::Full => Some(Capability::FullDisks),
+        _ => Some(Capability::DiskFaults),
+    }
+}
+
+fn of_request(request: &Request) -> Option<Capability> {
+    matches!(request, Request::Save { .. }).then_some(Capability::Backups)
+}
+
+fn of_flags(given: &[Flag]) -> Option<Capability> {
+    given.iter().any(|flag| flag.name == flags::SERVER).then_some(Capability::RealProcesses)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::language::parse;
+    use crate::run::VOCABULARY;
+
+    fn needed(text: &str) -> String {
+        let script = parse("test", text, VOCABULARY).expect("it is a script");
+        let names: Vec<_> = needs(&script, VOCABULARY).map(|it| it.capability.name()).collect();
+        names.join(" ")
+    }
+
+    #[test]
+    fn statements_nemeses_and_workloads_say_what_they_need() {
+        for (statement, names) in [
+            ("power-loss n1", "power-loss"),
+            ("kill-at n1 after=sync", "crash-points"),
+            ("cut n1 | n2 class=votes", "message-classes"),
+            ("half-open clients -> n1", "link-faults"),
+            ("at 1s disk n2 read-only", "disk-faults"),
+            ("disk n1 full", "full-disks"),
+            ("clock n1 freeze", "clock-faults"),
+            ("processor n1 step=1ms", "slow-processors"),
+            ("start n1 server=2", "real-processes"),
+            ("nemesis left-behind", "link-faults crash-points"),
+            ("workload mixed streams=1%", "range-stream"),
+            ("needs internals virtual-time", "internals virtual-time"),
+            ("option planted=read.local", "planted-defects"),
+        ] {
+            assert_eq!(needed(&format!("cluster n1 n2\n{statement}\nrun 2s\n")), names);
+        }
+    }
+
+    #[test]
+    fn signals_damaged_files_and_the_end_of_a_fault_need_nothing() {
+        let text = "option planted=none\ncluster n1 n2\nkill n1\ndisk n1 rot\ndisk n1 recover\n\
+                    kill-at n1 never\nprocessor n1 step=0s\nheal\nnemesis rot\nput k v\nrun 1s\n";
+        assert_eq!(needed(text), "");
+    }
+
+    #[test]
+    fn plans_that_name_their_world_are_still_read() {
+        assert_eq!(needed("worlds loop\ncluster n1\n"), "virtual-time");
+        assert_eq!(needed("worlds process\ncluster n1\n"), "real-processes");
+    }
+}

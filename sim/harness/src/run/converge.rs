@@ -1,0 +1,276 @@
+//! `converge`: after the faults, the cluster must serve again. Failing to do so is a finding only
+//! if recovery was provably possible: a quorum of the configured voters is running, connected, and
+//! has intact disks.
+
+use std::time::Duration;
+
+use detsim_record::{Blob, Body, Call, Outcome, Put, QuietPeriod, Range, Reply, Severity, Time};
+
+use super::member::Role;
+use super::runner::{Runner, Stop};
+use crate::check::{Health, is_no_space_error};
+use crate::language::value::show_duration;
+
+/// How long workloads continue past the recovery deadline.
+const BEYOND: Duration = Duration::from_secs(2);
+/// The longest that workloads continue after the cluster has recovered.
+const LOOKS_ON: Duration = Duration::from_secs(12);
+/// A key that no workload uses.
+const PROBE: &str = "detsim-probe";
+
+impl Runner<'_> {
+    /// Waits until all required members serve requests and have applied the same entries.
+    pub(super) fn converge(&mut self, within: Option<Duration>) -> Result<(), Stop> {
+        let within = within.unwrap_or(self.options.recovery()) + self.joining_takes;
+        let until = self.world.now().after(self.time_limit(within));
+        self.pass_until(until, &mut |runner| runner.asked.is_empty())?;
+        // A slow request, such as a physical compaction, must leave the probes time to succeed.
+        let until = until.max(self.world.now().after(self.time_limit(BEYOND)));
+        self.history.survivors.clear();
+        let clusters = self.clusters();
+        for cluster in &clusters {
+            let leads =
+                self.pass_until(until, &mut |runner| runner.agreed_leader(cluster).is_some())?;
+            if leads && self.is_config_doubtful {
+                self.resolve_configuration(until)?;
+            }
+            self.find_accepted_damage();
+            let survivors = self.survivors(cluster);
+            self.history.survivors.extend(survivors.iter().flatten());
+            let missing = match leads {
+                true => self.probe(cluster, until)?,
+                false => Some("no leader on which all running members agree".to_owned()),
+            };
+            if let Some(missing) = missing {
+                return Err(self.not_recovered(&missing, within, survivors));
+            }
+        }
+        // Members that were removed in the meantime need not recover.
+        let members = &self.members;
+        self.history.survivors.retain(|place| members[*place].role == Role::Voter);
+        self.run_past_deadline(&clusters)?;
+        self.settle()?;
+        let until = self.world.now().after(self.time_limit(within));
+        for cluster in &clusters {
+            if !self.pass_until(until, &mut |runner| runner.is_level(cluster))? {
+                let missing = "members have not applied the same entries";
+                return Err(self.not_recovered(missing, within, self.survivors(cluster)));
+            }
+        }
+        for cluster in &clusters {
+            self.hashes(cluster)?;
+        }
+        self.note_calm();
+        self.checked.push(format!("recovery within {}", show_duration(within)));
+        Ok(())
+    }
+
+    /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
+    /// that lost its quorum to a restore is excluded.
+    fn clusters(&self) -> Vec<Vec<usize>> {
+        let all = || 0..self.members.len();
+        if self.history.restored.is_empty() {
+            return vec![all().collect()];
+        }
+        let of = |era| all().filter(move |place| self.members[*place].era == era);
+        let goes_on = |era: &usize| {
+            let voters = of(*era).filter(|place| self.members[*place].role == Role::Voter).count();
+            let lost = self.taken.iter().filter(|from| *from == era).count();
+            voters > lost
+        };
+        let eras = 0..=self.history.restored.len();
+        let clusters: Vec<Vec<usize>> = eras.filter(goes_on).map(|era| of(era).collect()).collect();
+        // If none has a quorum, let the wait for a leader fail and explain why.
+        if clusters.is_empty() { vec![all().collect()] } else { clusters }
+    }
+
+    /// Reports a failed recovery: a finding if recovery was possible, otherwise undecided.
+    fn not_recovered(
+        &mut self,
+        missing: &str,
+        within: Duration,
+        survivors: Result<Vec<usize>, String>,
+    ) -> Stop {
+        let what =
+            format!("no recovery within {}: {missing}: {}", show_duration(within), self.state());
+        match survivors {
+            Ok(survivors) => {
+                let names: Vec<&str> =
+                    survivors.iter().map(|place| self.members[*place].name.as_str()).collect();
+                let proof = format!("; {} are intact, can talk and are a quorum", names.join(", "));
+                self.report_finding(Severity::Liveness, ("converge", "stuck"), what + &proof)
+            }
+            Err(why) => Stop::Undecided(format!("{what}; it need not recover: {why}")),
+        }
+    }
+
+    /// Records a quiet period, in which the recovery guarantees apply regardless of later faults.
+    fn note_calm(&mut self) {
+        let Some(healed) = self.history.healed else { return };
+        let survivors = self.history.survivors.clone();
+        self.history.quiet_periods.push(QuietPeriod { healed, until: self.world.now(), survivors });
+    }
+
+    /// Runs the workloads past the recovery deadline, so that checkers can verify that later
+    /// requests are answered. Only in simulated worlds, where this costs no real time.
+    fn run_past_deadline(&mut self, clusters: &[Vec<usize>]) -> Result<(), Stop> {
+        let (Some(healed), Some(_)) = (self.history.healed, self.world.simulation()) else {
+            return Ok(());
+        };
+        let until = healed.after(self.options.recovery() + self.joining_takes + BEYOND);
+        let left = until.since(self.world.now());
+        // Even with a distant deadline, running the clients longer shows nothing new.
+        self.pass(left.min(LOOKS_ON))?;
+        if left > LOOKS_ON {
+            self.begin_settling();
+            self.pass(left - LOOKS_ON)?;
+        }
+        if !left.is_zero() {
+            for cluster in clusters {
+                self.probe(cluster, until.after(BEYOND))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the member list from the leader if a membership change had an unknown outcome.
+    fn resolve_configuration(&mut self, until: Time) -> Result<(), Stop> {
+        while self.is_config_doubtful && self.world.now() < until {
+            let Some(leader) = self.leader() else { return Ok(()) };
+            let left = until.since(self.world.now()).max(Duration::from_millis(1));
+            let ended = self.ask(leader, Call::MemberList { linearizable: true }, left)?;
+            if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
+                self.learn_members(leader, members);
+                for place in 0..self.members.len() {
+                    self.restart_after_fault(place)?;
+                }
+            } else {
+                self.pass(Duration::from_millis(50))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The voters that must serve, or the reason why the cluster need not recover.
+    fn survivors(&self, cluster: &[usize]) -> Result<Vec<usize>, String> {
+        if !self.is_config_known || self.is_config_doubtful {
+            return Err("the cluster's configuration is not known for certain".to_owned());
+        }
+        let is_voter = |place: &usize| self.members[*place].role == Role::Voter;
+        let voters: Vec<usize> = cluster.iter().copied().filter(is_voter).collect();
+        let (health, now) = (Health::of(&self.history, None, &[]), self.world.now());
+        let fine =
+            |place: &usize| health.is_unimpaired(*place, now) && self.members[*place].is_intact;
+        let fine: Vec<usize> = voters.iter().copied().filter(fine).collect();
+        let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
+        if talking.len() > voters.len() / 2 {
+            return Ok(talking);
+        }
+        Err(format!(
+            "voters: {}; running with intact disks: {}; of these, connected: {}",
+            voters.len(),
+            fine.len(),
+            talking.len()
+        ))
+    }
+
+    /// Does one write, then a linearizable read through every healthy voter. Returns what failed,
+    /// if anything.
+    fn probe(&mut self, cluster: &[usize], until: Time) -> Result<Option<String>, Stop> {
+        let value = Blob::text(&format!("at {}", self.world.now().0));
+        loop {
+            let Some(leader) = self.leader_among(cluster) else {
+                // A restart requested before the faults ended may take the leader down only now.
+                if self.world.now() >= until {
+                    return Ok(Some("the leader was lost again".to_owned()));
+                }
+                self.pass(Duration::from_millis(50))?;
+                continue;
+            };
+            let put = Put { key: Blob::text(PROBE), value: value.clone(), ..Put::default() };
+            let left = until.since(self.world.now()).max(Duration::from_millis(1));
+            let ended = self.ask(leader, Call::Put(put), left)?;
+            match &ended.outcome {
+                Outcome::Ok(_) => break,
+                // `NOSPACE` counts as recovered. The checkers decide whether it is justified.
+                outcome if is_no_space_error(outcome) => break,
+                Outcome::Fail(_) | Outcome::Unknown(_) => {}
+            }
+            if self.world.now() >= until {
+                return Ok(Some("no write succeeds".to_owned()));
+            }
+            self.pass(Duration::from_millis(50))?;
+        }
+        for &place in cluster {
+            let member = &self.members[place];
+            if member.role != Role::Voter || !self.is_healthy(place) {
+                continue;
+            }
+            while self.members[place].role == Role::Voter {
+                let range = Range { key: Blob::text(PROBE), ..Range::default() };
+                let left = until.since(self.world.now()).max(Duration::from_millis(1));
+                let ended = self.ask(place, Call::Range(range), left)?;
+                if matches!(ended.outcome, Outcome::Ok(_)) {
+                    break;
+                }
+                if self.world.now() >= until {
+                    let name = &self.members[place].name;
+                    return Ok(Some(format!("no linearizable read succeeds through {name}")));
+                }
+                self.pass(Duration::from_millis(50))?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Asks every running member of a cluster for the hash of its keys at the revision that all
+    /// have reached, for the checkers to compare.
+    fn hashes(&mut self, cluster: &[usize]) -> Result<(), Stop> {
+        let runs = |place: &usize| {
+            let member = &self.members[*place];
+            self.is_healthy(*place) && member.is_in_configuration()
+        };
+        let running: Vec<usize> = cluster.iter().copied().filter(runs).collect();
+        let Some(&first) = running.first() else { return Ok(()) };
+        let revision = self.world.status(first).revision;
+        for place in running {
+            self.ask(place, Call::HashKv { revision }, self.options.client_timeout())?;
+        }
+        Ok(())
+    }
+
+    /// Whether all running members of a cluster have applied the same entries.
+    fn is_level(&mut self, cluster: &[usize]) -> bool {
+        let mut applied = None;
+        for &place in cluster {
+            let member = &self.members[place];
+            if !self.is_awake(place) || !member.is_in_configuration() {
+                continue;
+            }
+            let status = self.world.status(place);
+            let here = (status.applied, status.revision);
+            if *applied.get_or_insert(here) != here {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+/// The largest fully connected subset, built greedily from each member.
+fn largest_connected(among: &[usize], are_connected: impl Fn(usize, usize) -> bool) -> Vec<usize> {
+    let mut largest = Vec::new();
+    for &first in among {
+        let mut set = vec![first];
+        for &next in among {
+            if next != first && set.iter().all(|member| are_connected(*member, next)) {
+                set.push(next);
+            }
+        }
+        if set.len() > largest.len() {
+            largest = set;
+        }
+    }
+    largest.sort_unstable();
+    largest
+}

@@ -1,0 +1,128 @@
+//! Processes that end: records each exit with its possible causes, and waits for stops and starts.
+
+use std::time::Duration;
+
+use detsim_record::{Call, ExitCause, ProcessExit, Severity};
+
+use super::faults::active_faults::ActiveFault;
+use super::member::Role;
+use super::runner::{Runner, Stop};
+use crate::check::{Exemption, bounds, exits};
+use crate::world::{Bypass, Exit, KnownDefect};
+
+/// How long a process takes to check its flags and files.
+const STARTUP: Duration = Duration::from_secs(1);
+/// Logged by a member that exits because it was removed.
+const REMOVED: &str = "permanently removed";
+/// The exit code of a Rust program that panicked.
+const RUST_PANIC: i32 = 101;
+
+impl Runner<'_> {
+    /// Handles the exit of a member's process, other than by a kill.
+    pub(super) fn exited(&mut self, place: usize, exit: &Exit) -> Result<(), Stop> {
+        self.active_faults.ended(place);
+        let member = &mut self.members[place];
+        // A member that failed to join has written nothing yet.
+        member.is_blank |= exits::is_join_error(&exit.reason);
+        let was_asked = std::mem::take(&mut member.is_stopping);
+        member.is_up = false;
+        let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
+        if !was_asked || exit.code == RUST_PANIC {
+            self.record_exit(place, exit);
+        }
+        self.incident(vec![place], what.trim_end().to_owned());
+        if let (true, Some(launch)) = (was_asked, self.members[place].restart.take()) {
+            let wipe = launch.wipe;
+            self.start_process(place, launch)?;
+            self.note_start(place, wipe);
+        }
+        Ok(())
+    }
+
+    /// Records an unrequested exit or a panic, with the causes that `check::exits` judges.
+    fn record_exit(&mut self, place: usize, exit: &Exit) {
+        let pending = self.pending_disk_errors(place);
+        self.active_faults.failed(place, &pending);
+        // Use the log: a removed member that was not ready yet exits with another reason.
+        let is_removed = self.world.log_contains(place, REMOVED);
+        // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
+        let is_mistaken = is_removed && !self.members[place].is_leaving && self.was_removed(place);
+        let member = &mut self.members[place];
+        if is_removed && member.is_leaving {
+            // A removal with an unknown outcome may take effect after the member list was read.
+            member.role = Role::Removed;
+        }
+        let is_early = member.is_joining && self.faults.any;
+        if is_early && (is_mistaken || exits::is_join_error(&exit.reason)) {
+            // Healing starts it again, when its peers are reachable.
+            (member.is_joining, member.has_new_identity) = (false, true);
+            member.is_downed = true;
+        }
+        member.forget_errors(&pending);
+        let mut causes = member.disk_causes();
+        let has_left = member.role == Role::Removed;
+        causes.extend(
+            (is_removed && has_left || is_mistaken && is_early).then_some(ExitCause::Removal),
+        );
+        causes.extend((is_early || has_left).then_some(ExitCause::Joining));
+        causes.dedup();
+        let is_known = |defect: &KnownDefect| match defect.bypass {
+            Bypass::Exit(reason) => exit.reason.contains(reason),
+            Bypass::Avoid(_) | Bypass::Allow { .. } => false,
+        };
+        let known = self.world.known_defects().into_iter().find(is_known);
+        self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));
+        let exit = ProcessExit {
+            at: self.world.now(),
+            member: place,
+            code: exit.code,
+            reason: exit.reason.clone(),
+            panicked: exit.code == RUST_PANIC,
+            expected: known.is_some(),
+            causes,
+        };
+        member.is_downed |= exits::exemption(&exit) == Some(Exemption::DiskError);
+        member.exit = Some(self.history.exits.len());
+        self.history.exits.push(exit);
+    }
+
+    /// Whether the removal of this host's last member id was requested; true if the id is unknown.
+    fn was_removed(&mut self, place: usize) -> bool {
+        let Some(identity) = self.world.status(place).identity else { return true };
+        let mut calls = self.history.operations.iter().map(|operation| &operation.call);
+        calls.any(|call| matches!(call, Call::MemberRemove { id } if *id == identity))
+    }
+
+    /// Waits until those of these members that were asked to stop have stopped. One that is paused,
+    /// or whose disk hangs, cannot stop before the script goes on.
+    pub(super) fn await_stopped(&mut self, places: &[usize]) -> Result<(), Stop> {
+        let is_held = |it| matches!(it, ActiveFault::Pause | ActiveFault::Hang);
+        let stopping = |runner: &Self| {
+            let mut stopping = places.iter().copied().filter(|it| runner.members[*it].is_stopping);
+            stopping.find(|place| !runner.active_faults.has_any(*place, is_held))
+        };
+        let until = self.world.now().after(self.time_limit(bounds::STOP));
+        self.pass_until(until, &mut |runner| stopping(runner).is_none())?;
+        let Some(stuck) = stopping(self) else { return Ok(()) };
+        let name = &self.members[stuck].name;
+        let within = bounds::STOP.as_secs();
+        let what = format!("{name} did not stop within {within}s of being asked");
+        Err(self.report_finding(Severity::Liveness, ("process", "does-not-stop"), what))
+    }
+
+    /// Waits until processes that were just started serve or exit, and for exits that are under
+    /// way, so that none is missed at the end of a run.
+    pub(super) fn await_starts(&mut self) -> Result<(), Stop> {
+        let within = self.time_limit(STARTUP);
+        self.pass_until(self.world.now().after(within), &mut |runner| {
+            (0..runner.members.len()).all(|place| {
+                let is_recent = runner.world.now() < runner.members[place].started.after(within);
+                !runner.is_awake(place) || {
+                    let status = runner.world.status(place);
+                    status.running && (status.ready || !is_recent)
+                }
+            })
+        })?;
+        Ok(())
+    }
+}

@@ -1,0 +1,270 @@
+//! Faults of single members (traps, disks, clocks) and the healing of all faults. Also tracks
+//! whether each member's data can still be trusted.
+//!
+//! A member that has lost synced data counts as permanently failed: scheduled faults and healing
+//! restart it only as a new member on an empty disk. A member with damage that its checksums detect
+//! may be started, and must refuse to serve.
+
+use std::time::Duration;
+
+use detsim_record::{Severity, Time};
+
+use super::active_faults::ActiveFault;
+use crate::check::bounds::JOIN_PER_PEER;
+use crate::fault::Fault;
+use crate::fault::Subject;
+use crate::fault::{ClockFault, CrashTrigger, DiskFault, NetworkFault, Trap};
+use crate::language::ast::Flag;
+use crate::run::member::{Damage, Role, launch};
+use crate::run::runner::{Runner, Stop};
+use crate::world::WorldError;
+
+impl Runner<'_> {
+    /// Arms a trap, or disarms it with `None`.
+    pub(super) fn act_trap(
+        &mut self,
+        place: usize,
+        trap: Option<Trap>,
+    ) -> Result<bool, WorldError> {
+        let member = &self.members[place];
+        // A disk trap can be armed before the process starts.
+        let can = match trap {
+            Some(trap) => member.is_up || !matches!(trap.occasion, CrashTrigger::Send(_)),
+            None => member.trap.is_some(),
+        };
+        if !can {
+            return Ok(false);
+        }
+        self.world.inject(Fault::CrashPoint(place, trap))?;
+        self.members[place].trap = trap;
+        match trap {
+            Some(_) => self.begin_member_fault(ActiveFault::Trap, place),
+            None => self.end_member_fault(ActiveFault::Trap, place),
+        }
+        Ok(true)
+    }
+
+    /// Handles a trap that has killed a process or cut its power.
+    pub(in crate::run) fn trapped(&mut self, place: usize) {
+        self.in_fault = true;
+        self.went_down(place);
+        self.in_fault = false;
+        let (trap, what) = self.take_trap(place);
+        if trap.is_some_and(|trap| trap.power) {
+            self.note_lost_power(place);
+        }
+        let what = format!("{what} {}", self.members[place].name);
+        self.incident(vec![place], what);
+        self.faults.any = true;
+        self.note_healed();
+        if let Some(back) = trap.and_then(|trap| trap.back) {
+            self.returning.push((self.world.now().after(back), place));
+        }
+    }
+
+    /// Removes a trap that has fired. Also returns its keyword: `kill` or `power-loss`.
+    pub(in crate::run) fn take_trap(&mut self, place: usize) -> (Option<Trap>, &'static str) {
+        let trap = self.members[place].trap.take();
+        self.omissions.stop_awaiting(place);
+        self.end_member_fault(ActiveFault::Trap, place);
+        let is_power = trap.is_some_and(|trap| trap.power);
+        (trap, if is_power { "power-loss" } else { "kill" })
+    }
+
+    /// Records a power loss, which loses any synced data that a disk fault left volatile.
+    pub(super) fn note_lost_power(&mut self, place: usize) {
+        self.end_member_fault(ActiveFault::Unsafe, place);
+        self.active_faults.lost_power(place);
+        let member = &mut self.members[place];
+        let has_lost = std::mem::take(&mut member.loses_synced_on_power_loss);
+        member.is_intact &= !has_lost;
+        if has_lost {
+            self.begin_member_fault(ActiveFault::Damage, place);
+        }
+    }
+
+    /// Restarts the members whose restart delay has elapsed.
+    pub(in crate::run) fn restart_due_members(&mut self) -> Result<(), Stop> {
+        let now = self.world.now();
+        let is_due = |(at, _): &mut (Time, usize)| *at <= now;
+        let due: Vec<usize> =
+            self.returning.extract_if(.., is_due).map(|(_, place)| place).collect();
+        for place in due {
+            self.restart_after_fault(place)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn act_clock(&mut self, place: usize, fault: ClockFault) -> Result<(), WorldError> {
+        self.world.inject(Fault::Clock(place, fault))?;
+        let before = self.world.effect_counts(Subject::Member(place));
+        self.active_faults.clock(place, fault, before);
+        Ok(())
+    }
+
+    pub(super) fn act_disk(&mut self, place: usize, fault: &DiskFault) -> Result<(), WorldError> {
+        let before = self.world.effect_counts(Subject::Member(place));
+        let pending = self.pending_disk_errors(place);
+        self.world.inject(Fault::Disk(place, fault.clone()))?;
+        let member = &mut self.members[place];
+        match fault {
+            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
+            DiskFault::SyncsLie
+            | DiskFault::NamesLie
+            | DiskFault::LostWrite
+            | DiskFault::MisdirectedWrite => member.loses_synced_on_power_loss = true,
+            DiskFault::Remember => member.is_remembered = true,
+            DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::TearLogTail => {
+                member.is_intact = false;
+            }
+            DiskFault::Full
+            | DiskFault::ReadOnly
+            | DiskFault::ReadError
+            | DiskFault::WriteError
+            | DiskFault::SyncError => {
+                member.disk_errors.extend((!pending.contains(fault)).then(|| fault.clone()));
+                // Data whose sync failed may stay readable until a power loss discards it.
+                member.loses_synced_on_power_loss |= *fault == DiskFault::SyncError;
+            }
+            DiskFault::CorruptLogMiddle | DiskFault::Rot => {
+                member.is_intact = false;
+                member.damage = Some(Damage::Log);
+                member.damaged = self.world.now();
+            }
+            DiskFault::FileDamage(harm) => {
+                member.is_intact = false;
+                if !harm.is_silent() {
+                    member.damage = Some(Damage::Files);
+                    member.damaged = self.world.now();
+                }
+            }
+            DiskFault::Recover => {
+                member.forget_errors(&pending);
+                member.disk_recovers(&self.active_faults, place);
+            }
+        }
+        self.active_faults.disk(place, fault, before);
+        Ok(())
+    }
+
+    /// Copies a disk to another host, which takes over the member's identity, role and acknowledged
+    /// data. The source must stay down, or the same member would run twice.
+    pub(in crate::run) fn copy_disk(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+        if from == to {
+            let what = format!("a disk cannot be a copy of itself: {}", self.members[to].name);
+            return Err(Stop::Harness(what));
+        }
+        let identity = self.members[from].identity.or(self.world.status(from).identity);
+        self.world.inject(Fault::CopyDisk(from, to))?;
+        self.active_faults.copied(from, to);
+        let was = self.members[from].clone();
+        let moved = &mut self.members[to];
+        moved.is_intact = was.is_intact;
+        moved.is_blank = was.is_blank;
+        moved.is_joining = was.is_joining;
+        moved.is_leaving = was.is_leaving;
+        moved.has_new_identity = was.has_new_identity;
+        moved.damage = was.damage;
+        moved.damaged = was.damaged;
+        moved.role = was.role;
+        moved.identity = identity;
+        moved.era = was.era;
+        moved.added_to = was.added_to;
+        let left = &mut self.members[from];
+        left.role = Role::Outside;
+        left.is_intact = false;
+        left.is_downed = false;
+        Ok(())
+    }
+
+    /// Ends all link, process, disk and clock faults, and restarts members that a fault took down.
+    pub(super) fn heal_all(&mut self) -> Result<(), Stop> {
+        if self.active_faults.impaired_links().next().is_some() {
+            self.world.inject(Fault::Network(NetworkFault::HealAll))?;
+            for (&(from, to), quality) in &self.faults.usual {
+                let quality = quality.clone();
+                self.world.inject(Fault::Network(NetworkFault::Quality { from, to, quality }))?;
+            }
+        }
+        self.active_faults.end_where(|what, _| what.impairs_link());
+        self.heal_names()?;
+        for place in 0..self.members.len() {
+            self.members[place].is_remembered = false;
+            if self.active_faults.has_any(place, ActiveFault::ends_with_recovery) {
+                self.act_disk(place, &DiskFault::Recover)?;
+            }
+            if self.active_faults.has_any(place, ActiveFault::is_drift) {
+                self.act_clock(place, ClockFault::Drift { ppm: 0 })?;
+            }
+            if self.active_faults.has(place, ActiveFault::Processor) {
+                self.world.inject(Fault::Processor(place, Duration::ZERO))?;
+                self.end_member_fault(ActiveFault::Processor, place);
+            }
+            self.act_trap(place, None)?;
+            // These marks belong to the `heal` incident, not to the resume or start below.
+            let ended = self.active_faults.take_marks(self.world);
+            if self.act_resume(place)? {
+                let what = format!("resume {}", self.members[place].name);
+                self.incident(vec![place], what);
+            }
+            self.restart_after_fault(place)?;
+            self.active_faults.restore_marks(ended);
+        }
+        self.allow_for_joining();
+        Ok(())
+    }
+
+    /// Extends the recovery deadline: a joining member times out on each dead voter in turn.
+    fn allow_for_joining(&mut self) {
+        self.note_joined();
+        let is_joining = self.members.iter().any(|member| member.is_up && member.is_joining);
+        let gone = self.members.iter().filter(|it| it.role == Role::Voter && !it.is_up).count();
+        self.joining_takes = if is_joining { JOIN_PER_PEER * gone as u32 } else { Duration::ZERO };
+        let within = self.options.recovery() + self.joining_takes;
+        self.history.settings.recovery_within_ms = within.as_millis() as u64;
+    }
+
+    /// Starts a member that a fault took down or added, unless it has permanently failed.
+    pub(in crate::run) fn restart_after_fault(&mut self, place: usize) -> Result<(), Stop> {
+        let member = &self.members[place];
+        if !member.is_downed || member.is_up {
+            return Ok(());
+        }
+        let is_new = member.has_new_identity;
+        if !member.may_start(is_new) || member.damage.is_some() && !is_new {
+            self.members[place].is_downed = false;
+            return Ok(());
+        }
+        let launch = match is_new {
+            true => launch(&*self.world, &self.members, place, &[Flag::existing()], true),
+            false => self.launch_again(place),
+        };
+        self.start_process(place, launch)?;
+        self.note_start(place, is_new);
+        Ok(())
+    }
+
+    /// Reports members that serve from a detectably corrupt log. A member that serves after damage
+    /// to other files is treated, and checked, as intact.
+    pub(in crate::run) fn find_accepted_damage(&mut self) {
+        for place in 0..self.members.len() {
+            let member = &self.members[place];
+            if !self.is_awake(place) || member.damage.is_none() {
+                continue;
+            }
+            if member.started > member.damaged && self.world.status(place).ready {
+                if member.damage == Some(Damage::Files) {
+                    let member = &mut self.members[place];
+                    (member.is_intact, member.damage) = (true, None);
+                    let what = format!("{} serves after damage to its files", member.name);
+                    self.end_member_fault(ActiveFault::Damage, place);
+                    self.incident(vec![place], what);
+                    continue;
+                }
+                let name = &self.members[place].name;
+                let what = format!("{name} serves from a log that was damaged");
+                self.report_finding(Severity::Safety, ("disk", "damage-accepted"), what);
+            }
+        }
+    }
+}

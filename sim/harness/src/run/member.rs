@@ -1,0 +1,275 @@
+//! The runner's state for a member: how it was started, which faults it suffered, and whether its
+//! disk still holds all synced data.
+
+use detsim_record::{ExitCause, Time};
+
+use super::faults::active_faults::{ActiveFault, ActiveFaults};
+use crate::fault::{DiskFault, Trap};
+use crate::language::ast::Flag;
+use crate::language::flags::OWN_NAME;
+use crate::world::{Launch, World};
+
+/// A member's role in the configuration, as tracked by the runner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Votes.
+    Voter,
+    /// Does not vote yet.
+    Learner,
+    /// Was not added yet.
+    Outside,
+    /// Was removed.
+    Removed,
+}
+
+/// Damage that a starting member can detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// To its log: it must not start.
+    Log,
+    /// To its database or a snapshot: it must refuse to start or recover all its data.
+    Files,
+}
+
+/// A member.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// Its name.
+    pub name: String,
+    /// The names that `let` has bound to it, and not to another member since.
+    pub aliases: Vec<String>,
+    /// The cluster's flags and its own, with random choices resolved.
+    pub flags: Vec<(String, String)>,
+    /// Its most recent launch.
+    pub launch: Option<Launch>,
+    /// Its process is running, according to the events so far.
+    pub is_up: bool,
+    /// It was asked to stop.
+    pub is_stopping: bool,
+    /// The launch to restart it with as soon as its process exits.
+    pub restart: Option<Launch>,
+    /// A fault took it down, and healing brings it back.
+    pub is_downed: bool,
+    /// Its pending kill.
+    pub trap: Option<Trap>,
+    /// Its disk holds all the data it has synced.
+    pub is_intact: bool,
+    /// The next power loss will lose synced data.
+    pub loses_synced_on_power_loss: bool,
+    /// Its disk's content was saved for a rollback.
+    pub is_remembered: bool,
+    /// When its process was started last.
+    pub started: Time,
+    /// When its log was damaged last.
+    pub damaged: Time,
+    /// Its disk is empty: its next start decides which cluster it belongs to.
+    pub is_blank: bool,
+    /// It was added since its last start, so it will start with a new member id.
+    pub has_new_identity: bool,
+    /// It started as a new member and is not ready yet. It may wait a long time for unreachable
+    /// peers, so it cannot be counted on.
+    pub is_joining: bool,
+    /// Its removal was requested.
+    pub is_leaving: bool,
+    /// The damage to its files, if any.
+    pub damage: Option<Damage>,
+    /// The errors that its disk has for its current process, including those still to come.
+    pub disk_errors: Vec<DiskFault>,
+    /// The index in `History::exits` of its exit, if it exited on its own since its last start.
+    pub exit: Option<usize>,
+    /// Its role in the configuration.
+    pub role: Role,
+    /// Its member id, once a response has revealed it.
+    pub identity: Option<u64>,
+    /// Which of the run's clusters it belongs to: 0 is the first.
+    pub era: usize,
+    /// The cluster that last added it, which it joins at its next start.
+    pub added_to: usize,
+}
+
+impl Member {
+    /// A host with an empty disk.
+    pub fn new(name: &str, flags: Vec<(String, String)>, role: Role) -> Member {
+        Member {
+            name: name.to_owned(),
+            aliases: Vec::new(),
+            flags,
+            launch: None,
+            is_up: false,
+            is_stopping: false,
+            restart: None,
+            is_downed: false,
+            trap: None,
+            is_intact: true,
+            loses_synced_on_power_loss: false,
+            is_remembered: false,
+            started: Time::ZERO,
+            damaged: Time::ZERO,
+            is_blank: true,
+            has_new_identity: false,
+            is_joining: false,
+            is_leaving: false,
+            damage: None,
+            disk_errors: Vec::new(),
+            exit: None,
+            role,
+            identity: None,
+            era: 0,
+            added_to: 0,
+        }
+    }
+
+    /// Its name and its aliases.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.aliases)
+    }
+
+    /// Whether it exited after its removal was requested, leaving nothing to stop or kill.
+    pub fn has_left(&self) -> bool {
+        !self.is_up && self.is_leaving && self.exit.is_some()
+    }
+
+    /// Whether it counts as permanently failed: it has lost synced data, or will at a power loss.
+    pub fn has_failed_permanently(&self) -> bool {
+        !self.is_intact || self.loses_synced_on_power_loss
+    }
+
+    /// Whether a scheduled fault may do this to the disk. Permanent damage, including a rollback,
+    /// is inflicted only once, and only while the member is down.
+    pub fn is_eligible_for(&self, fault: &DiskFault) -> bool {
+        match fault {
+            DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_) => {
+                !self.is_up && !self.has_failed_permanently()
+            }
+            DiskFault::Rot | DiskFault::CorruptLogMiddle | DiskFault::TearLogTail => {
+                !self.is_up && self.is_intact
+            }
+            DiskFault::ReadError => !self.is_up,
+            _ => true,
+        }
+    }
+
+    /// Whether a scheduled fault may start the member: it is new, intact, or detectably damaged.
+    pub fn may_start(&self, wipe: bool) -> bool {
+        let is_new = self.has_new_identity;
+        let keeps = self.is_intact || self.damage.is_some();
+        self.is_in_configuration() && (if wipe { is_new } else { !is_new && keeps })
+    }
+
+    /// Updates the member for a disk recovery, which cancels injected errors that have not fired.
+    pub fn disk_recovers(&mut self, faults: &ActiveFaults, place: usize) {
+        if faults.has_any(place, ActiveFault::fails_next_write) && self.is_up {
+            self.loses_synced_on_power_loss = false;
+        }
+        // Recovery makes the data of faked syncs durable.
+        if faults.has_any(place, ActiveFault::is_lie) {
+            self.loses_synced_on_power_loss = false;
+        }
+    }
+
+    /// Forgets the disk errors that are still `pending`: they have not occurred.
+    pub fn forget_errors(&mut self, pending: &[DiskFault]) {
+        for error in pending {
+            if let Some(last) = self.disk_errors.iter().rposition(|it| it == error) {
+                self.disk_errors.remove(last);
+            }
+        }
+    }
+
+    /// What its disk has done that may make its current process exit.
+    pub fn disk_causes(&self) -> Vec<ExitCause> {
+        let errors = self.disk_errors.iter().map(|error| match error {
+            DiskFault::Full => ExitCause::NoSpace,
+            DiskFault::ReadOnly => ExitCause::ReadOnly,
+            _ => ExitCause::IoError,
+        });
+        let has_started_damaged = self.damage.is_some() && self.started >= self.damaged;
+        errors.chain(has_started_damaged.then_some(ExitCause::Damage)).collect()
+    }
+
+    /// The cluster to which it will belong when it starts now.
+    pub fn next_era(&self) -> usize {
+        if self.has_new_identity { self.added_to } else { self.era }
+    }
+
+    /// Whether it is in the configuration.
+    pub fn is_in_configuration(&self) -> bool {
+        matches!(self.role, Role::Voter | Role::Learner)
+    }
+
+    /// Its previous launch, adjusted to restart from the existing data.
+    pub fn relaunch(&self) -> Launch {
+        let mut launch = self.launch.clone().unwrap_or_default();
+        launch.wipe = false;
+        launch.flags.retain(|(name, _)| name != "force-new-cluster");
+        launch
+    }
+}
+
+/// Builds a member's launch from its defaults, then the cluster's and its own flags, then the
+/// statement's. Later flags override earlier ones.
+pub fn launch(
+    world: &dyn World,
+    members: &[Member],
+    place: usize,
+    extra: &[Flag],
+    wipe: bool,
+) -> Launch {
+    let member = &members[place];
+    let initial: Vec<String> = members
+        .iter()
+        .enumerate()
+        .filter(|(other, it)| {
+            *other == place || it.is_in_configuration() && it.next_era() == member.next_era()
+        })
+        .map(|(other, _)| listed(world, members, other))
+        .collect();
+    let own = |name: &str, value: String| (name.to_owned(), value);
+    let mut flags = vec![
+        own("name", member.name.clone()),
+        own("data-dir", "data".to_owned()),
+        own("listen-peer-urls", world.peer_url(place)),
+        own("initial-advertise-peer-urls", world.peer_url(place)),
+        own("listen-client-urls", world.client_url(place)),
+        own("advertise-client-urls", world.client_url(place)),
+        own("initial-cluster", initial.join(",")),
+    ];
+    let given = extra.iter().map(|flag| (flag.name.clone(), flag.choices.concat()));
+    for (name, value) in member.flags.iter().cloned().chain(given) {
+        let value = expand(world, members, &value.replace(OWN_NAME, &member.name));
+        match flags.iter_mut().find(|(known, _)| *known == name) {
+            Some((_, old)) => *old = value,
+            None => flags.push((name, value)),
+        }
+    }
+    Launch { flags, wipe }
+}
+
+/// A member's part of `initial-cluster`: an entry for each of its peer URLs.
+pub fn listed(world: &dyn World, members: &[Member], place: usize) -> String {
+    let urls = advertised(world, members, place);
+    let entries = urls.split(',').map(|url| format!("{}={url}", members[place].name));
+    entries.collect::<Vec<String>>().join(",")
+}
+
+/// A member's peer URLs, unless a statement overrides them.
+pub fn advertised(world: &dyn World, members: &[Member], place: usize) -> String {
+    let mut flags = members[place].flags.iter();
+    match flags.find(|(name, _)| name == "initial-advertise-peer-urls") {
+        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[place].name)),
+        None => world.peer_url(place),
+    }
+}
+
+/// Replaces `${n1.peer}` and `${n1.client}` with URLs.
+pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
+    let mut expanded = text.to_owned();
+    for (place, member) in members.iter().enumerate() {
+        for name in member.names() {
+            expanded = expanded
+                .replace(&format!("${{{name}.peer}}"), &world.peer_url(place))
+                .replace(&format!("${{{name}.client}}"), &world.client_url(place));
+        }
+    }
+    expanded
+}

@@ -1,0 +1,107 @@
+//! Tracks the memory that a run retains until it is checked, so that clients can stop before the
+//! machine runs out. It is an estimate because it must be the same on every machine, and was
+//! calibrated on runs of 500 to 25,000 operations.
+
+use detsim_record::{
+    Body, Call, KeyValue, Operation, Outcome, Put, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+};
+
+/// Clients stop when a run retains this many gigabytes.
+pub const KEPT_MAX_GB: u64 = 2;
+
+/// Bytes retained per operation, in members' logs and states, the history, and the checkers.
+const OPERATION: u64 = 8 << 10;
+
+/// Copies of each value across members' logs, databases and disks.
+const COPIES: u64 = 12;
+
+/// A run's estimated memory usage.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryUsage {
+    bytes: u64,
+    /// The number of operations counted so far.
+    operations: usize,
+}
+
+impl MemoryUsage {
+    /// Whether the usage exceeds the limit.
+    pub fn exceeds_limit(self) -> bool {
+        self.bytes > KEPT_MAX_GB << 30
+    }
+
+    /// Counts the operations invoked since the last call.
+    pub fn asked(&mut self, operations: &[Operation]) {
+        let new = &operations[self.operations..];
+        self.bytes += new.iter().map(|it| OPERATION + COPIES * written(&it.call)).sum::<u64>();
+        self.operations = operations.len();
+    }
+
+    /// Counts a response. Its values were already counted when they were written.
+    pub fn answered(&mut self, outcome: &Outcome) {
+        let Outcome::Ok(reply) = outcome else { return };
+        let pairs = match &reply.body {
+            Body::Range(reply) => reply.kvs.len(),
+            Body::DeleteRange { prev_kvs, .. } => prev_kvs.len(),
+            Body::Txn(reply) => pairs(reply),
+            _ => 0,
+        };
+        self.bytes += (pairs * size_of::<KeyValue>()) as u64;
+    }
+
+    /// Counts a watch message, whose events may include previous key-value pairs.
+    pub fn watched(&mut self, message: &WatchMessage) {
+        let events = message.events.len() * 2 * size_of::<KeyValue>();
+        self.bytes += (size_of::<WatchMessage>() + events) as u64;
+    }
+}
+
+/// How many bytes of values a request writes at most.
+fn written(call: &Call) -> u64 {
+    fn by(ops: &[TxnOp]) -> u64 {
+        let of = |op: &TxnOp| match op {
+            TxnOp::Put(Put { value, .. }) => value.0.len() as u64,
+            TxnOp::Txn(txn) => by(&txn.success).max(by(&txn.failure)),
+            TxnOp::Range(_) | TxnOp::DeleteRange(_) => 0,
+        };
+        ops.iter().map(of).sum()
+    }
+    match call {
+        Call::Put(put) => put.value.0.len() as u64,
+        Call::Txn(txn) => by(&txn.success).max(by(&txn.failure)),
+        _ => 0,
+    }
+}
+
+fn pairs(reply: &TxnReply) -> usize {
+    let of = |reply: &TxnOpReply| match reply {
+        TxnOpReply::Range { reply, .. } => reply.kvs.len(),
+        TxnOpReply::DeleteRange { prev_kvs, .. } => prev_kvs.len(),
+        TxnOpReply::Txn(reply) => pairs(reply),
+        TxnOpReply::Put { .. } => 1,
+    };
+    reply.responses.iter().map(of).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detsim_record::{Blob, Txn};
+
+    #[test]
+    fn a_transaction_counts_the_writes_of_its_larger_branch() {
+        let put = |bytes: usize| Put { value: Blob::text(&"v".repeat(bytes)), ..Put::default() };
+        assert_eq!(written(&Call::Put(put(7))), 7);
+        let nested = Txn { success: vec![TxnOp::Put(put(30))], ..Txn::default() };
+        let success = vec![TxnOp::Put(put(20))];
+        let txn = Txn { success, failure: vec![TxnOp::Txn(nested)], ..Txn::default() };
+        assert_eq!(written(&Call::Txn(Box::new(txn))), 30);
+    }
+
+    #[test]
+    fn watch_messages_count_towards_the_limit() {
+        let mut kept = MemoryUsage { bytes: KEPT_MAX_GB << 30, operations: 0 };
+        assert!(!kept.exceeds_limit());
+        kept.watched(&WatchMessage::default());
+        assert!(kept.exceeds_limit());
+    }
+}

@@ -1,0 +1,285 @@
+//! Options of a run: what a script may set with `option`, and their defaults, which plans write
+//! out.
+
+use std::time::Duration;
+
+use crate::check::Exemption;
+use crate::fault::{DiskFault, MessageClass};
+use crate::language::Script;
+use crate::language::ast::{Action, Flag, Request, Statement};
+use crate::language::value::{Kind, Parameter, Settings, Value};
+use crate::seed::{Draw, Streams};
+
+/// The kind of database that members keep in addition to their logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DatabaseKind {
+    /// No database, so logs are never compacted.
+    None,
+    /// A database whose rows the harness keeps.
+    Logical,
+    /// A database in etcd's bbolt file format.
+    Pages,
+}
+
+/// What links carry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wire {
+    /// Raft messages and clients' calls as they are, without encoding. The rest of the peer
+    /// protocol is bytes in any case.
+    Messages,
+    /// The encoded bytes that members and clients write, split at random points.
+    Bytes,
+}
+
+/// The options that scripts can set.
+pub const OPTIONS: &[Parameter] = &[
+    Parameter {
+        name: "client-timeout",
+        kind: Kind::Duration,
+        default: "5s",
+        meaning: "client request timeout",
+    },
+    Parameter {
+        name: "latency",
+        kind: Kind::Span,
+        default: "100us..1ms",
+        meaning: "message latency without faults",
+    },
+    Parameter {
+        name: "client-window",
+        kind: Kind::Size,
+        default: "64KB",
+        meaning: "flow-control window of a client's stream: a larger one puts more revisions into \
+                  each response to a watcher that is catching up",
+    },
+    Parameter {
+        name: "wire",
+        kind: Kind::Words(&["drawn", "messages", "bytes"]),
+        default: "drawn",
+        meaning: "what links carry: typed messages, or encoded bytes in arbitrary chunks; one \
+                  seed in sixteen draws bytes",
+    },
+    Parameter {
+        name: "wal-segment",
+        kind: Kind::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
+        default: "drawn",
+        meaning: "WAL segment size; one of several is drawn by the seed, one of all for `drawn`",
+    },
+    Parameter {
+        name: "database",
+        kind: Kind::Words(&["none", "logical", "pages"]),
+        default: "none",
+        meaning: "what members keep beside their logs: nothing, so that no log is ever truncated; a \
+                  database whose rows the harness holds and whose commits are a small write and a \
+                  sync; or one in etcd's own file format; one of several is drawn by the seed. \
+                  Unless it is set, a script that needs a database gets one",
+    },
+    Parameter {
+        name: "follower-reads",
+        kind: Kind::Words(&["heartbeat", "direct"]),
+        default: "heartbeat",
+        meaning: "how a leader confirms a follower's read: by a round of heartbeats, as etcd does, or \
+                  directly where the two are a quorum, as a detcd process does",
+    },
+    Parameter {
+        name: "read-rounds",
+        kind: Kind::Words(&["eager", "thrifty"]),
+        default: "eager",
+        meaning: "whether a busy member confirms reads at once and with all followers, as etcd does, \
+                  or in larger batches and with the fastest quorum first, as a detcd process does",
+    },
+    Parameter {
+        name: "planted",
+        kind: Kind::Text,
+        default: "none",
+        meaning: "planted defects to enable, in a build that has them: one, or a comma-separated \
+                  list of defects that must not mask each other",
+    },
+    Parameter {
+        name: "recovery",
+        kind: Kind::Duration,
+        default: "10s",
+        meaning: "how long recovery may take once the last fault has ended",
+    },
+    Parameter {
+        name: "without-exemption",
+        kind: Kind::Words(Exemption::NAMES),
+        default: "",
+        meaning: "check what these exemptions would waive; `detsim list exemptions` describes them",
+    },
+    Parameter {
+        name: "until",
+        kind: Kind::Duration,
+        default: "",
+        meaning: "after this time the run only waits for pending operations and is then checked",
+    },
+];
+
+/// Sizes of log segments that a seed draws from.
+const SEGMENTS: [&str; 4] = ["64KB", "256KB", "1MB", "4MB"];
+
+/// Reduces an option's values to one, chosen by the seed.
+fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
+    if words.len() > 1 {
+        *words = vec![Streams::new(seed).stream(option).pick(words).clone()];
+    }
+}
+
+/// The kind of database without which a statement of the script would be skipped, or test nothing.
+fn needed_database(script: &Script) -> Option<&'static str> {
+    let needs = || script.statements().filter_map(|(_, statement)| database_for(statement));
+    needs().find(|kind| *kind == PAGES).or_else(|| needs().next())
+}
+
+const PAGES: &str = "pages";
+const LOGICAL: &str = "logical";
+
+fn database_for(statement: &Statement) -> Option<&'static str> {
+    let of_flags = |flags: &[Flag]| {
+        let names = ["snapshot-count", "snapshot-catchup-entries", "quota-backend-bytes"];
+        flags.iter().any(|flag| names.contains(&flag.name.as_str())).then_some(LOGICAL)
+    };
+    let of_request = |request: &Request| {
+        matches!(request, Request::Save { .. } | Request::Defragment).then_some(PAGES)
+    };
+    match statement {
+        Statement::Restore(_) | Statement::DefragmentOffline { .. } | Statement::Import { .. } => {
+            Some(PAGES)
+        }
+        Statement::Nemesis(nemesis) => {
+            matches!(nemesis.kind.as_str(), "damaged-files" | "defragment").then_some(PAGES)
+        }
+        Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => of_flags(flags),
+        Statement::Operation(operation) => of_request(&operation.request),
+        Statement::Do(action) | Statement::At(_, action) => match action {
+            Action::Disk(_, DiskFault::FileDamage(_)) => Some(PAGES),
+            Action::Cut(_, MessageClass::Snapshots) => Some(LOGICAL),
+            // A stopped member remembers what it had applied by its database; its log may lag.
+            Action::Stop(_) => Some(LOGICAL),
+            Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
+            Action::Ask(operation) => of_request(&operation.request),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The options of a run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// All options, as script settings.
+    pub settings: Settings,
+}
+
+impl Options {
+    /// Draws the `wire` option from the seed.
+    pub fn draw_wire(streams: &Streams) -> &'static str {
+        if streams.stream("wire").below(16) == 0 { "bytes" } else { "messages" }
+    }
+
+    /// A script's options, with defaults filled in and random choices resolved.
+    pub fn of(script: &Script, seed: u64) -> Options {
+        let mut said = Settings::default();
+        for (_, statement) in script.statements() {
+            if let Statement::Option(settings) = statement {
+                said.0.extend(settings.0.iter().cloned());
+            }
+        }
+        // The last setting wins.
+        said.0.reverse();
+        // Last, so that it is only a default.
+        let database = needed_database(script).map(|kind| Value::Words(vec![kind.to_owned()]));
+        said.0.extend(database.map(|kind| ("database".to_owned(), kind)));
+        let mut settings = said.with_defaults(OPTIONS);
+        for (name, value) in &mut settings.0 {
+            match (name.as_str(), &mut *value) {
+                ("wire", Value::Words(words)) if *words == ["drawn"] => {
+                    *words = vec![Options::draw_wire(&Streams::new(seed)).to_owned()];
+                }
+                ("wal-segment", Value::Words(words)) => {
+                    if words.iter().any(|word| word == "drawn") {
+                        *words = SEGMENTS.map(str::to_owned).to_vec();
+                    }
+                    draw_one(name, words, seed);
+                }
+                ("database" | "follower-reads" | "read-rounds", Value::Words(words)) => {
+                    draw_one(name, words, seed)
+                }
+                _ => {}
+            }
+        }
+        Options { settings }
+    }
+
+    /// How long a client waits for an answer.
+    pub fn client_timeout(&self) -> Duration {
+        self.settings.duration("client-timeout").expect("it has a default")
+    }
+
+    /// Message latency without faults.
+    pub fn latency(&self) -> (Duration, Duration) {
+        self.settings.span("latency").expect("it has a default")
+    }
+
+    /// The flow-control window of a client's stream, in bytes.
+    pub fn client_window(&self) -> u64 {
+        self.settings.number("client-window").expect("it has a default")
+    }
+
+    /// Whether peer and client links carry typed messages or bytes.
+    pub fn wire(&self) -> Wire {
+        if self.settings.words("wire") == ["bytes"] { Wire::Bytes } else { Wire::Messages }
+    }
+
+    /// See `Config::direct_follower_reads`.
+    pub fn direct_follower_reads(&self) -> bool {
+        self.settings.words("follower-reads") == ["direct"]
+    }
+
+    /// See `Config::thrifty_reads`.
+    pub fn thrifty_reads(&self) -> bool {
+        self.settings.words("read-rounds") == ["thrifty"]
+    }
+
+    /// The WAL segment size, in bytes.
+    pub fn wal_segment(&self) -> u64 {
+        let word = self.settings.words("wal-segment").first();
+        match word.and_then(|word| Kind::Size.read(word)) {
+            Some(Value::Size(bytes)) => bytes,
+            _ => unreachable!("one size is decided"),
+        }
+    }
+
+    /// The kind of database that members keep.
+    pub fn database(&self) -> DatabaseKind {
+        match self.settings.words("database").first().map(String::as_str) {
+            Some("logical") => DatabaseKind::Logical,
+            Some("pages") => DatabaseKind::Pages,
+            _ => DatabaseKind::None,
+        }
+    }
+
+    /// The names of the defects that are planted into the members, with commas between.
+    pub fn planted(&self) -> Option<&str> {
+        match self.settings.0.iter().find(|(name, _)| name == "planted") {
+            Some((_, Value::Text(names))) if names != "none" => Some(names),
+            _ => None,
+        }
+    }
+
+    /// The exemptions that checkers do not grant.
+    pub fn withheld(&self) -> Vec<Exemption> {
+        let names = self.settings.words("without-exemption").iter();
+        names.map(|name| Exemption::named(name).expect("the parser knows the names")).collect()
+    }
+
+    /// When the run ends at the latest.
+    pub fn until(&self) -> Option<Duration> {
+        self.settings.duration("until")
+    }
+
+    /// How long recovery may take.
+    pub fn recovery(&self) -> Duration {
+        self.settings.duration("recovery").expect("it has a default")
+    }
+}

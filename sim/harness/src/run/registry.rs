@@ -1,0 +1,154 @@
+//! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's own.
+
+use detsim_record::{CheckReport, History, Internals};
+use thiserror::Error;
+
+use super::OPTIONS;
+use super::faults::nemesis::{self, DrawFault};
+use crate::check::Checker;
+use crate::language::value::Entry;
+use crate::language::{Script, SyntaxError, Vocabulary, parse};
+use crate::workload::{self, Build};
+
+/// Checks a run's history, and its internals in worlds that show them. It adds its findings to the
+/// report, which has its name, and says there what it has checked.
+pub type Check = fn(&History, Option<&Internals>, &mut CheckReport);
+
+const CHECKER_NAMES: [&str; Checker::ALL.len()] = {
+    let mut names = [""; Checker::ALL.len()];
+    let mut at = 0;
+    while at < names.len() {
+        names[at] = Checker::ALL[at].name();
+        at += 1;
+    }
+    names
+};
+
+/// Everything built in that scripts can name.
+pub const VOCABULARY: Vocabulary = Vocabulary {
+    workloads: workload::KINDS,
+    nemeses: nemesis::KINDS,
+    options: OPTIONS,
+    checkers: &CHECKER_NAMES,
+};
+
+/// Something cannot be registered.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum RegistryError {
+    /// Scripts already mean something else by this name.
+    #[error("the name `{0}` is taken")]
+    Taken(&'static str),
+    /// The nemesis with this name has no schedule.
+    #[error("the nemesis `{0}` needs the parameter `nemesis::EVERY`")]
+    Unscheduled(&'static str),
+}
+
+/// What scripts can name. Build one at the start of a program: its tables are never freed.
+#[derive(Clone, Copy, Debug)]
+pub struct Registry {
+    vocabulary: Vocabulary,
+    workloads: &'static [(Entry, Build)],
+    nemeses: &'static [(&'static str, DrawFault)],
+    checkers: &'static [(&'static str, Check)],
+}
+
+fn appended<T: Copy>(table: &[T], row: T) -> &'static [T] {
+    [table, &[row]].concat().leak()
+}
+
+impl Registry {
+    /// What `detsim list` shows.
+    pub const BUILT_IN: Registry = Registry {
+        vocabulary: VOCABULARY,
+        workloads: workload::BUILT_IN,
+        nemeses: &[],
+        checkers: &[],
+    };
+
+    /// Adds a workload for `workload NAME`.
+    ///
+    /// # Errors
+    ///
+    /// If there is one with that name.
+    pub fn with_workload(mut self, entry: Entry, build: Build) -> Result<Registry, RegistryError> {
+        if self.workload(entry.name).is_some() {
+            return Err(RegistryError::Taken(entry.name));
+        }
+        self.vocabulary.workloads = appended(self.vocabulary.workloads, entry);
+        self.workloads = appended(self.workloads, (entry, build));
+        Ok(self)
+    }
+
+    /// Adds a nemesis for `nemesis NAME`. Plans have its faults as `at` lines, so they replay
+    /// without it.
+    ///
+    /// # Errors
+    ///
+    /// If there is one with that name, or it has no parameter `every`.
+    pub fn with_nemesis(
+        mut self,
+        entry: Entry,
+        draw: DrawFault,
+    ) -> Result<Registry, RegistryError> {
+        if self.vocabulary.nemeses.iter().any(|it| it.name == entry.name) {
+            return Err(RegistryError::Taken(entry.name));
+        }
+        let is_schedule = |name, kind| (name, kind) == (nemesis::EVERY.name, nemesis::EVERY.kind);
+        if !entry
+            .parameters
+            .iter()
+            .any(|it| is_schedule(it.name, it.kind) && !it.default.is_empty())
+        {
+            return Err(RegistryError::Unscheduled(entry.name));
+        }
+        self.vocabulary.nemeses = appended(self.vocabulary.nemeses, entry);
+        self.nemeses = appended(self.nemeses, (entry.name, draw));
+        Ok(self)
+    }
+
+    /// Adds a checker for `check NAME`. `check all` runs it too.
+    ///
+    /// # Errors
+    ///
+    /// If there is one with that name.
+    pub fn with_checker(
+        mut self,
+        name: &'static str,
+        check: Check,
+    ) -> Result<Registry, RegistryError> {
+        if name == "all" || self.vocabulary.checkers.contains(&name) {
+            return Err(RegistryError::Taken(name));
+        }
+        self.vocabulary.checkers = appended(self.vocabulary.checkers, name);
+        self.checkers = appended(self.checkers, (name, check));
+        Ok(self)
+    }
+
+    /// The names, for the parser.
+    pub fn vocabulary(&self) -> Vocabulary {
+        self.vocabulary
+    }
+
+    /// Parses a script. `file` is only used in errors.
+    ///
+    /// # Errors
+    ///
+    /// With each line that cannot be read.
+    pub fn parse(&self, file: &str, text: &str) -> Result<Script, Vec<SyntaxError>> {
+        parse(file, text, self.vocabulary)
+    }
+
+    pub(super) fn workload(&self, name: &str) -> Option<&'static (Entry, Build)> {
+        self.workloads.iter().find(|(entry, _)| entry.name == name)
+    }
+
+    /// How a nemesis draws its faults, unless it is built in.
+    pub(super) fn own_nemesis(&self, name: &str) -> Option<DrawFault> {
+        self.nemeses.iter().find(|(known, _)| *known == name).map(|(_, draw)| *draw)
+    }
+
+    /// The checkers that are not built in.
+    pub(super) fn own_checkers(&self) -> &'static [(&'static str, Check)] {
+        self.checkers
+    }
+}

@@ -1,0 +1,540 @@
+//! Runs one script in one world: executes statements in order, advances time, and collects the
+//! run's results. Sibling modules implement the statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use detsim_record::{Finding, History, MemberName, OpId, Severity, Time};
+
+use super::faults::actions::Faults;
+use super::faults::active_faults::ActiveFaults;
+use super::faults::detached::PendingRequest;
+use super::faults::nemesis::Schedule;
+use super::member::{Member, Role};
+use super::memory::{KEPT_MAX_GB, MemoryUsage};
+use super::options::{DatabaseKind, Options};
+use super::plan::Plan;
+use super::registry::Registry;
+use super::restores::{Origin, ToolExit};
+use super::script::omissions::Omissions;
+use super::traffic::{ClientContext, Traffic};
+use crate::capability::Capability;
+use crate::fault::DiskFault;
+use crate::language::ast::{Branch, Flag, Named, Statement, Target};
+use crate::language::value::{Entry, Kind, Settings, Value};
+use crate::seed::{Draw, Stream, Streams};
+use crate::world::{Backups, Bypass, World, WorldError, WorldEvent};
+
+/// The polling interval for conditions.
+const POLL: Duration = Duration::from_millis(20);
+/// How long watches may take to deliver after the last operation.
+const DELIVERY: Duration = Duration::from_secs(2);
+
+/// Why a script is not executed any further.
+#[derive(Debug)]
+pub enum Stop {
+    /// A finding invalidates the rest of the script.
+    Failed,
+    /// The run reached its `until=` time.
+    Ended,
+    /// The world does not support a statement.
+    Skipped(String),
+    /// A condition could be neither proved nor refuted.
+    Undecided(String),
+    /// A statement is impossible in the current state.
+    Impossible(String),
+    /// An error in the harness.
+    Harness(String),
+}
+
+impl From<WorldError> for Stop {
+    fn from(error: WorldError) -> Stop {
+        match error {
+            WorldError::Unsupported { .. } => Stop::Skipped(error.to_string()),
+            WorldError::Harness(what) => Stop::Harness(what),
+        }
+    }
+}
+
+/// A run under way.
+pub struct Runner<'w> {
+    pub(super) world: &'w mut dyn World,
+    pub(super) registry: Registry,
+    pub(super) streams: Streams,
+    pub(super) target_stream: Stream,
+    /// The run's `until=` time.
+    ends_at: Time,
+    /// Pending branches, latest first.
+    pub(super) branches: Vec<Branch>,
+    pub(super) options: Options,
+    pub(super) members: Vec<Member>,
+    /// How many members the cluster began with.
+    pub(super) founders: usize,
+    /// What host names resolve to.
+    pub(super) names: BTreeMap<String, IpAddr>,
+    /// The tracked configuration is valid: no start has overridden the bootstrap flags.
+    pub(super) is_config_known: bool,
+    /// Extra recovery time for members that are still joining.
+    pub(super) joining_takes: Duration,
+    /// An operation that would change the configuration has an unknown outcome.
+    pub(super) is_config_doubtful: bool,
+    pub(super) history: History,
+    pub(super) traffic: Traffic,
+    /// The key prefixes of the workloads that write each element once.
+    prefixes: BTreeSet<String>,
+    pub(super) faults: Faults,
+    /// Active faults, by member or link.
+    pub(super) active_faults: ActiveFaults,
+    /// The current action is a scheduled fault, which healing undoes.
+    pub(super) in_fault: bool,
+    pub(super) schedule: Schedule,
+    /// The next statement is `heal`, which ends the faults that a `run` leaves.
+    pub(super) is_heal_next: bool,
+    /// Detached operations in flight.
+    pub(super) asked: BTreeMap<OpId, PendingRequest>,
+    /// Members to restart after a trap, with their restart times.
+    pub(super) returning: Vec<(Time, usize)>,
+    pub(super) timed: Vec<Statement>,
+    pub(super) nemeses: Vec<Named>,
+    /// The host on which an offline tool runs, and the tool's result.
+    pub(super) restoring: Option<(usize, Option<ToolExit>)>,
+    /// The origin of each cluster in `History::restored`.
+    pub(super) origins: Vec<Origin>,
+    /// The cluster to which the script sent its last request.
+    pub(super) asked_era: usize,
+    /// The previous cluster of each voter whose disk was overwritten by a restore.
+    pub(super) taken: Vec<usize>,
+    pub(super) plan: Plan,
+    pub(super) omissions: Omissions,
+    pub(super) findings: Vec<Finding>,
+    /// Findings that make the run pass.
+    pub(super) wanted: Vec<String>,
+    /// The texts of the `expect checked` statements.
+    pub(super) wanted_checks: Vec<String>,
+    /// Findings that do not fail the run.
+    pub(super) allowed: Vec<String>,
+    /// Names of checkers to run, if any.
+    pub(super) checkers: Option<Vec<String>>,
+    pub(super) checked: Vec<String>,
+    pub(super) not_checked: Vec<String>,
+    /// How much the run keeps in memory.
+    kept: MemoryUsage,
+}
+
+impl<'w> Runner<'w> {
+    pub(super) fn new(
+        world: &'w mut dyn World,
+        registry: Registry,
+        seed: u64,
+        options: Options,
+    ) -> Runner<'w> {
+        let streams = Streams::new(seed);
+        let mut history = History::default();
+        history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
+        Runner {
+            world,
+            registry,
+            target_stream: streams.stream("targets"),
+            streams,
+            ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
+            branches: Vec::new(),
+            traffic: Traffic::new(options.client_timeout()),
+            prefixes: BTreeSet::new(),
+            options,
+            members: Vec::new(),
+            founders: 0,
+            names: BTreeMap::new(),
+            joining_takes: Duration::ZERO,
+            is_config_known: true,
+            is_config_doubtful: false,
+            history,
+            faults: Faults::default(),
+            active_faults: ActiveFaults::default(),
+            in_fault: false,
+            schedule: Schedule::default(),
+            is_heal_next: false,
+            asked: BTreeMap::new(),
+            returning: Vec::new(),
+            timed: Vec::new(),
+            nemeses: Vec::new(),
+            restoring: None,
+            origins: Vec::new(),
+            asked_era: 0,
+            taken: Vec::new(),
+            plan: Plan::default(),
+            omissions: Omissions::default(),
+            findings: Vec::new(),
+            wanted: Vec::new(),
+            wanted_checks: Vec::new(),
+            allowed: Vec::new(),
+            checkers: None,
+            checked: Vec::new(),
+            not_checked: Vec::new(),
+            kept: MemoryUsage::default(),
+        }
+    }
+
+    /// Executes a statement and writes what it did into the plan.
+    pub(super) fn execute(&mut self, statement: &Statement) -> Result<(), Stop> {
+        self.omissions.reach(statement);
+        match statement {
+            // These go in the plan's header.
+            Statement::Seed(_) | Statement::Option(_) => return Ok(()),
+            Statement::Needs(_) => {}
+            Statement::From(branch) => self.branch_at(branch),
+            Statement::Cluster { members, sizes, flags } => {
+                self.create_cluster(members, sizes, flags)?;
+                return Ok(());
+            }
+            Statement::Member { name, flags } => return self.add_host(name, flags),
+            Statement::Let { name, target } => {
+                let place = self.one(target)?;
+                self.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
+                self.members[place].aliases.push(name.clone());
+                let target = Target::Name(self.members[place].name.clone());
+                self.plan.push(Statement::Let { name: name.clone(), target });
+                return Ok(());
+            }
+            Statement::Do(action) => return self.act_now(action),
+            Statement::At(..) => self.timed.push(statement.clone()),
+            Statement::Nemesis(nemesis) => self.nemeses.push(nemesis.clone()),
+            Statement::Workload(named) => return self.begin_workload(named),
+            Statement::Run(time) => return self.run_for(*time),
+            Statement::Wait(time) => self.pass(*time)?,
+            Statement::Settle => self.settle()?,
+            Statement::Converge { within } => self.converge(*within)?,
+            Statement::Check { checkers } => {
+                self.settle()?;
+                self.select(checkers);
+            }
+            Statement::Allow(what) => self.allowed.push(what.clone()),
+            Statement::Expect(expect) => {
+                let concrete = self.expect(expect)?;
+                self.note_vacuous(&concrete)?;
+                self.plan.push(Statement::Expect(concrete));
+                return Ok(());
+            }
+            Statement::Restore(restore) => {
+                let concrete = self.restore(restore)?;
+                self.plan.push(Statement::Restore(concrete));
+                return Ok(());
+            }
+            Statement::DefragmentOffline { targets, expect } => {
+                let targets = self.defragment_offline(targets, expect)?;
+                let expect = expect.clone();
+                self.plan.push(Statement::DefragmentOffline { targets, expect });
+                return Ok(());
+            }
+            Statement::Import { backup, file } => self.import(backup, file)?,
+            Statement::Inspect { backup, expect } => self.inspect(backup, expect)?,
+            Statement::Spoil { backup, damage } => {
+                self.backups()?.corrupt_backup(backup, *damage)?
+            }
+            Statement::Operation(operation) => {
+                let concrete = self.perform_scripted(operation)?;
+                self.plan.push(Statement::Operation(concrete));
+                return Ok(());
+            }
+        }
+        if !matches!(statement, Statement::At(..) | Statement::Nemesis(_)) {
+            self.plan.push(statement.clone());
+        }
+        Ok(())
+    }
+
+    /// Selects checkers to run at the end.
+    pub(super) fn select(&mut self, checkers: &[String]) {
+        let selected = self.checkers.get_or_insert_default();
+        match checkers {
+            [] => selected.push("all".to_owned()),
+            some => selected.extend(some.iter().cloned()),
+        }
+    }
+
+    /// Creates the initial members.
+    fn create_cluster(
+        &mut self,
+        members: &[String],
+        sizes: &[usize],
+        flags: &[Flag],
+    ) -> Result<(), Stop> {
+        let size = match sizes {
+            [] => members.len(),
+            sizes => *self.streams.stream("size").pick(sizes),
+        };
+        let members = &members[..size];
+        let flags = self.draw_flags(flags, &[]);
+        for name in members {
+            self.add_member(name, &flags, Role::Voter)?;
+        }
+        self.founders = size;
+        for flag in &flags {
+            let number: Option<u64> = flag.choices[0].parse().ok();
+            match (flag.name.as_str(), number) {
+                ("max-txn-ops", Some(many)) => self.history.settings.max_txn_ops = many as usize,
+                ("max-learners", Some(many)) => {
+                    self.history.settings.max_learners = many as usize;
+                }
+                ("election-timeout", Some(ms)) => {
+                    self.history.settings.election_timeout_ms = ms;
+                    self.history.settings.lease_ttl_min_s = (ms * 3).div_ceil(2000) as i64;
+                }
+                ("quota-backend-bytes", Some(bytes @ 1..)) => {
+                    self.history.settings.quota_bytes = bytes;
+                }
+                ("snapshot-count", Some(_)) if self.keeps_whole_logs() => {
+                    let what = "snapshots of the log: simulated members keep their whole log";
+                    self.not_checked.push(what.to_owned());
+                }
+                _ => {}
+            }
+        }
+        self.plan.push(Statement::Cluster { members: members.to_vec(), sizes: Vec::new(), flags });
+        Ok(())
+    }
+
+    /// Makes a host whose member may join later.
+    fn add_host(&mut self, name: &str, flags: &[Flag]) -> Result<(), Stop> {
+        let flags = self.draw_flags(flags, &[Target::Name(name.to_owned())]);
+        self.add_member(name, &flags, Role::Outside)?;
+        self.plan.push(Statement::Member { name: name.to_owned(), flags });
+        Ok(())
+    }
+
+    /// Whether logs are never compacted, as in simulated members without a database.
+    fn keeps_whole_logs(&self) -> bool {
+        self.database() == Some(DatabaseKind::None)
+    }
+
+    /// What the members keep beside their logs, if the world builds them as the options say.
+    pub(super) fn database(&self) -> Option<DatabaseKind> {
+        self.world.capabilities().has(Capability::Internals).then(|| self.options.database())
+    }
+
+    /// The world's offline tools.
+    pub(super) fn backups(&mut self) -> Result<&mut dyn Backups, WorldError> {
+        let lacking = self.world.unsupported(Capability::Backups);
+        self.world.backups().ok_or(lacking)
+    }
+
+    /// The errors that were injected into a member's disk and have not occurred yet.
+    pub(super) fn pending_disk_errors(&self, member: usize) -> Vec<DiskFault> {
+        self.world.simulation().map_or_else(Vec::new, |it| it.disk(member).pending_errors)
+    }
+
+    fn add_member(&mut self, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
+        let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
+        let place = self.world.add_member(&MemberName(name.to_owned()))?;
+        assert_eq!(place, self.members.len(), "worlds number members in order");
+        self.members.push(Member::new(name, flags, role));
+        self.history.members.push(MemberName(name.to_owned()));
+        Ok(())
+    }
+
+    /// Chooses a value for each flag with several. Each draw has its own stream, named after the
+    /// flag and its targets.
+    pub(super) fn draw_flags(&self, flags: &[Flag], whom: &[Target]) -> Vec<Flag> {
+        let whom: Vec<String> = whom.iter().map(Target::to_string).collect();
+        let drawn = flags.iter().map(|flag| {
+            let value = match flag.choices.as_slice() {
+                [only] => only.clone(),
+                choices => {
+                    let name = format!("flag/{}/{}", whom.join("+"), flag.name);
+                    self.streams.stream(&name).pick(choices).clone()
+                }
+            };
+            Flag { name: flag.name.clone(), choices: vec![value] }
+        });
+        drawn.collect()
+    }
+
+    fn begin_workload(&mut self, named: &Named) -> Result<(), Stop> {
+        let Some((entry, build)) = self.registry.workload(&named.kind) else {
+            return Err(Stop::Harness(format!("there is no workload `{}`", named.kind)));
+        };
+        let settings = self.avoiding(named, entry).with_defaults(entry.parameters);
+        let settings = self.with_fresh_keys(&named.kind, settings);
+        let workload = build(&settings);
+        self.omissions.begin_workload();
+        let streams = self.streams.clone();
+        let (traffic, mut context) = self.traffic();
+        traffic.add(&named.kind, workload, &streams, &mut context);
+        self.plan.push(Statement::Workload(Named { kind: named.kind.clone(), settings }));
+        Ok(())
+    }
+
+    /// The settings with another `prefix=`, if the workload's checkers need every element to be
+    /// written once and an earlier workload had these keys, as in a `repeat`.
+    fn with_fresh_keys(&mut self, kind: &str, mut settings: Settings) -> Settings {
+        let prefix = settings.0.iter_mut().find(|(name, _)| name == "prefix");
+        if let Some((_, Value::Text(prefix))) = prefix
+            && matches!(kind, "append" | "wr" | "set")
+        {
+            let numbered = (2..).map(|number| format!("{number}{prefix}"));
+            let mut all = std::iter::once(prefix.clone()).chain(numbered);
+            let fresh = all.find(|it| self.prefixes.insert(it.clone()));
+            *prefix = fresh.expect("numbers do not end");
+        }
+        settings
+    }
+
+    /// The workload's settings, plus `avoid=` for known defects of the world's servers.
+    fn avoiding(&mut self, named: &Named, entry: &Entry) -> Settings {
+        let mut settings = named.settings.clone();
+        let avoidable = entry.parameters.iter().find(|parameter| parameter.name == "avoid");
+        let (Some(parameter), false) = (avoidable, settings.has("avoid")) else { return settings };
+        let Kind::Words(words) = parameter.kind else { return settings };
+        let mut avoided = Vec::new();
+        for defect in self.world.known_defects() {
+            let Bypass::Avoid(word) = defect.bypass else { continue };
+            if !words.contains(&word) {
+                continue;
+            }
+            avoided.push(word.to_owned());
+            let note = format!("known and avoided: {}", defect.what);
+            if !self.not_checked.contains(&note) {
+                self.not_checked.push(note);
+            }
+        }
+        if !avoided.is_empty() {
+            settings.0.push(("avoid".to_owned(), Value::Words(avoided)));
+        }
+        settings
+    }
+
+    /// Borrows the traffic together with the context that its operations need.
+    pub(super) fn traffic(&mut self) -> (&mut Traffic, ClientContext<'_>) {
+        let members = self.founders;
+        let context =
+            ClientContext { world: &mut *self.world, history: &mut self.history, members };
+        (&mut self.traffic, context)
+    }
+
+    /// Lets time pass.
+    pub(super) fn pass(&mut self, time: Duration) -> Result<(), Stop> {
+        let until = self.world.now().after(time);
+        while self.world.now() < until {
+            self.step(until)?;
+        }
+        Ok(())
+    }
+
+    /// Advances time until `done` returns true, but not past `until`. Returns whether it did.
+    pub(super) fn pass_until(
+        &mut self,
+        until: Time,
+        done: &mut dyn FnMut(&mut Self) -> bool,
+    ) -> Result<bool, Stop> {
+        loop {
+            if done(self) {
+                return Ok(true);
+            }
+            let now = self.world.now();
+            if now >= until {
+                return Ok(false);
+            }
+            self.step(until.min(now.after(POLL)))?;
+        }
+    }
+
+    /// Advances to the next world event or runner deadline, and handles it.
+    fn step(&mut self, until: Time) -> Result<(), Stop> {
+        let back = self.returning.iter().map(|(at, _)| *at).min().unwrap_or(Time::NEVER);
+        let next = until.min(self.traffic.next_timer()).min(self.schedule.next_at()).min(back);
+        if self.ends_at <= self.world.now() {
+            // Stop only once, so that operations in flight can still complete.
+            self.ends_at = Time::NEVER;
+            return Err(Stop::Ended);
+        }
+        let next = next.min(self.ends_at);
+        match self.advance(next) {
+            WorldEvent::Completed { op, outcome } => {
+                self.kept.answered(&outcome);
+                let asked = self.asked.remove(&op).map(|asked| (asked, outcome.clone()));
+                let (traffic, mut context) = self.traffic();
+                traffic.completed(op, outcome, &mut context);
+                if let Some((asked, outcome)) = asked {
+                    self.answered(asked, &outcome);
+                }
+            }
+            WorldEvent::Watched { op, message } => {
+                self.kept.watched(&message);
+                let (traffic, mut context) = self.traffic();
+                traffic.watched(op, message, &mut context);
+            }
+            WorldEvent::Exited { member, exit } => self.exited(member, &exit)?,
+            WorldEvent::Restored { member, result } => self.restored(member, result),
+            WorldEvent::Trapped { member } if self.restore_trapped(member) => {}
+            WorldEvent::Trapped { member } => self.trapped(member),
+            WorldEvent::Reached => {}
+        }
+        self.kept.asked(&self.history.operations);
+        if self.kept.exceeds_limit() && !self.traffic.is_settling() {
+            let what = format!("clients: they end when a run keeps {KEPT_MAX_GB} GB in memory");
+            self.not_checked.push(what);
+            self.begin_settling();
+        }
+        self.restart_due_members()?;
+        self.do_scheduled()?;
+        let (traffic, mut context) = self.traffic();
+        traffic.fire_timers(&mut context);
+        Ok(())
+    }
+
+    /// Stops the workloads and waits for their operations. Watches get time to deliver first.
+    pub(super) fn settle(&mut self) -> Result<(), Stop> {
+        self.begin_settling();
+        // The world guarantees that every operation completes by its timeout.
+        let until = self.world.now().after(self.traffic.timeout() + Duration::from_secs(60));
+        if !self.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
+            return Err(Stop::Harness("operations outlive their timeouts".to_owned()));
+        }
+        if !self.traffic.has_watches() {
+            return Ok(());
+        }
+        self.pass(DELIVERY)?;
+        self.traffic.close_watches(&mut *self.world);
+        let until = self.world.now().after(Duration::from_secs(60));
+        if self.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {
+            return Ok(());
+        }
+        Err(Stop::Harness("watches outlive their end".to_owned()))
+    }
+
+    /// Stops workloads from invoking new operations.
+    pub(super) fn begin_settling(&mut self) {
+        let (traffic, mut context) = self.traffic();
+        traffic.settle(&mut context);
+    }
+
+    /// Records a finding made by the runner.
+    pub(super) fn report_finding(
+        &mut self,
+        severity: Severity,
+        finding: (&str, &str),
+        what: String,
+    ) -> Stop {
+        self.report_finding_with(severity, finding, what, Vec::new())
+    }
+
+    /// Records a finding made by the runner, with the operations that prove it.
+    pub(super) fn report_finding_with(
+        &mut self,
+        severity: Severity,
+        (checker, rule): (&str, &str),
+        explanation: String,
+        operations: Vec<OpId>,
+    ) -> Stop {
+        self.findings.push(Finding {
+            checker: checker.to_owned(),
+            rule: rule.to_owned(),
+            severity,
+            explanation,
+            operations,
+            members: Vec::new(),
+            at: self.world.now(),
+        });
+        Stop::Failed
+    }
+}

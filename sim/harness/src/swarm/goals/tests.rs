@@ -1,0 +1,218 @@
+//! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
+
+use detsim_record::{
+    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, Incident, MemberName,
+    OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
+};
+
+use super::*;
+
+fn ms(at: u64) -> Time {
+    Time(at * 1_000_000)
+}
+
+fn run() -> RunRecord {
+    let members = (1..=3).map(|place| MemberName(format!("n{place}"))).collect();
+    let history = History { members, ..History::default() };
+    RunRecord { history, ..RunRecord::of("swarm", 1) }
+}
+
+fn incident(run: &mut RunRecord, at: u64, mark: Mark) {
+    let incident = Incident::plain(ms(at), vec![0], "for a reader");
+    run.history.incidents.push(Incident { marks: vec![mark], ..incident });
+}
+
+/// Adds a fault on the first member between two times.
+fn fault(run: &mut RunRecord, kind: FaultKind, (from, to): (u64, u64)) {
+    let fault = Fault { id: 0, kind, members: vec![0], links: Vec::new(), rate_ppm: None };
+    incident(run, from, Mark::Begins(fault));
+    incident(run, to, Mark::ends(0, Effect::new()));
+}
+
+fn raft(run: &mut RunRecord, at: u64, member: usize, (term, role): (u64, RaftRole), last: u64) {
+    run.internals.raft.push(RaftState {
+        at: ms(at),
+        cluster: 1,
+        member,
+        identity: member as u64 + 1,
+        incarnation: 0,
+        term,
+        vote: 0,
+        role,
+        leader: 0,
+        commit: 0,
+        last_index: last,
+    });
+}
+
+fn operation(run: &mut RunRecord, times: (u64, u64), call: Call, outcome: Outcome) -> OpId {
+    let id = OpId(run.history.operations.len() as u32);
+    run.history.operations.push(Operation {
+        id,
+        client: ClientId(0),
+        member: 0,
+        invoked: ms(times.0),
+        call,
+        completed: ms(times.1),
+        outcome: Some(outcome),
+    });
+    id
+}
+
+fn put() -> Call {
+    Call::Put(Put { key: Blob::text("k"), ..Put::default() })
+}
+
+fn committed(run: &mut RunRecord, at: u64, command: Command, op: Option<OpId>) {
+    let index = run.internals.committed.len() as u64 + 1;
+    let at = ms(at);
+    run.internals.committed.push(Committed { at, cluster: 1, era: 0, index, term: 2, command, op });
+}
+
+fn has(run: &RunRecord, goal: &str) -> bool {
+    assert!(GOALS.iter().any(|it| it.name == goal), "there is no goal {goal}");
+    reached(run).iter().any(|(name, _)| *name == goal)
+}
+
+#[test]
+fn names_are_unique_and_a_run_without_events_reaches_nothing() {
+    let names: BTreeSet<&str> = GOALS.iter().map(|goal| goal.name).collect();
+    assert_eq!(names.len(), GOALS.len());
+    assert_eq!(reached(&run()), []);
+}
+
+#[test]
+fn a_leader_counts_as_elected_in_a_cut_only_while_the_cut_lasts() {
+    for (at, expected) in [(50, false), (150, true), (250, false)] {
+        let mut run = run();
+        fault(&mut run, FaultKind::Cut, (100, 200));
+        raft(&mut run, at, 1, (2, RaftRole::Leader), 1);
+        assert_eq!(has(&run, "leader-changed-in-cut"), expected, "{at}");
+    }
+}
+
+#[test]
+fn a_replaced_leader_is_stale_until_it_steps_down() {
+    let mut run = run();
+    raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
+    raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
+    raft(&mut run, 200, 0, (3, RaftRole::Follower), 1);
+    assert!(has(&run, "two-leaders"));
+    operation(&mut run, (50, 60), put(), Outcome::Unknown(String::new()));
+    operation(&mut run, (250, 260), put(), Outcome::Unknown(String::new()));
+    assert!(!has(&run, "stale-leader-asked"));
+    operation(&mut run, (150, 160), put(), Outcome::Unknown(String::new()));
+    assert!(has(&run, "stale-leader-wrote"));
+}
+
+#[test]
+fn a_killed_leader_does_not_count_as_a_second_leader() {
+    let mut run = run();
+    raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
+    incident(&mut run, 50, Mark::Ended(0));
+    raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
+    assert!(!has(&run, "two-leaders"));
+}
+
+#[test]
+fn a_vote_is_split_when_nobody_won_the_term() {
+    let mut run = run();
+    let vote = |candidate| VoteSent {
+        at: ms(1),
+        cluster: 1,
+        member: 0,
+        identity: 1,
+        term: 4,
+        candidate,
+        durable: None,
+    };
+    run.internals.votes = vec![vote(1), vote(2)];
+    assert!(has(&run, "split-vote"));
+    raft(&mut run, 10, 0, (4, RaftRole::Leader), 1);
+    assert!(!has(&run, "split-vote"));
+}
+
+#[test]
+fn writes_of_unknown_outcome_are_told_apart_by_the_log() {
+    let mut run = run();
+    let op = operation(&mut run, (10, 20), put(), Outcome::Unknown(String::new()));
+    assert!(has(&run, "unknown-lost") && !has(&run, "unknown-applied"));
+    committed(&mut run, 30, Command::Client(put()), Some(op));
+    assert!(!has(&run, "unknown-lost") && has(&run, "unknown-applied"));
+    assert!(has(&run, "applied-after-timeout"));
+}
+
+#[test]
+fn a_transaction_takes_its_else_branch() {
+    let mut run = run();
+    let answered = |succeeded| {
+        let body = Body::Txn(TxnReply { succeeded, responses: Vec::new() });
+        Outcome::Ok(Reply { header: Header::default(), body })
+    };
+    let txn = || Call::Txn(Box::default());
+    operation(&mut run, (1, 2), txn(), answered(true));
+    assert!(!has(&run, "txn-else") && !has(&run, "txn-then"));
+    operation(&mut run, (3, 4), txn(), answered(false));
+    assert!(has(&run, "txn-else"));
+}
+
+#[test]
+fn a_lease_expires_while_its_owner_cannot_renew_it() {
+    let mut run = run();
+    committed(&mut run, 50, Command::LeaseExpired { id: 7 }, None);
+    let renew = |id| Call::LeaseKeepAlive { id };
+    operation(&mut run, (10, 20), renew(8), Outcome::Fail(String::new()));
+    operation(&mut run, (60, 70), renew(7), Outcome::Fail(String::new()));
+    assert!(has(&run, "lease-expired") && !has(&run, "lease-expired-unrenewed"));
+    run.history.operations[1].invoked = ms(11);
+    assert!(has(&run, "lease-expired-unrenewed"));
+}
+
+#[test]
+fn only_a_watch_reaches_the_leaderless_goal() {
+    let mut run = run();
+    let no_leader = || Outcome::Fail("etcdserver: no leader".to_owned());
+    operation(&mut run, (1, 2), put(), no_leader());
+    operation(&mut run, (1, 2), Call::Watch(Watch::default()), Outcome::Fail(String::new()));
+    assert!(!has(&run, "watch-leaderless"));
+    operation(&mut run, (1, 2), Call::Watch(Watch::default()), no_leader());
+    assert!(has(&run, "watch-leaderless"));
+}
+
+#[test]
+fn a_large_value_counts_once_it_is_written() {
+    let mut run = run();
+    let put = |bytes| {
+        let value = Blob(vec![0; bytes].into());
+        Call::Put(Put { key: Blob::text("k"), value, ..Put::default() })
+    };
+    let done = || {
+        let body = Body::Put { prev_kv: None };
+        Outcome::Ok(Reply { header: Header::default(), body })
+    };
+    operation(&mut run, (1, 2), put(1 << 20), done());
+    operation(&mut run, (1, 2), put(2 << 20), Outcome::Fail(String::new()));
+    assert!(!has(&run, "large-value"));
+    operation(&mut run, (1, 2), put(2 << 20), done());
+    assert!(has(&run, "large-value"));
+}
+
+#[test]
+fn a_hung_leader_is_replaced_while_its_disk_hangs() {
+    for (end, expected) in [(80, false), (180, true)] {
+        let mut run = run();
+        raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
+        fault(&mut run, FaultKind::Hang, (50, end));
+        raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
+        assert_eq!(has(&run, "hung-leader-replaced"), expected);
+    }
+}
+
+#[test]
+fn a_goal_has_the_moment_at_which_it_was_first_reached() {
+    let mut run = run();
+    committed(&mut run, 10, Command::Client(put()), None);
+    committed(&mut run, 20, Command::LeaseExpired { id: 1 }, None);
+    committed(&mut run, 30, Command::LeaseExpired { id: 2 }, None);
+    assert_eq!(reached(&run), [("lease-expired", ms(20))]);
+}

@@ -1,0 +1,328 @@
+//! A contender opens a session, enqueues its key, waits for its predecessors, uses the lock or
+//! leadership, and releases it.
+//!
+//! A separate slot renews the session's lease, unless the contender is careless: then it pauses
+//! until the lease expires and keeps writing until a fence stops it. Requests that fail for lack of
+//! a leader are retried as new operations.
+
+use std::time::Duration;
+
+use detsim_record::{
+    Blob, Body, Call, KeyValue, Operation, Outcome, Put, TxnOpReply, TxnReply, WatchMessage,
+};
+
+use super::recipe::{self, Recipe, Token};
+use crate::seed::{Draw, Stream};
+use crate::workload::generator::ValueGenerator;
+use crate::workload::lease::{Held, granted, is_missing};
+use crate::workload::{Clients, wake_within, whom};
+
+/// Retries of an operation before the contender abandons its session.
+const REPEATS_MAX: u32 = 5;
+/// The delay before a retry.
+const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// How far a careless contender's pause may exceed its lease's TTL.
+const TOO_LONG: Duration = Duration::from_secs(2);
+
+/// Settings shared by all contenders.
+#[derive(Clone, Debug)]
+pub(super) struct ContenderConfig {
+    pub recipe: Recipe,
+    pub prefix: String,
+    /// The number of locks or elections.
+    pub contests: u64,
+    pub ttl_s: (u64, u64),
+    pub pause: (Duration, Duration),
+    /// How long a contender waits for its turn.
+    pub wait_timeout: (Duration, Duration),
+    /// The maximum number of writes before a release.
+    pub writes: u64,
+    pub careless_per_10k: u32,
+}
+
+/// A contender's current or next step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Opens a session.
+    Grant,
+    /// Creates its key.
+    Enter,
+    /// Looks up its predecessor.
+    Look,
+    /// Waits for the predecessor's deletion, by watching or polling.
+    Wait { revision: i64, watches: bool },
+    /// Checks that its own key still exists.
+    Confirm,
+    /// Uses the lock or leadership `left` more times.
+    Hold { left: u64 },
+    /// Deletes its key.
+    Leave,
+    /// Ends its session.
+    Revoke,
+}
+
+/// A contender. Its session is shared with its renewer.
+pub(super) struct Contender {
+    generator: ValueGenerator,
+    stage: Stage,
+    /// The name of the lock or election.
+    name: String,
+    /// The value of the contender's key.
+    value: Blob,
+    token: Option<Token>,
+    /// The predecessor's key.
+    before: Option<Blob>,
+    lease: Option<Held>,
+    is_careless: bool,
+    /// The renewer found that the lease is gone.
+    is_lost: bool,
+    has_watch: bool,
+    has_patience: bool,
+    repeats: u32,
+}
+
+impl Contender {
+    /// A contender without a session.
+    pub fn new(config: &ContenderConfig, slot: usize) -> Contender {
+        Contender {
+            generator: ValueGenerator::new(&config.prefix, slot),
+            stage: Stage::Grant,
+            name: String::new(),
+            value: Blob::default(),
+            token: None,
+            before: None,
+            lease: None,
+            is_careless: false,
+            is_lost: false,
+            has_watch: false,
+            has_patience: true,
+            repeats: 0,
+        }
+    }
+
+    /// The lease to renew, if any.
+    pub fn kept(&self) -> Option<Held> {
+        self.lease.filter(|_| !self.is_careless && !self.is_lost)
+    }
+
+    /// Records that a renewal found the lease gone.
+    pub fn lose(&mut self, lease: i64) {
+        self.is_lost |= self.lease.is_some_and(|held| held.id == lease);
+    }
+
+    /// Handles the slot's timer.
+    pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
+        if self.has_watch {
+            self.has_patience = false;
+            clients.close(slot);
+            return;
+        }
+        let call = self.call(config, clients.stream(slot));
+        let member = whom(slot, clients);
+        if matches!(call, Call::Watch(_)) {
+            self.has_watch = true;
+            wake_within(slot, config.wait_timeout, clients);
+        }
+        clients.invoke(slot, member, call);
+    }
+
+    /// Closes the watch once the predecessor is deleted.
+    pub fn watched(&mut self, slot: usize, message: &WatchMessage, clients: &mut dyn Clients) {
+        if message.events.iter().any(|event| event.is_delete) {
+            clients.close(slot);
+        }
+    }
+
+    /// Handles a completed operation and schedules the next.
+    pub fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        config: &ContenderConfig,
+        clients: &mut dyn Clients,
+    ) {
+        self.has_watch = false;
+        let is_settled = self.learn(&operation.call, outcome, config, clients.stream(slot));
+        if is_settled {
+            self.repeats = 0;
+        } else {
+            self.repeats += 1;
+            if self.repeats > REPEATS_MAX {
+                self.begin_again();
+            }
+        }
+        let is_watching = matches!(self.stage, Stage::Wait { watches: true, .. });
+        let (low, high) = match self.lease {
+            _ if !is_settled => AFTER_FAILURE,
+            Some(held) if self.is_careless && matches!(self.stage, Stage::Hold { left: 1 }) => {
+                let ttl = Duration::from_secs(held.ttl_s as u64);
+                (ttl, ttl + TOO_LONG)
+            }
+            _ if is_watching => (Duration::ZERO, Duration::from_millis(1)),
+            _ => config.pause,
+        };
+        wake_within(slot, (low, high), clients);
+    }
+
+    fn begin_again(&mut self) {
+        self.stage = Stage::Grant;
+        (self.token, self.lease, self.is_lost) = (None, None, false);
+        (self.repeats, self.has_patience) = (0, true);
+    }
+
+    fn call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
+        let lease = self.lease.map_or(0, |held| held.id);
+        match (self.stage, &self.token) {
+            (Stage::Enter, _) => {
+                recipe::enter(config.recipe, &self.name, lease, self.value.clone())
+            }
+            (Stage::Look, Some(token)) => recipe::predecessor(&self.name, token),
+            (Stage::Wait { revision, watches }, Some(token)) => match &self.before {
+                Some(key) if watches => recipe::await_change(key, revision),
+                _ => recipe::predecessor(&self.name, token),
+            },
+            (Stage::Confirm, Some(token)) => Call::Range(recipe::get(&token.key)),
+            (Stage::Hold { .. }, Some(token)) => {
+                let token = token.clone();
+                self.write(&token, lease, config.recipe, stream)
+            }
+            (Stage::Leave, Some(token)) => recipe::leave(config.recipe, token),
+            (Stage::Revoke, _) => Call::LeaseRevoke { id: lease },
+            _ => self.grant(config, stream),
+        }
+    }
+
+    fn grant(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
+        self.begin_again();
+        self.name = format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
+        self.is_careless = stream.chance_per_10k(config.careless_per_10k);
+        self.value = match config.recipe {
+            Recipe::Lock => Blob::default(),
+            Recipe::Election => self.generator.value(0),
+        };
+        let ttl_s = stream.within(config.ttl_s.0..=config.ttl_s.1) as i64;
+        Call::LeaseGrant { id: self.generator.lease(), ttl_s }
+    }
+
+    /// A request made while holding the lock or leadership.
+    fn write(&mut self, token: &Token, lease: i64, recipe: Recipe, stream: &mut Stream) -> Call {
+        let value = self.generator.value(0);
+        let shared = |what: &str| Blob::text(&format!("{}-{what}", self.name));
+        match recipe {
+            Recipe::Election => {
+                let put = Put { key: token.key.clone(), value, lease, ..Put::default() };
+                recipe::fenced(token, put)
+            }
+            Recipe::Lock => match stream.below(10) {
+                0..6 => {
+                    let put = Put { key: shared("guarded"), value, ..Put::default() };
+                    recipe::fenced(token, put)
+                }
+                6..8 => Call::Put(Put { key: shared("open"), value, ..Put::default() }),
+                _ => Call::Range(recipe::get(&shared("guarded"))),
+            },
+        }
+    }
+
+    /// Processes an outcome. Returns false if the operation must be retried.
+    fn learn(
+        &mut self,
+        call: &Call,
+        outcome: &Outcome,
+        config: &ContenderConfig,
+        stream: &mut Stream,
+    ) -> bool {
+        if is_missing(outcome) || (self.is_lost && !self.is_careless) {
+            self.begin_again();
+            return true;
+        }
+        let body = match outcome {
+            Outcome::Ok(reply) => Some((&reply.body, reply.header.revision)),
+            _ => None,
+        };
+        match (self.stage, body) {
+            (Stage::Grant, _) => {
+                self.lease = granted(call, outcome).filter(|_| body.is_some());
+                if self.lease.is_some() {
+                    self.stage = Stage::Enter;
+                }
+                return self.lease.is_some();
+            }
+            (Stage::Enter, Some((Body::Txn(reply), revision))) => {
+                self.entered(reply, revision, config, stream);
+            }
+            (Stage::Look | Stage::Wait { .. }, _) if !self.has_patience => {
+                self.stage = Stage::Leave;
+            }
+            (Stage::Look | Stage::Wait { .. }, Some((Body::Range(reply), revision))) => {
+                self.met(reply.kvs.first(), revision, config, stream);
+            }
+            (Stage::Wait { watches: true, .. }, _) => self.stage = Stage::Look,
+            (Stage::Confirm, Some((Body::Range(reply), _))) => {
+                let own = self.token.as_ref().map(|token| token.create_revision);
+                if reply.kvs.first().map(|kv| kv.create_revision) == own {
+                    self.stage = Stage::Hold { left: 1 + stream.below(config.writes.max(1)) };
+                } else {
+                    self.begin_again();
+                }
+            }
+            (Stage::Hold { left }, _) => {
+                let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded);
+                match left {
+                    _ if is_stopped => self.begin_again(),
+                    0 | 1 => self.stage = Stage::Leave,
+                    left => self.stage = Stage::Hold { left: left - 1 },
+                }
+            }
+            (Stage::Leave, Some(_)) => {
+                (self.token, self.has_patience) = (None, true);
+                let stays = stream.below(2) == 0 && !self.is_careless;
+                self.stage = if stays { Stage::Enter } else { Stage::Revoke };
+            }
+            (Stage::Revoke, Some(_)) => self.begin_again(),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Handles the reply to `Enter`. For a lock, the reply also names the current owner.
+    fn entered(
+        &mut self,
+        reply: &TxnReply,
+        revision: i64,
+        config: &ContenderConfig,
+        stream: &mut Stream,
+    ) {
+        let key = recipe::contender(&self.name, self.lease.map_or(0, |held| held.id));
+        let first = |place: usize| match reply.responses.get(place) {
+            Some(TxnOpReply::Range { reply, .. }) => reply.kvs.first(),
+            _ => None,
+        };
+        let create_revision = first(0).map_or(revision, |kv| kv.create_revision);
+        let owns = first(1).is_some_and(|kv| kv.key == key);
+        (self.token, self.before) = (Some(Token { key, create_revision }), None);
+        self.stage = Stage::Look;
+        if owns {
+            self.met(None, revision, config, stream);
+        }
+    }
+
+    /// Handles the predecessor lookup: waits if there is one, otherwise proceeds.
+    fn met(
+        &mut self,
+        before: Option<&KeyValue>,
+        revision: i64,
+        config: &ContenderConfig,
+        stream: &mut Stream,
+    ) {
+        self.stage = match before {
+            Some(kv) => {
+                self.before = Some(kv.key.clone());
+                Stage::Wait { revision, watches: stream.below(3) != 0 }
+            }
+            None if self.before.is_some() && config.recipe == Recipe::Lock => Stage::Confirm,
+            None => Stage::Hold { left: 1 + stream.below(config.writes.max(1)) },
+        };
+    }
+}

@@ -1,0 +1,256 @@
+//! `lock` and `election`: clients that contend by etcd's recipes over keys and leases.
+//!
+//! Each client has two slots: the contender, and a renewer that keeps its session's lease alive in
+//! the background. Elections also have observers. Lock holders write to guarded keys, usually with
+//! a fence: a comparison of the lock key's create revision. A careless contender lets its lease
+//! expire and continues as if it were still the owner.
+
+mod contender;
+mod observer;
+mod recipe;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use detsim_record::{Call, Operation, Outcome, WatchMessage};
+
+use self::contender::{Contender, ContenderConfig};
+use self::observer::Observer;
+use self::recipe::Recipe;
+use super::lease::is_gone;
+use super::{Clients, Workload, wake_within, whom};
+use crate::language::value::{Entry, Kind, Parameter, Settings};
+
+const CLIENTS: Parameter = Parameter {
+    name: "clients",
+    kind: Kind::Count,
+    default: "4",
+    meaning: "number of contending clients",
+};
+const TTL: Parameter = Parameter {
+    name: "ttl",
+    kind: Kind::Span,
+    default: "2s..5s",
+    meaning: "TTL of a session's lease, in whole seconds",
+};
+const PAUSE: Parameter = Parameter {
+    name: "pause",
+    kind: Kind::Span,
+    default: "10ms..200ms",
+    meaning: "how long a client pauses between operations",
+};
+const WAIT_TIMEOUT: Parameter = Parameter {
+    name: "patience",
+    kind: Kind::Span,
+    default: "3s..15s",
+    meaning: "how long a client watches for its turn before it gives up",
+};
+const CARELESS: Parameter = Parameter {
+    name: "careless",
+    kind: Kind::Percent,
+    default: "15%",
+    meaning: "share of sessions that are not kept alive while their holders continue",
+};
+
+/// The parameters of `lock`.
+pub const LOCK: Entry = Entry {
+    name: "lock",
+    needs: &[],
+    meaning: "clients take locks by etcd's recipe and write to what they guard, with and without a \
+              fence",
+    parameters: &[
+        CLIENTS,
+        Parameter { name: "locks", kind: Kind::Count, default: "2", meaning: "number of locks" },
+        Parameter {
+            name: "prefix",
+            kind: Kind::Text,
+            default: "lock",
+            meaning: "prefix of keys and values",
+        },
+        TTL,
+        PAUSE,
+        WAIT_TIMEOUT,
+        Parameter {
+            name: "writes",
+            kind: Kind::Count,
+            default: "6",
+            meaning: "maximum uses of the lock before it is released",
+        },
+        CARELESS,
+    ],
+};
+
+/// The parameters of `election`.
+pub const ELECTION: Entry = Entry {
+    name: "election",
+    needs: &[],
+    meaning: "clients campaign, proclaim and resign by etcd's recipe, and others observe",
+    parameters: &[
+        CLIENTS,
+        Parameter {
+            name: "observers",
+            kind: Kind::Count,
+            default: "2",
+            meaning: "how many clients observe",
+        },
+        Parameter {
+            name: "elections",
+            kind: Kind::Count,
+            default: "1",
+            meaning: "number of elections",
+        },
+        Parameter {
+            name: "prefix",
+            kind: Kind::Text,
+            default: "elect",
+            meaning: "prefix of keys and values",
+        },
+        TTL,
+        PAUSE,
+        WAIT_TIMEOUT,
+        Parameter {
+            name: "writes",
+            kind: Kind::Count,
+            default: "4",
+            meaning: "maximum proclamations before a leader resigns",
+        },
+        CARELESS,
+    ],
+};
+
+/// A renewer's delay when it has no lease, and after a failure.
+const IDLE: Duration = Duration::from_millis(200);
+
+/// Either workload. Slots are the contenders, then their renewers, then the observers.
+pub struct ConcurrencyWorkload {
+    config: ContenderConfig,
+    contenders: Vec<Contender>,
+    observers: Vec<Observer>,
+}
+
+/// A slot's role.
+#[derive(Clone, Copy)]
+enum Role {
+    Contender(usize),
+    /// Renews this contender's lease.
+    SessionRenewer(usize),
+    Observer(usize),
+}
+
+impl ConcurrencyWorkload {
+    /// Creates `lock`. `settings` must include the defaults.
+    pub fn locks(settings: &Settings) -> ConcurrencyWorkload {
+        ConcurrencyWorkload::new(settings, Recipe::Lock, "locks", 0)
+    }
+
+    /// Creates `election`. `settings` must include the defaults.
+    pub fn elections(settings: &Settings) -> ConcurrencyWorkload {
+        let observers = settings.number("observers").expect("every parameter is set");
+        ConcurrencyWorkload::new(settings, Recipe::Election, "elections", observers as usize)
+    }
+
+    fn new(
+        settings: &Settings,
+        recipe: Recipe,
+        contests: &str,
+        observers: usize,
+    ) -> ConcurrencyWorkload {
+        let number = |name| settings.number(name).expect("every parameter is set");
+        let span = |name| settings.span(name).expect("every parameter is set");
+        let ttl = span("ttl");
+        let config = ContenderConfig {
+            recipe,
+            prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
+            contests: number(contests),
+            ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
+            pause: span("pause"),
+            wait_timeout: span("patience"),
+            writes: number("writes"),
+            careless_per_10k: number("careless") as u32,
+        };
+        let clients = number("clients") as usize;
+        ConcurrencyWorkload {
+            contenders: (0..clients).map(|slot| Contender::new(&config, slot)).collect(),
+            observers: (0..observers).map(|_| Observer::default()).collect(),
+            config,
+        }
+    }
+
+    fn role(&self, slot: usize) -> Role {
+        let clients = self.contenders.len();
+        match slot / clients.max(1) {
+            0 if clients > 0 => Role::Contender(slot),
+            1 if clients > 0 => Role::SessionRenewer(slot - clients),
+            _ => Role::Observer(slot - 2 * clients),
+        }
+    }
+}
+
+/// Renews the session's lease, or waits for one.
+fn keep(contender: &Contender, slot: usize, clients: &mut dyn Clients) {
+    match contender.kept() {
+        Some(held) => {
+            let member = whom(slot, clients);
+            clients.invoke(slot, member, Call::LeaseKeepAlive { id: held.id });
+        }
+        None => clients.wake(slot, clients.now().after(IDLE)),
+    }
+}
+
+impl Workload for ConcurrencyWorkload {
+    fn slots(&self) -> usize {
+        2 * self.contenders.len() + self.observers.len()
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        for slot in 0..self.slots() {
+            wake_within(slot, self.config.pause, clients);
+        }
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        match self.role(slot) {
+            Role::Contender(at) => self.contenders[at].woken(slot, &self.config, clients),
+            Role::SessionRenewer(at) => keep(&self.contenders[at], slot, clients),
+            Role::Observer(at) => self.observers[at].woken(slot, &self.config, clients),
+        }
+    }
+
+    fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        match self.role(slot) {
+            Role::Contender(at) => {
+                self.contenders[at].completed(slot, operation, outcome, &self.config, clients);
+            }
+            Role::SessionRenewer(at) => {
+                if let Call::LeaseKeepAlive { id } = operation.call
+                    && is_gone(outcome)
+                {
+                    self.contenders[at].lose(id);
+                }
+                let third = match (self.contenders[at].kept(), outcome) {
+                    (Some(held), Outcome::Ok(_)) => {
+                        Duration::from_millis(held.ttl_s as u64 * 1_000 / 3)
+                    }
+                    _ => IDLE,
+                };
+                clients.wake(slot, clients.now().after(third));
+            }
+            Role::Observer(at) => {
+                self.observers[at].completed(slot, outcome, &self.config, clients);
+            }
+        }
+    }
+
+    fn watched(&mut self, slot: usize, message: &WatchMessage, clients: &mut dyn Clients) {
+        if let Role::Contender(at) = self.role(slot) {
+            self.contenders[at].watched(slot, message, clients);
+        }
+    }
+}

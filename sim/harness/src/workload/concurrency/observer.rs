@@ -1,0 +1,71 @@
+//! An election observer reads the current leader, then either watches the contenders from that
+//! revision or reads again.
+
+use std::time::Duration;
+
+use detsim_record::{Call, Outcome, Watch};
+
+use super::contender::ContenderConfig;
+use super::recipe;
+use crate::seed::Draw;
+use crate::workload::{Clients, wake_within, whom};
+
+/// How long its watches stay open.
+const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
+
+/// A slot that observes.
+#[derive(Debug, Default)]
+pub(super) struct Observer {
+    /// The election to watch next, and the revision at which it was read.
+    seen: Option<(String, i64)>,
+    asked: String,
+    has_watch: bool,
+}
+
+impl Observer {
+    /// Handles the slot's timer.
+    pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
+        if self.has_watch {
+            clients.close(slot);
+            return;
+        }
+        let call = match self.seen.take() {
+            Some((name, revision)) => {
+                let range = recipe::contenders(&name, 0);
+                self.has_watch = true;
+                wake_within(slot, OPEN, clients);
+                Call::Watch(Watch {
+                    key: range.key,
+                    range_end: range.range_end,
+                    start_revision: revision + 1,
+                    prev_kv: true,
+                    ..Watch::default()
+                })
+            }
+            None => {
+                let number = clients.stream(slot).below(config.contests.max(1));
+                self.asked = format!("{}{number}", config.prefix);
+                Call::Range(recipe::contenders(&self.asked, 1))
+            }
+        };
+        let member = whom(slot, clients);
+        clients.invoke(slot, member, call);
+    }
+
+    /// Handles a completed operation and schedules the next.
+    pub fn completed(
+        &mut self,
+        slot: usize,
+        outcome: &Outcome,
+        config: &ContenderConfig,
+        clients: &mut dyn Clients,
+    ) {
+        if !std::mem::take(&mut self.has_watch)
+            && let Outcome::Ok(reply) = outcome
+            && clients.stream(slot).below(2) == 0
+        {
+            self.seen = Some((self.asked.clone(), reply.header.revision));
+        }
+        wake_within(slot, config.pause, clients);
+    }
+}

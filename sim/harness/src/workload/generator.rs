@@ -1,0 +1,91 @@
+//! Makes writes attributable: each value is written by only one attempt, and each lease id is
+//! unique. Both depend on the workload's prefix, as its keys do, which keeps workloads with
+//! different prefixes apart.
+
+use detsim_record::Blob;
+
+/// Lease ids of one prefix.
+const LEASES_PER_PREFIX: i64 = 1_000_000_000_000;
+/// Lease ids of one slot.
+const LEASES_PER_SLOT: i64 = 1_000_000;
+
+/// Generates one slot's unique values and lease ids.
+#[derive(Clone, Debug)]
+pub(super) struct ValueGenerator {
+    name: String,
+    values: u64,
+    next_lease: i64,
+}
+
+impl ValueGenerator {
+    /// The generator for a slot of the workload with this prefix.
+    pub fn new(prefix: &str, slot: usize) -> ValueGenerator {
+        let place = prefix.bytes().fold(0, |place, byte| (place * 31 + i64::from(byte)) % 9_000);
+        let next_lease = (place + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
+        ValueGenerator { name: format!("{prefix}c{slot}"), values: 0, next_lease }
+    }
+
+    /// A fresh value of at least `bytes` bytes.
+    pub fn value(&mut self, bytes: usize) -> Blob {
+        self.values += 1;
+        let name = format!("{}-{}", self.name, self.values);
+        let mut value = vec![b'.'; bytes.max(name.len())];
+        value[..name.len()].copy_from_slice(name.as_bytes());
+        Blob(value.into())
+    }
+
+    /// A fresh lease id.
+    pub fn lease(&mut self) -> i64 {
+        self.next_lease += 1;
+        self.next_lease - 1
+    }
+}
+
+/// The end of the range of all keys with this prefix.
+pub(super) fn prefix_end(prefix: &Blob) -> Blob {
+    let mut end = prefix.0.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return Blob(end.into());
+        }
+    }
+    Blob::text("\0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_and_leases_never_repeat_and_values_have_their_size() {
+        let mut authors = [
+            ValueGenerator::new("m", 1),
+            ValueGenerator::new("m", 11),
+            ValueGenerator::new("w", 1),
+        ];
+        let mut drawn = Vec::new();
+        for generator in &mut authors {
+            for bytes in [0, 40] {
+                drawn.push((generator.value(bytes), generator.lease()));
+            }
+        }
+        assert_eq!(drawn[0].0, Blob::text("mc1-1"));
+        assert_eq!(drawn[1].0.0.len(), 40);
+        assert_eq!(ValueGenerator::new("m", 1).value(65_536).0.len(), 65_536);
+        let mut values: Vec<_> = drawn.iter().map(|(value, _)| value).collect();
+        let mut leases: Vec<_> = drawn.iter().map(|(_, lease)| lease).collect();
+        values.sort_unstable();
+        values.dedup();
+        leases.sort_unstable();
+        leases.dedup();
+        assert_eq!((values.len(), leases.len()), (6, 6));
+    }
+
+    #[test]
+    fn a_prefix_ends_before_the_next_one() {
+        assert_eq!(prefix_end(&Blob::text("ab")), Blob::text("ac"));
+        assert_eq!(prefix_end(&Blob(vec![b'a', 0xff].into())), Blob::text("b"));
+        assert_eq!(prefix_end(&Blob(vec![0xff].into())), Blob::text("\0"));
+    }
+}

@@ -1,0 +1,95 @@
+//! A candidate in Kubernetes-style leader election. A record names the leader, which renews it. A
+//! candidate that sees no change for the record's lifetime takes over. Every write compares the
+//! modification revision, so the record, not the clock, decides who leads.
+
+use std::time::Duration;
+
+use detsim_record::{Blob, Call, KeyValue, Outcome, Time};
+
+use super::requests::{self, WriteOutcome};
+use crate::workload::generator::ValueGenerator;
+
+/// The record's lifetime.
+const GOOD_FOR: Duration = Duration::from_secs(3);
+/// How often the leader renews the record and the others poll it.
+pub(super) const EVERY: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_millis(900));
+
+/// A slot that wants to lead.
+pub(super) struct Candidate {
+    generator: ValueGenerator,
+    record: Blob,
+    /// The last value it wrote.
+    own: Option<Blob>,
+    writes: Option<Blob>,
+    /// The record as last seen, and when that version was first seen.
+    seen: Option<(KeyValue, Time)>,
+    is_missing: bool,
+}
+
+impl Candidate {
+    /// A candidate for the record under this prefix.
+    pub fn new(prefix: &str, slot: usize) -> Candidate {
+        Candidate {
+            generator: ValueGenerator::new(prefix, slot),
+            record: Blob::text(&format!("{prefix}leases/manager")),
+            own: None,
+            writes: None,
+            seen: None,
+            is_missing: false,
+        }
+    }
+
+    /// The next request.
+    pub fn call(&mut self, now: Time) -> Call {
+        if std::mem::take(&mut self.is_missing) {
+            let value = self.next_value();
+            return requests::create(&self.record, value, 0);
+        }
+        let Some((kv, since)) = &self.seen else {
+            return Call::Range(requests::get(&self.record));
+        };
+        let is_own = self.own.as_ref() == Some(&kv.value);
+        if !is_own && now.since(*since) < GOOD_FOR {
+            return Call::Range(requests::get(&self.record));
+        }
+        let revision = kv.mod_revision;
+        let value = self.next_value();
+        requests::update(&self.record, value, revision)
+    }
+
+    fn next_value(&mut self) -> Blob {
+        let value = self.generator.value(0);
+        self.writes = Some(value.clone());
+        value
+    }
+
+    /// Processes an operation's outcome.
+    pub fn completed(&mut self, outcome: &Outcome, now: Time) {
+        let found = match self.writes.take() {
+            Some(value) => match requests::wrote(outcome) {
+                WriteOutcome::Done(mod_revision) => {
+                    self.own = Some(value.clone());
+                    Some(Some(KeyValue { value, mod_revision, ..KeyValue::default() }))
+                }
+                WriteOutcome::Conflict(found, _) => found.map(Some),
+                // The write may have taken effect, so read the record again.
+                WriteOutcome::Lost => {
+                    (self.own, self.seen) = (Some(value), None);
+                    None
+                }
+            },
+            None => {
+                let found = requests::found(outcome);
+                self.is_missing = found == Some(None);
+                found
+            }
+        };
+        let Some(found) = found else { return };
+        let is_same = matches!((&self.seen, &found), (Some((seen, _)), Some(kv))
+            if seen.mod_revision == kv.mod_revision);
+        if !is_same {
+            self.seen = found.map(|kv| (kv, now));
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Compactors coordinate through a record: the one that writes its next version compacts, at the
+//! revision it saw in the previous round.
+
+use detsim_record::{Blob, Call, Outcome};
+
+use super::requests::{self, WriteOutcome};
+
+/// A slot that compacts.
+#[derive(Debug)]
+pub(super) struct Compactor {
+    record: Blob,
+    /// The version of the record as it was seen last.
+    version: i64,
+    /// The revision that was seen a round ago; 0 in the first round.
+    seen: i64,
+    /// The revision to compact next.
+    due: Option<i64>,
+}
+
+impl Compactor {
+    /// A compactor that uses the record under this prefix.
+    pub fn new(prefix: &str) -> Compactor {
+        let record = Blob::text(&format!("{prefix}compact_rev_key"));
+        Compactor { record, version: 0, seen: 0, due: None }
+    }
+
+    /// The next request.
+    pub fn call(&mut self) -> Call {
+        match self.due.take() {
+            Some(revision) => Call::Compact { revision, physical: false },
+            None => requests::record_compaction(&self.record, self.version, self.seen),
+        }
+    }
+
+    /// Processes an outcome. Returns whether a compaction should follow immediately.
+    pub fn completed(&mut self, call: &Call, outcome: &Outcome) -> bool {
+        if let Call::Compact { .. } = call {
+            return false;
+        }
+        match requests::wrote(outcome) {
+            WriteOutcome::Done(revision) => {
+                self.version += 1;
+                self.due = Some(self.seen).filter(|seen| *seen > 0);
+                self.seen = revision;
+            }
+            WriteOutcome::Conflict(found, revision) => {
+                self.version = found.map_or(0, |kv| kv.version);
+                self.seen = revision;
+            }
+            WriteOutcome::Lost => {}
+        }
+        self.due.is_some()
+    }
+}

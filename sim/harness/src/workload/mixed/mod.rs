@@ -1,0 +1,303 @@
+//! `mixed`: all of etcd's key-value and lease requests, with every option, in the proportions of a
+//! busy cluster. Includes historical reads, failing comparisons, and a few invalid requests.
+//!
+//! Every put writes a unique value. Only reads and renewals are retried. After a write with an
+//! unknown outcome, the slot reads all keys to reveal whether it took effect.
+
+mod avoid;
+mod draft;
+mod invalid;
+mod observed;
+mod reads;
+#[cfg(test)]
+mod tests;
+mod txns;
+mod writes;
+
+use detsim_record::{Blob, Body, Call, Operation, Outcome, Put, Range, SortOrder, SortTarget};
+
+use self::avoid::Avoid;
+use self::draft::{Draft, Next, Shares};
+use self::observed::Observed;
+use super::generator::ValueGenerator;
+use super::pool::{Pool, ZIPF};
+use super::{Clients, Pace, Workload, is_refusal, is_repeatable, whom};
+use crate::language::value::{Entry, Kind, Parameter, Settings};
+use crate::model::Refusal;
+use crate::seed::Draw;
+
+/// The workload's name and parameters.
+pub const ENTRY: Entry = Entry {
+    name: "mixed",
+    needs: &[],
+    meaning: "clients use all key-value and lease requests, with every option",
+    parameters: &[
+        Parameter {
+            name: "clients",
+            kind: Kind::Count,
+            default: "8",
+            meaning: "number of clients",
+        },
+        Parameter {
+            name: "rate",
+            kind: Kind::Rate,
+            default: "200/s",
+            meaning: "operations per second of all clients together",
+        },
+        Parameter { name: "keys", kind: Kind::Count, default: "16", meaning: "number of keys" },
+        ZIPF,
+        Parameter {
+            name: "prefix",
+            kind: Kind::Text,
+            default: "m",
+            meaning: "prefix of keys and values",
+        },
+        Parameter {
+            name: "value",
+            kind: Kind::Size,
+            default: "16",
+            meaning: "minimum value size in bytes",
+        },
+        Parameter {
+            name: "reads",
+            kind: Kind::Percent,
+            default: "45%",
+            meaning: "share of operations that read, a fifth of them at past revisions",
+        },
+        Parameter {
+            name: "leases",
+            kind: Kind::Percent,
+            default: "6%",
+            meaning: "share of operations that grant, revoke, renew or inspect leases",
+        },
+        Parameter {
+            name: "compactions",
+            kind: Kind::Percent,
+            default: "0.5%",
+            meaning: "share of operations that compact",
+        },
+        Parameter {
+            name: "deletes",
+            kind: Kind::Percent,
+            default: "0%",
+            meaning: "share of operations that delete, in addition to writes that do",
+        },
+        Parameter {
+            name: "streams",
+            kind: Kind::Percent,
+            default: "0%",
+            meaning: "share of range reads that are streamed (since 3.7)",
+        },
+        Parameter {
+            name: "invalid",
+            kind: Kind::Percent,
+            default: "1%",
+            meaning: "share of deliberately invalid operations; all remaining operations write",
+        },
+        Parameter {
+            name: "avoid",
+            kind: Kind::Words(avoid::WORDS),
+            default: "nothing",
+            meaning: "requests that are left out; against etcd those that it is known to answer wrongly",
+        },
+    ],
+};
+
+/// The limit on indistinguishable writes in flight. If their outcomes are unknown, the checker has
+/// to consider every order of them.
+const FACELESS_MAX: usize = 3;
+/// Retries of a failed read.
+const REPEATS_MAX: u32 = 2;
+
+/// The workload.
+pub struct Mixed {
+    pool: Pool,
+    value_bytes: usize,
+    pace: Pace,
+    shares: Shares,
+    avoid: Avoid,
+    /// The share of ranges that are streamed, per 10,000.
+    streams: u64,
+    slots: Vec<Slot>,
+    /// Leases that were granted, or may have been, and not revoked.
+    leases: Vec<i64>,
+    /// The number of indistinguishable writes in flight.
+    anonymous_writes: usize,
+}
+
+struct Slot {
+    generator: ValueGenerator,
+    observed: Observed,
+    /// The key to swap, after the read that is under way.
+    swap: Option<Blob>,
+    /// The outcome of its last write is unknown.
+    has_doubts: bool,
+    /// The call to retry.
+    again: Option<Call>,
+    repeats: u32,
+}
+
+impl Mixed {
+    /// Creates the workload. `settings` must include the defaults.
+    pub fn new(settings: &Settings) -> Mixed {
+        let number = |name| settings.number(name).expect("every parameter is set");
+        let prefix = settings.text("prefix").expect("every parameter is set");
+        let clients = number("clients") as usize;
+        let slot = |slot| Slot {
+            generator: ValueGenerator::new(prefix, slot),
+            observed: Observed::default(),
+            swap: None,
+            has_doubts: false,
+            again: None,
+            repeats: 0,
+        };
+        Mixed {
+            pool: Pool::new(prefix, number("keys")).chosen(settings),
+            value_bytes: number("value") as usize,
+            pace: Pace::new(number("rate"), clients),
+            shares: Shares {
+                invalid: number("invalid"),
+                compactions: number("compactions"),
+                deletes: number("deletes"),
+                leases: number("leases"),
+                reads: number("reads"),
+            },
+            avoid: Avoid::of(settings.words("avoid")),
+            streams: number("streams"),
+            slots: (0..clients).map(slot).collect(),
+            leases: Vec::new(),
+            anonymous_writes: 0,
+        }
+    }
+
+    /// The slot's next request.
+    fn next(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
+        let Slot { generator, observed, swap, has_doubts, again, .. } = &mut self.slots[slot];
+        if let Some(call) = again.take() {
+            return call;
+        }
+        let mut draft = Draft {
+            stream: clients.stream(slot),
+            pool: &self.pool,
+            observed,
+            generator,
+            leases: &self.leases,
+            value_bytes: self.value_bytes,
+        };
+        if let Some(key) = swap.take() {
+            return Call::Txn(Box::new(draft.swap(key)));
+        }
+        if std::mem::take(has_doubts) {
+            return Call::Range(draft.overview());
+        }
+        let mut call = match draft.next(&self.shares) {
+            Next::Call(call) => self.avoid.sanitize(call),
+            Next::SwapAfter(range) => {
+                *swap = Some(range.key.clone());
+                Call::Range(range)
+            }
+        };
+        if self.streams > 0
+            && let Call::Range(range) = &mut call
+            && may_be_streamed(range)
+        {
+            range.streamed = draft.stream.below(10_000) < self.streams;
+        }
+        if is_faceless(&call) && self.anonymous_writes >= FACELESS_MAX {
+            return Call::Put(draft.plain_put());
+        }
+        call
+    }
+
+    /// Keeps track of the leases that can be used.
+    fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
+        let is_missing = |text: &str| Refusal::from_text(text) == Some(Refusal::LeaseNotFound);
+        match (call, outcome) {
+            (Call::LeaseGrant { id, .. }, Outcome::Ok(_) | Outcome::Unknown(_))
+                if !self.leases.contains(id) =>
+            {
+                self.leases.push(*id);
+            }
+            (Call::LeaseRevoke { id }, Outcome::Ok(_) | Outcome::Unknown(_)) => {
+                self.leases.retain(|held| held != id);
+            }
+            (
+                Call::LeaseRevoke { id: lost } | Call::Put(Put { lease: lost, .. }),
+                Outcome::Fail(text),
+            ) if is_missing(text) => self.leases.retain(|held| held != lost),
+            (_, Outcome::Ok(reply)) => {
+                if let Body::LeaseKeepAlive { id, ttl_s: 0 } = reply.body {
+                    self.leases.retain(|held| *held != id);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Workload for Mixed {
+    fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        for slot in 0..self.slots.len() {
+            self.pace.rest(slot, clients);
+        }
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        let call = self.next(slot, clients);
+        self.anonymous_writes += usize::from(is_faceless(&call));
+        let member = whom(slot, clients);
+        clients.invoke(slot, member, call);
+    }
+
+    fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        let call = &operation.call;
+        self.anonymous_writes -= usize::from(is_faceless(call));
+        self.note_leases(call, outcome);
+        let state = &mut self.slots[slot];
+        state.observed.learn(call, outcome);
+        let is_ok = matches!(outcome, Outcome::Ok(_));
+        if !is_ok {
+            state.swap = None;
+        }
+        let is_final = is_ok || matches!(outcome, Outcome::Fail(text) if is_refusal(text));
+        if !is_final && is_repeatable(call) && state.repeats < REPEATS_MAX {
+            state.repeats += 1;
+            state.again = Some(call.clone());
+        } else {
+            state.repeats = 0;
+            state.has_doubts = matches!(outcome, Outcome::Unknown(_));
+        }
+        self.pace.rest(slot, clients);
+    }
+}
+
+/// Whether a write's effect cannot be attributed to it.
+fn is_faceless(call: &Call) -> bool {
+    match call {
+        Call::DeleteRange(_) | Call::LeaseRevoke { .. } => true,
+        Call::Put(put) => put.ignore_value,
+        _ => false,
+    }
+}
+
+/// Whether a range can be streamed; sorted or filtered ones cannot.
+fn may_be_streamed(range: &Range) -> bool {
+    let bounds = [
+        range.min_mod_revision,
+        range.max_mod_revision,
+        range.min_create_revision,
+        range.max_create_revision,
+    ];
+    let is_by_key = range.sort_order == SortOrder::None && range.sort_target == SortTarget::Key;
+    is_by_key && bounds == [0; 4] && !range.range_end.is_empty()
+}

@@ -1,0 +1,152 @@
+//! Workloads: deterministic client state machines that invoke operations and react to completions
+//! and timers.
+//!
+//! A workload has slots, numbered from 0. Each is one client session with its own random stream and
+//! at most one operation in flight. After an unknown outcome, the slot's logical client is
+//! transparently replaced by a new one. There are no hidden retries: every attempt is an operation
+//! in the history.
+//!
+//! To add a workload: a file beside this one and a line in `BUILT_IN`; or, from another crate,
+//! `Registry::with_workload`.
+
+mod concurrency;
+mod generator;
+mod kubernetes;
+mod lease;
+mod mixed;
+mod pool;
+mod register;
+mod seen;
+mod set;
+pub mod stage;
+mod transactions;
+mod watch;
+
+use std::time::Duration;
+
+use detsim_record::{Call, Operation, Outcome, Time, WatchMessage};
+
+use crate::language::value::{Entry, Settings};
+use crate::model::Refusal;
+use crate::seed::{Draw, Stream};
+
+/// Creates a workload from its settings, which include the defaults.
+pub type Build = fn(&Settings) -> Box<dyn Workload>;
+
+/// The built-in workloads.
+pub const BUILT_IN: &[(Entry, Build)] = &[
+    (transactions::APPEND, |it| Box::new(transactions::Transactions::append(it))),
+    (concurrency::ELECTION, |it| Box::new(concurrency::ConcurrencyWorkload::elections(it))),
+    (kubernetes::ENTRY, |it| Box::new(kubernetes::Kubernetes::new(it))),
+    (lease::ENTRY, |it| Box::new(lease::LeaseWorkload::new(it))),
+    (concurrency::LOCK, |it| Box::new(concurrency::ConcurrencyWorkload::locks(it))),
+    (mixed::ENTRY, |it| Box::new(mixed::Mixed::new(it))),
+    (register::ENTRY, |it| Box::new(register::Register::new(it))),
+    (set::ENTRY, |it| Box::new(set::Sets::new(it))),
+    (watch::ENTRY, |it| Box::new(watch::WatchWorkload::new(it))),
+    (transactions::WR, |it| Box::new(transactions::Transactions::wr(it))),
+];
+
+/// Their entries, for the parser.
+pub const KINDS: &[Entry] = &{
+    let mut entries = [BUILT_IN[0].0; BUILT_IN.len()];
+    let mut at = 0;
+    while at < entries.len() {
+        entries[at] = BUILT_IN[at].0;
+        at += 1;
+    }
+    entries
+};
+
+/// What a workload can do, handed to each of its methods.
+pub trait Clients {
+    /// The time.
+    fn now(&self) -> Time;
+    /// The number of members. Requests may go to any index below it.
+    fn members(&self) -> usize;
+    /// The member that a number stands for, counting round the members.
+    fn member(&self, number: usize) -> usize {
+        number % self.members()
+    }
+    /// A slot's random stream.
+    fn stream(&mut self, slot: usize) -> &mut Stream;
+    /// Sends a request to a member. The slot is busy until `Workload::completed`.
+    fn invoke(&mut self, slot: usize, member: usize, call: Call);
+    /// Closes the slot's watch; `Workload::completed` follows.
+    fn close(&mut self, slot: usize);
+    /// Schedules `Workload::woken` for the slot. A slot has one timer; setting it again moves it.
+    fn wake(&mut self, slot: usize, at: Time);
+}
+
+/// A workload.
+pub trait Workload {
+    /// How many slots it has.
+    fn slots(&self) -> usize;
+    /// Starts the workload.
+    fn begin(&mut self, clients: &mut dyn Clients);
+    /// A slot's timer fired.
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients);
+    /// A slot's operation completed.
+    fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    );
+    /// A message arrived on a slot's watch.
+    fn watched(&mut self, _slot: usize, _message: &WatchMessage, _clients: &mut dyn Clients) {}
+    /// The workload is stopping: after this call, invocations are ignored and timers no longer
+    /// fire. The runner closes open watches once all other operations have completed and the
+    /// watches have had time to deliver.
+    fn settle(&mut self, _clients: &mut dyn Clients) {}
+}
+
+/// Creates a built-in workload by name. `settings` must include the defaults.
+pub fn build(kind: &str, settings: &Settings) -> Option<Box<dyn Workload>> {
+    BUILT_IN.iter().find(|(entry, _)| entry.name == kind).map(|(_, build)| build(settings))
+}
+
+/// The member for a slot's next request: fixed for even slots, random for odd ones.
+fn whom(slot: usize, clients: &mut dyn Clients) -> usize {
+    let members = clients.members();
+    let drawn = clients.stream(slot).below(members as u64) as usize;
+    if slot.is_multiple_of(2) { slot / 2 % members } else { drawn }
+}
+
+/// Whether an error follows from the request and the state, so that another member would soon
+/// return the same.
+fn is_refusal(text: &str) -> bool {
+    Refusal::from_text(text).is_some()
+}
+
+/// Whether a call is safe to retry, whatever its first outcome.
+fn is_repeatable(call: &Call) -> bool {
+    call.is_read() || matches!(call, Call::LeaseKeepAlive { .. })
+}
+
+/// Paces one of several clients that share a total request rate. The delay between operations is
+/// drawn from 0.5 to 1.5 times the mean.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    mean: Duration,
+}
+
+impl Pace {
+    /// For each of `clients` clients.
+    pub fn new(per_second: u64, clients: usize) -> Pace {
+        let nanos = 1_000_000_000 * clients.max(1) as u64 / per_second.max(1);
+        Pace { mean: Duration::from_nanos(nanos.max(2)) }
+    }
+
+    /// Schedules the slot's next operation.
+    pub fn rest(self, slot: usize, clients: &mut dyn Clients) {
+        wake_within(slot, (self.mean / 2, self.mean * 3 / 2), clients);
+    }
+}
+
+/// Wakes the slot after a random delay within `bounds`.
+fn wake_within(slot: usize, bounds: (Duration, Duration), clients: &mut dyn Clients) {
+    let after = clients.stream(slot).duration(bounds.0, bounds.1);
+    clients.wake(slot, clients.now().after(after));
+}

@@ -1,0 +1,245 @@
+//! `watch`: some slots write, and others watch from past, current or future revisions, or resume
+//! their last watch. One slot may compact concurrently.
+
+mod compactor;
+#[cfg(test)]
+mod tests;
+mod watcher;
+mod writer;
+
+use std::time::Duration;
+
+use detsim_record::{Operation, Outcome, WatchMessage};
+
+use self::compactor::Compactor;
+use self::watcher::{Watcher, WatcherConfig};
+use self::writer::Writer;
+use super::pool::{Pool, ZIPF};
+use super::{Clients, Pace, Workload, wake_within, whom};
+use crate::language::value::{Entry, Kind, Parameter, Settings};
+use crate::seed::Draw;
+
+/// The workload's name and parameters.
+pub const ENTRY: Entry = Entry {
+    name: "watch",
+    needs: &[],
+    meaning: "clients write keys, others watch them from past, present and future revisions",
+    parameters: &[
+        Parameter {
+            name: "writers",
+            kind: Kind::Count,
+            default: "4",
+            meaning: "clients that write",
+        },
+        Parameter {
+            name: "watchers",
+            kind: Kind::Count,
+            default: "4",
+            meaning: "clients that watch, each one watch after another",
+        },
+        Parameter {
+            name: "rate",
+            kind: Kind::Rate,
+            default: "100/s",
+            meaning: "writes per second of all writers together",
+        },
+        Parameter { name: "keys", kind: Kind::Count, default: "16", meaning: "number of keys" },
+        ZIPF,
+        Parameter {
+            name: "prefix",
+            kind: Kind::Text,
+            default: "w",
+            meaning: "prefix of keys and values",
+        },
+        Parameter {
+            name: "large",
+            kind: Kind::Size,
+            default: "8KB",
+            meaning: "bytes of the largest values, which one write in sixteen has",
+        },
+        Parameter {
+            name: "open",
+            kind: Kind::Span,
+            default: "200ms..3s",
+            meaning: "how long a watch is open, one in eight four times as long",
+        },
+        Parameter {
+            name: "slow",
+            kind: Kind::Size,
+            default: "16KB",
+            meaning: "bytes per second that a slow watcher reads; one watch in six is slow",
+        },
+        Parameter {
+            name: "whole",
+            kind: Kind::Percent,
+            default: "5%",
+            meaning: "share of new watches that start at the first revision",
+        },
+        Parameter {
+            name: "invalid",
+            kind: Kind::Percent,
+            default: "1%",
+            meaning: "share of deliberately invalid watches",
+        },
+        Parameter {
+            name: "shared",
+            kind: Kind::Percent,
+            default: "30%",
+            meaning: "share of the other watches that are multiplexed, on two streams per member",
+        },
+        Parameter {
+            name: "slow-shared",
+            kind: Kind::Percent,
+            default: "0%",
+            meaning: "share of slow watches that are multiplexed on one stream per member",
+        },
+        Parameter {
+            name: "slow-beside",
+            kind: Kind::Percent,
+            default: "0%",
+            meaning: "share of the other slow watches that are multiplexed with fast ones",
+        },
+        Parameter {
+            name: "insist",
+            kind: Kind::Percent,
+            default: "0%",
+            meaning: "share of watches that require a leader (`hasleader`)",
+        },
+        Parameter {
+            name: "compact",
+            kind: Kind::Span,
+            default: "",
+            meaning: "interval at which an extra client compacts; no compaction if unset",
+        },
+        Parameter {
+            name: "avoid",
+            kind: Kind::Words(&["nothing", "previous"]),
+            default: "nothing",
+            meaning: "what no watch asks for; against etcd what it is known to answer wrongly",
+        },
+    ],
+};
+
+/// The delay between two watches.
+const BETWEEN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+/// The delay after a failed watch.
+const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
+
+/// The workload. Slots are the writers, then the watchers, then the compactor.
+pub struct WatchWorkload {
+    pool: Pool,
+    pace: Pace,
+    writers: Vec<Writer>,
+    watchers: Vec<Watcher>,
+    config: WatcherConfig,
+    compactor: Option<Compactor>,
+}
+
+/// A slot's role.
+enum Role<'a> {
+    Writer(&'a mut Writer),
+    Watcher(&'a mut Watcher),
+    Compactor(&'a mut Compactor),
+}
+
+impl WatchWorkload {
+    /// Creates the workload. `settings` must include the defaults.
+    pub fn new(settings: &Settings) -> WatchWorkload {
+        let number = |name| settings.number(name).expect("every parameter is set");
+        let prefix = settings.text("prefix").expect("every parameter is set");
+        let writers = number("writers") as usize;
+        let large = number("large") as usize;
+        let pool = Pool::new(prefix, number("keys")).chosen(settings);
+        WatchWorkload {
+            pace: Pace::new(number("rate"), writers),
+            writers: (0..writers).map(|slot| Writer::new(prefix, slot, large)).collect(),
+            watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
+            config: WatcherConfig {
+                open: settings.span("open").expect("every parameter is set"),
+                slow: number("slow"),
+                whole_percent: number("whole") / 100,
+                invalid_per_10k: number("invalid") as u32,
+                shared_per_10k: number("shared") as u32,
+                slow_shared_per_10k: number("slow-shared") as u32,
+                slow_beside_per_10k: number("slow-beside") as u32,
+                require_leader_per_10k: number("insist") as u32,
+                avoids_previous: settings.words("avoid").iter().any(|word| word == "previous"),
+            },
+            compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
+            pool,
+        }
+    }
+
+    fn role(&mut self, slot: usize) -> Role<'_> {
+        if slot < self.writers.len() {
+            return Role::Writer(&mut self.writers[slot]);
+        }
+        match self.watchers.get_mut(slot - self.writers.len()) {
+            Some(watcher) => Role::Watcher(watcher),
+            None => Role::Compactor(self.compactor.as_mut().expect("the last slot compacts")),
+        }
+    }
+}
+
+impl Workload for WatchWorkload {
+    fn slots(&self) -> usize {
+        self.writers.len() + self.watchers.len() + usize::from(self.compactor.is_some())
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        for slot in 0..self.slots() {
+            match self.role(slot) {
+                Role::Writer(_) => self.pace.rest(slot, clients),
+                Role::Watcher(_) => wake_within(slot, BETWEEN, clients),
+                Role::Compactor(compactor) => wake_within(slot, compactor.every(), clients),
+            }
+        }
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        let (pool, config) = (self.pool.clone(), self.config);
+        let call = match self.role(slot) {
+            Role::Writer(writer) => writer.call(&pool, clients.stream(slot)),
+            Role::Compactor(compactor) => compactor.call(clients.stream(slot)),
+            Role::Watcher(watcher) if watcher.is_open() => {
+                clients.close(slot);
+                return;
+            }
+            Role::Watcher(watcher) => {
+                let call = watcher.call(&pool, &config, clients.stream(slot));
+                let long = if clients.stream(slot).below(8) == 0 { 4 } else { 1 };
+                wake_within(slot, (config.open.0 * long, config.open.1 * long), clients);
+                call
+            }
+        };
+        let member = whom(slot, clients);
+        clients.invoke(slot, member, call);
+    }
+
+    fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        match self.role(slot) {
+            Role::Writer(_) => self.pace.rest(slot, clients),
+            Role::Watcher(watcher) => {
+                let is_ok = matches!(outcome, Outcome::Ok(_));
+                watcher.ended(is_ok);
+                wake_within(slot, if is_ok { BETWEEN } else { AFTER_FAILURE }, clients);
+            }
+            Role::Compactor(compactor) => {
+                let pause = compactor.completed(operation, outcome);
+                wake_within(slot, pause, clients);
+            }
+        }
+    }
+
+    fn watched(&mut self, slot: usize, message: &WatchMessage, _clients: &mut dyn Clients) {
+        if let Role::Watcher(watcher) = self.role(slot) {
+            watcher.watched(message);
+        }
+    }
+}

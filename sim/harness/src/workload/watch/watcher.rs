@@ -1,0 +1,218 @@
+//! A watcher opens one watch after another, with every option. It tracks the last fully delivered
+//! revision, so that the next watch can resume exactly there.
+
+use std::time::Duration;
+
+use detsim_record::{Blob, Call, Watch, WatchMessage};
+
+use crate::seed::{Draw, Stream};
+use crate::workload::pool::Pool;
+
+/// The maximum distance of a start revision from the newest one seen, in either direction.
+const OFFSET_MAX: u64 = 100;
+
+/// The number of shared streams per member.
+const SHARED_STREAMS: u64 = 2;
+
+/// The shared stream that slow watches may also use.
+const MIXED_STREAM: u32 = 1;
+
+/// The stream shared only by slow watches.
+const SLOW_STREAM: u32 = SHARED_STREAMS as u32 + 1;
+
+/// Settings shared by all watchers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WatcherConfig {
+    /// How long a watch is open.
+    pub open: (Duration, Duration),
+    /// The read rate of a slow watch, in bytes per second.
+    pub slow: u64,
+    /// The share of new watches that start at revision 1.
+    pub whole_percent: u64,
+    /// The share of deliberately invalid watches.
+    pub invalid_per_10k: u32,
+    /// The share of watches on a shared stream.
+    pub shared_per_10k: u32,
+    /// The share of slow watches on `SLOW_STREAM`.
+    pub slow_shared_per_10k: u32,
+    /// The share of the remaining slow watches on `MIXED_STREAM`.
+    pub slow_beside_per_10k: u32,
+    /// The share of watches that require a leader.
+    pub require_leader_per_10k: u32,
+    /// Never set `prev_kv`.
+    pub avoids_previous: bool,
+}
+
+/// Where a watch starts.
+#[derive(Clone, Copy, Debug)]
+enum Start {
+    /// Where the previous watch ended, with the same options.
+    Resumed,
+    /// With the next change.
+    Now,
+    /// Around the newest revision that the slot saw.
+    Around,
+    /// At revision 1.
+    Beginning,
+}
+
+/// The weights of the starts other than `Beginning`.
+const STARTS: [(u64, Start); 3] = [(30, Start::Resumed), (25, Start::Now), (40, Start::Around)];
+
+/// The weights of all starts, with `whole_percent` of 100 for `Beginning`.
+fn starts(whole_percent: u64) -> [(u64, Start); 4] {
+    let all: u64 = STARTS.iter().map(|(weight, _)| weight).sum();
+    let left = 100_u64.saturating_sub(whole_percent);
+    let [resumed, now, around] = STARTS.map(|(weight, start)| (weight * left / all, start));
+    [resumed, now, around, (whole_percent, Start::Beginning)]
+}
+
+/// A slot that watches.
+#[derive(Debug, Default)]
+pub(super) struct Watcher {
+    is_open: bool,
+    /// The newest revision seen.
+    newest: i64,
+    /// The last watch request.
+    last: Watch,
+    /// The last watch's newest fully delivered revision, once known.
+    delivered: Option<i64>,
+    /// The compact revision, if a compaction cancelled the last watch.
+    compacted: Option<i64>,
+    /// The last watch was deliberately invalid.
+    is_invalid: bool,
+    /// The last watch failed, so the next one resumes it.
+    is_broken: bool,
+}
+
+impl Watcher {
+    /// Whether a watch is open.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// The next watch.
+    pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
+        let watch = self.next(pool, config, stream);
+        self.is_open = true;
+        self.delivered = Some(watch.start_revision - 1).filter(|before| *before >= 0);
+        self.last = watch.clone();
+        Call::Watch(watch)
+    }
+
+    /// The watch ended.
+    pub fn ended(&mut self, is_ok: bool) {
+        self.is_open = false;
+        self.is_broken = !is_ok && !self.is_invalid;
+    }
+
+    /// Processes a watch message.
+    pub fn watched(&mut self, message: &WatchMessage) {
+        self.newest = self.newest.max(message.revision);
+        if message.canceled {
+            self.compacted = Some(message.compact_revision).filter(|revision| *revision > 0);
+            return;
+        }
+        if message.progress || (message.created && self.last.start_revision == 0) {
+            self.delivered = self.delivered.max(Some(message.revision));
+        }
+        if let Some(event) = message.events.last() {
+            // A fragment may end in the middle of a revision.
+            let revision = event.kv.mod_revision;
+            self.newest = self.newest.max(revision);
+            let whole = if message.fragment { revision - 1 } else { revision };
+            self.delivered = self.delivered.max(Some(whole));
+        }
+    }
+
+    fn next(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
+        if let Some(start_revision) = self.compacted.take() {
+            return Watch { start_revision, ..self.last.clone() };
+        }
+        if std::mem::take(&mut self.is_broken) {
+            return self.resumed();
+        }
+        self.is_invalid = stream.chance_per_10k(config.invalid_per_10k);
+        if self.is_invalid {
+            let shared = stream.chance_per_10k(config.shared_per_10k);
+            let number = stream.within(1..=SHARED_STREAMS) as u32;
+            // An invalid watch must not affect valid ones on the same stream.
+            return Watch { stream: if shared { number } else { 0 }, ..invalid(pool, stream) };
+        }
+        let newest = self.newest.max(1);
+        let start_revision = match stream.weigh(&starts(config.whole_percent)) {
+            Start::Resumed if self.delivered.is_some() => return self.resumed(),
+            Start::Resumed | Start::Now => 0,
+            Start::Around => {
+                let offset = stream.within(0..=2 * OFFSET_MAX) as i64 - OFFSET_MAX as i64;
+                (newest + offset).max(1)
+            }
+            Start::Beginning => 1,
+        };
+        Watch { start_revision, ..dressed(pool, config, stream) }
+    }
+
+    fn resumed(&self) -> Watch {
+        let start_revision = self.delivered.map_or(0, |revision| revision + 1);
+        Watch { start_revision, ..self.last.clone() }
+    }
+}
+
+/// A watch with random keys and options, and no start revision.
+fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
+    let (key, range_end) = match stream.below(10) {
+        0..3 => (pool.key(stream), Blob::default()),
+        3 => (Blob::text("\0"), Blob::text("\0")),
+        4..7 => pool.all(),
+        _ => valid_span(pool, stream),
+    };
+    let mut one_in = |n: u64| stream.below(n) == 0;
+    let (progress_notify, prev_kv, fragment) = (one_in(3), one_in(2), one_in(4));
+    let (no_put, no_delete) = (one_in(12), one_in(12));
+    let (asks, is_slow) = (one_in(2), one_in(6));
+    let request_progress_ms = if asks { stream.within(50..=500) } else { 0 };
+    let drain_bytes_per_s = if is_slow { config.slow } else { 0 };
+    let require_leader = stream.chance_per_10k(config.require_leader_per_10k);
+    // A slow reader delays the other watches on its stream.
+    let stream = match is_slow {
+        true if stream.chance_per_10k(config.slow_shared_per_10k) => SLOW_STREAM,
+        true if stream.chance_per_10k(config.slow_beside_per_10k) => MIXED_STREAM,
+        false if stream.chance_per_10k(config.shared_per_10k) => {
+            stream.within(1..=SHARED_STREAMS) as u32
+        }
+        _ => 0,
+    };
+    Watch {
+        key,
+        range_end,
+        start_revision: 0,
+        progress_notify,
+        no_put,
+        no_delete,
+        prev_kv: prev_kv && !config.avoids_previous,
+        fragment,
+        request_progress_ms,
+        drain_bytes_per_s,
+        stream,
+        require_leader,
+    }
+}
+
+/// A random range that is valid for a watch: never empty.
+fn valid_span(pool: &Pool, stream: &mut Stream) -> (Blob, Blob) {
+    let (key, range_end) = pool.span(stream);
+    let is_empty = range_end <= key && range_end != Blob::text("\0");
+    if is_empty && !range_end.is_empty() {
+        return if key == range_end { (key, Blob::default()) } else { (range_end, key) };
+    }
+    (key, range_end)
+}
+
+/// A watch that the server must cancel on creation.
+fn invalid(pool: &Pool, stream: &mut Stream) -> Watch {
+    let (start, end) = pool.all();
+    match stream.below(2) {
+        0 => Watch { key: end, range_end: start, ..Watch::default() },
+        _ => Watch { key: start, range_end: end, start_revision: -1, ..Watch::default() },
+    }
+}

@@ -1,0 +1,336 @@
+//! The environment in which a scenario runs. A world starts members, injects faults, carries client
+//! operations and advances time. The loop world is simulated; the process world drives real
+//! processes on loopback.
+//!
+//! A world has [`Hosts`], [`Faults`] and [`Clients`], and may have [`Backups`] and be a
+//! [`Simulation`]. A script that needs more than its world's capabilities is skipped before it
+//! starts.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use detsim_record::{
+    Call, Evidence, FaultKind, Imported, Internals, MemberName, OpId, Outcome, Time,
+};
+use thiserror::Error;
+
+use crate::capability::{Capabilities, Capability};
+use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, LinkQuality, Subject};
+use crate::seed::RandomSource;
+
+/// A world cannot do what a scenario asks.
+#[derive(Debug, Error)]
+pub enum WorldError {
+    /// The world does not support the action, so the scenario is skipped with this reason.
+    #[error("the {world} world cannot {what}")]
+    Unsupported {
+        /// The world's name.
+        world: &'static str,
+        /// What was asked, as a verb phrase.
+        what: String,
+    },
+    /// The harness itself failed.
+    #[error("{0}")]
+    Harness(String),
+}
+
+/// A known bug in a world's servers that would mask other bugs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KnownDefect {
+    /// How runs work around the bug.
+    pub bypass: Bypass,
+    /// A description of the bug, with a reference.
+    pub what: &'static str,
+}
+
+/// How runs work around a known defect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bypass {
+    /// Workloads avoid triggering it, through this value of their `avoid` parameter.
+    Avoid(&'static str),
+    /// The finding is tolerated in runs in which the fault occurred.
+    Allow {
+        /// The finding's name in the scenario language.
+        finding: &'static str,
+        /// The fault that triggers the defect.
+        after: FaultKind,
+    },
+    /// Members may exit with this message.
+    Exit(&'static str),
+}
+
+/// How to start a member: etcd's flags by name, `name` and URLs included.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Launch {
+    /// Flag name without dashes, and its value, in order.
+    pub flags: Vec<(String, String)>,
+    /// Wipe the disk before starting.
+    pub wipe: bool,
+}
+
+impl Launch {
+    /// The value of a flag.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+}
+
+/// The `snapshot status` of a saved snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The hash of all rows.
+    pub hash: u32,
+    /// The last revision that has a row.
+    pub revision: i64,
+    /// The number of live keys; before 3.6, of rows in all buckets.
+    pub keys: u64,
+    /// The size of the database.
+    pub size_bytes: u64,
+}
+
+impl fmt::Display for BackupStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let BackupStatus { hash, revision, keys, size_bytes } = self;
+        write!(f, "hash {hash:x}, revision {revision}, {keys} keys, {size_bytes} bytes")
+    }
+}
+
+/// How to restore a data directory from a saved snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restore {
+    /// The snapshot.
+    pub from: String,
+    /// Wipe the disk before restoring.
+    pub wipe: bool,
+    /// Flags of `etcdutl snapshot restore` by name, in order; switches have no value.
+    pub flags: Vec<(String, String)>,
+}
+
+impl Restore {
+    /// The value of a flag.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        self.flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The value of `bump-revision`, or 0.
+    pub fn bumped(&self) -> u64 {
+        self.flag("bump-revision").and_then(|by| by.parse().ok()).unwrap_or(0)
+    }
+}
+
+/// How a member's process ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exit {
+    /// The process's exit code; 137 when it was killed.
+    pub code: i32,
+    /// The `error` field or message of the fatal log line, or why the process was killed.
+    pub reason: String,
+}
+
+/// An event returned by [`World::advance`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum WorldEvent {
+    /// A client operation completed.
+    Completed {
+        /// The operation.
+        op: OpId,
+        /// Its outcome.
+        outcome: Outcome,
+    },
+    /// A message arrived on an open watch.
+    Watched {
+        /// The operation that opened it.
+        op: OpId,
+        /// The message.
+        message: detsim_record::WatchMessage,
+    },
+    /// A member's process exited.
+    Exited {
+        /// The member's index.
+        member: usize,
+        /// The exit status.
+        exit: Exit,
+    },
+    /// A `Fault::CrashPoint` killed a member's process or cut its power.
+    Trapped {
+        /// The member's index.
+        member: usize,
+    },
+    /// A restore or an offline defragmentation finished.
+    Restored {
+        /// The member's index.
+        member: usize,
+        /// The tool's exit status, if it failed.
+        result: Result<(), Exit>,
+    },
+    /// The requested time was reached.
+    Reached,
+}
+
+/// A member's externally visible state: its process and its Status response. A simulated world
+/// reads the same facts directly.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// Its process runs.
+    pub running: bool,
+    /// It serves clients, and was not asked to stop.
+    pub ready: bool,
+    /// The index of the member that it considers the leader, if any.
+    pub leader: Option<usize>,
+    /// Its raft term.
+    pub term: u64,
+    /// Its applied index.
+    pub applied: u64,
+    /// Its store's revision.
+    pub revision: i64,
+    /// How its last process ended, if it did.
+    pub exit: Option<Exit>,
+    /// The member ID of its current or last process, if known.
+    pub identity: Option<u64>,
+}
+
+/// The address of a member's simulated host, from `10.0.0.1` on.
+pub fn host_address(member: usize) -> IpAddr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member as u32).into()
+}
+
+/// The log index that an imported snapshot is taken to have: no cluster of the run wrote it.
+pub const IMPORTED_INDEX: u64 = 1;
+
+/// The environment in which a scenario runs.
+pub trait World: Hosts + Faults + Clients {
+    /// Its name in records and messages.
+    fn name(&self) -> &'static str;
+    /// What it can do.
+    fn capabilities(&self) -> &Capabilities;
+    /// Time since the run began; virtual in simulated worlds.
+    fn now(&self) -> Time;
+    /// Advances time to the next event, but not past `until`.
+    fn advance(&mut self, until: Time) -> WorldEvent;
+    /// Its offline tools, if it has [`Capability::Backups`].
+    fn backups(&mut self) -> Option<&mut dyn Backups>;
+    /// The world as a simulation, if it has [`Capability::VirtualTime`].
+    fn simulation(&self) -> Option<&dyn Simulation>;
+    /// The same, to change it.
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation>;
+
+    /// The error for a capability that it lacks.
+    fn unsupported(&self, capability: Capability) -> WorldError {
+        let what = self.capabilities().explain(capability);
+        WorldError::Unsupported { world: self.name(), what }
+    }
+}
+
+/// The members' hosts and processes.
+pub trait Hosts {
+    /// The members of the run by index; grows with `add_member`.
+    fn members(&self) -> &[MemberName];
+    /// A member's peer URL. Also valid for members that have not been added yet.
+    fn peer_url(&self, member: usize) -> String {
+        format!("http://{}:2380", host_address(member))
+    }
+    /// A member's client URL.
+    fn client_url(&self, member: usize) -> String {
+        format!("http://{}:2379", host_address(member))
+    }
+    /// The known server defects that runs work around, unless a script says otherwise.
+    fn known_defects(&self) -> Vec<KnownDefect>;
+    /// Adds a host with an empty disk for a member. Returns the member's index.
+    ///
+    /// # Errors
+    ///
+    /// If the name is taken, or the world can hold no more hosts.
+    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError>;
+    /// Starts a member's process. One that refuses its flags starts, and exits.
+    ///
+    /// # Errors
+    ///
+    /// If the host runs a process already, or the world has no server that takes these flags.
+    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError>;
+    /// A member's status.
+    fn status(&mut self, member: usize) -> MemberStatus;
+    /// Whether a line with this text is in the member's log since its last start: in the message
+    /// or in a field.
+    fn log_contains(&mut self, member: usize, text: &str) -> bool;
+    /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
+    fn free_members(&mut self);
+    /// Takes what the members left: their logs and, of real servers, versions and files. The world
+    /// must not advance afterwards.
+    fn evidence(&mut self) -> Evidence;
+}
+
+/// What breaks processes, links, disks and clocks.
+pub trait Faults {
+    /// Injects a fault, or ends one.
+    ///
+    /// # Errors
+    ///
+    /// If the world lacks the capability, or the fault does not fit the state of its host.
+    fn inject(&mut self, fault: Fault) -> Result<(), WorldError>;
+    /// The quality of a healthy link between members.
+    fn link_quality(&self) -> LinkQuality;
+    /// The fault effects on a member or link so far; zero for effects that are not counted.
+    fn effect_counts(&self, subject: Subject) -> EffectCounts;
+}
+
+/// The clients of the cluster.
+pub trait Clients {
+    /// Sends a client operation, which ends with `WorldEvent::Completed`. A watch stays open until
+    /// `close`, and completes when it ends.
+    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration);
+    /// Closes a watch.
+    fn close(&mut self, op: OpId);
+    /// Makes all clients authenticate with this token from now on.
+    fn log_in(&mut self, token: &str);
+}
+
+/// Saved snapshots, and the tools that work on a member's files while it is down.
+///
+/// Each method fails if the harness cannot reach the files or run the tool, or if the host runs a
+/// process. A tool's own failure is a result.
+pub trait Backups {
+    /// Starts restoring a data directory from a saved snapshot. Completes with
+    /// `WorldEvent::Restored` or `Trapped`.
+    fn restore(&mut self, member: usize, restore: &Restore) -> Result<(), WorldError>;
+    /// Starts defragmenting a database. Completes with `WorldEvent::Restored` or `Trapped`.
+    fn defragment_offline(&mut self, member: usize, data_dir: &str) -> Result<(), WorldError>;
+    /// Imports an external snapshot as if a client had saved it. Returns its content and size.
+    fn import(&mut self, backup: &str, file: &str) -> Result<(Imported, u64), WorldError>;
+    /// The status of a saved snapshot, or the tool's exit status if it cannot read the file.
+    fn backup_status(&mut self, backup: &str) -> Result<Result<BackupStatus, Exit>, WorldError>;
+    /// Damages a saved snapshot.
+    fn corrupt_backup(&mut self, backup: &str, damage: BackupDamage) -> Result<(), WorldError>;
+}
+
+/// The state of a simulated disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskState {
+    /// The number of writes, syncs and metadata operations so far.
+    pub changes: u64,
+    /// The errors that were injected and have not occurred yet.
+    pub pending_errors: Vec<DiskFault>,
+    /// When it completes all queued operations.
+    pub busy_until: Time,
+}
+
+/// What only a deterministic world offers.
+pub trait Simulation {
+    /// The hash of all member inputs and outputs, messages and disk operations so far, with their
+    /// contents.
+    fn trace_hash(&self) -> u64;
+    /// Starts recording the hashed events as human-readable lines.
+    fn keep_trace(&mut self);
+    /// The lines kept, one for each event.
+    fn trace(&self) -> Vec<String>;
+    /// Reseeds the given sources of randomness for the branch with this number.
+    fn branch(&mut self, number: u64, kinds: &[RandomSource]);
+    /// The state of a member's disk.
+    fn disk(&self, member: usize) -> DiskState;
+    /// Assigns a member to another of the run's clusters from its next start. Era 0 is the first
+    /// cluster; the others are restored from snapshots.
+    fn enter(&mut self, member: usize, era: usize);
+    /// Takes the internals recorded so far, with the members' current states. Empty without
+    /// [`Capability::Internals`].
+    fn internals(&mut self) -> Internals;
+}

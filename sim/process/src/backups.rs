@@ -1,0 +1,130 @@
+//! Saved snapshots, and the real tools that read them: `etcdutl` or `detcdutl`.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::time::Instant;
+
+use detcd::proto::etcdserverpb::SnapshotResponse;
+use detsim::backup;
+use detsim::capability::Capability;
+use detsim_record::{Imported, Outcome};
+use serde_json::Value;
+
+use super::ProcessWorld;
+use detsim::fault::BackupDamage;
+use detsim::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, WorldEvent};
+
+/// The last error message of a failed tool.
+fn exit_reason(stderr: &[u8]) -> String {
+    let said = String::from_utf8_lossy(stderr);
+    let mut errors = said.lines().filter_map(|line| line.strip_prefix("Error: "));
+    match errors.next_back() {
+        Some(error) => error.to_owned(),
+        None => said.trim_end().lines().next_back().unwrap_or_default().to_owned(),
+    }
+}
+
+/// Runs a tool to completion.
+fn run(command: &mut Command) -> Result<Output, WorldError> {
+    let ran = command.env_clear().stdin(Stdio::null()).output();
+    ran.map_err(|error| {
+        let tool = Path::new(command.get_program());
+        WorldError::Harness(format!("{}: {error}", tool.display()))
+    })
+}
+
+/// The exit status of a failed tool.
+fn exit(output: &Output) -> Exit {
+    Exit { code: output.status.code().unwrap_or(-1), reason: exit_reason(&output.stderr) }
+}
+
+impl Backups for ProcessWorld {
+    /// Restores a data directory, synchronously.
+    fn restore(&mut self, member: usize, restore: &Restore) -> Result<(), WorldError> {
+        let utl = self.servers[0].utility();
+        let is_switch = |name: &str| ["mark-compacted", "skip-hash-check"].contains(&name);
+        let flags = self.servers[0].translate(restore.flags.clone())?;
+        let arguments = flags.iter().map(|(name, value)| match is_switch(name) {
+            true => format!("--{name}"),
+            false => format!("--{name}={}", self.addresses.localize(value)),
+        });
+        let arguments: Vec<String> = arguments.collect();
+        let file = self.backup_file(&restore.from);
+        let host = &mut self.members[member].host;
+        if restore.wipe {
+            host.wipe()?;
+        }
+        let mut command = Command::new(&utl);
+        command.args(["snapshot", "restore"]).arg(&file).args(arguments);
+        self.run_tool(member, command)
+    }
+
+    /// Defragments the database in a data directory, synchronously.
+    fn defragment_offline(&mut self, member: usize, data_dir: &str) -> Result<(), WorldError> {
+        let utl = self.servers[0].utility();
+        let mut command = Command::new(utl);
+        command.arg("defrag").arg(format!("--data-dir={data_dir}"));
+        self.run_tool(member, command)
+    }
+
+    /// Runs `etcdutl snapshot status` on a saved snapshot.
+    fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
+        let utl = self.servers[0].utility();
+        let mut command = Command::new(&utl);
+        command.args(["snapshot", "status", "--write-out=json"]).arg(self.backup_file(name));
+        let output = run(&mut command)?;
+        if !output.status.success() {
+            return Ok(Err(exit(&output)));
+        }
+        let printed: Value = serde_json::from_slice(&output.stdout)
+            .map_err(|error| WorldError::Harness(format!("{}: {error}", utl.display())))?;
+        let number = |name: &str| printed[name].as_u64().unwrap_or_default();
+        Ok(Ok(BackupStatus {
+            hash: number("hash") as u32,
+            revision: number("revision") as i64,
+            keys: number("totalKey"),
+            size_bytes: number("totalSize"),
+        }))
+    }
+
+    fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
+        let file = self.backup_file(name);
+        let harness = |error| WorldError::Harness(format!("{}: {error}", file.display()));
+        let mut bytes = std::fs::read(&file).map_err(harness)?;
+        backup::corrupt_backup(&mut bytes, damage);
+        std::fs::write(&file, bytes).map_err(harness)
+    }
+
+    fn import(&mut self, _: &str, _: &str) -> Result<(Imported, u64), WorldError> {
+        Err(self.unsupported(Capability::Imports))
+    }
+}
+
+impl ProcessWorld {
+    /// Saves a fully received snapshot under its name.
+    pub(super) fn save_backup(&self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
+        let ((file, outcome), path) = (backup::assemble(name, chunks), self.backup_file(name));
+        match file.map_or(Ok(()), |file| std::fs::write(&path, file)) {
+            Ok(()) => outcome,
+            Err(error) => Outcome::Fail(format!("{}: {error}", path.display())),
+        }
+    }
+
+    /// The path of the snapshot with this name.
+    fn backup_file(&self, name: &str) -> PathBuf {
+        self.directory.join(format!("{name}.db"))
+    }
+
+    /// Runs a tool on a member's disk.
+    fn run_tool(&mut self, member: usize, mut command: Command) -> Result<(), WorldError> {
+        let disk = self.members[member].host.data("");
+        let harness = |error| WorldError::Harness(format!("{}: {error}", disk.display()));
+        std::fs::create_dir_all(&disk).map_err(harness)?;
+        let started = Instant::now();
+        let output = run(command.current_dir(&disk))?;
+        self.members[member].host.log_tool(started, &output.stderr).map_err(harness)?;
+        let result = if output.status.success() { Ok(()) } else { Err(exit(&output)) };
+        self.waiting.push_back(WorldEvent::Restored { member, result });
+        Ok(())
+    }
+}

@@ -1,0 +1,418 @@
+//! The process world: real `etcd` or `detcd` processes on loopback, each in its own directory. It
+//! validates the simulation and the scenarios' expectations against real servers.
+//!
+//! Time is real, and runs are not deterministic. Clients are those of the loop world, on real
+//! sockets. Processes are started, signalled and reaped on the world's own thread, and none outlives
+//! the world. Links can be broken if they go through relays, logs can be damaged, and with root,
+//! small disks can be filled. The harness's own requests bypass the relays.
+#![allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "real processes live in real time, and a relay needs a thread"
+)]
+
+mod address;
+mod backups;
+mod clients;
+mod damage;
+mod evidence;
+mod faults;
+mod files;
+mod host;
+mod known;
+mod launch;
+pub mod load;
+mod log;
+mod relay;
+mod server;
+mod small_disk;
+mod status;
+mod tls;
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use detcd::member::io::Credentials;
+use detsim::capability::{Capabilities, Capability};
+use detsim::client::{self, ClientEvent};
+use detsim::world::{
+    Backups, Clients, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World, WorldError,
+    WorldEvent,
+};
+use detsim_record::{Call, Evidence, MemberName, OpId, Time, file_stem};
+
+pub use self::files::copy_folder;
+pub use self::server::version;
+
+use self::address::{Addresses, PLACES};
+use self::clients::{ClientHost, Endpoint};
+use self::files::Scratch;
+use self::host::Host;
+use self::relay::{Dialers, Relays};
+use self::server::Server;
+use self::small_disk::SmallDisk;
+use self::tls::Tls;
+
+/// How often to poll for exited processes.
+const REAP_EVERY: Duration = Duration::from_millis(5);
+
+/// Whether this build has the `tls` feature.
+pub const HAS_TLS: bool = cfg!(feature = "tls");
+
+/// What the process world can do, if the machine and the servers allow it.
+pub const CAPABILITIES: &[Capability] = &[
+    Capability::RealProcesses,
+    Capability::LinkFaults,
+    Capability::FullDisks,
+    Capability::Backups,
+    Capability::RangeStream,
+];
+
+/// Members as processes.
+#[derive(Debug)]
+pub struct ProcessWorld {
+    capabilities: Capabilities,
+    /// The available server binaries; the first is the default.
+    servers: Vec<Server>,
+    /// Holds `NAME.log` and `NAME/` of each member, and the saved snapshots.
+    directory: Arc<Scratch>,
+    /// Only if links may break: a dead member's address then accepts connections and closes them,
+    /// instead of refusing them.
+    relays: Option<Relays>,
+    addresses: Addresses,
+    began: Instant,
+    /// The same moment on the clock of the servers' logs.
+    began_unix_ns: i64,
+    names: Vec<MemberName>,
+    members: Vec<Member>,
+    clients: client::Clients,
+    sockets: ClientHost,
+    /// The ID of the harness's last own request. They count down from the largest.
+    last_probe: OpId,
+    reaped: Instant,
+    waiting: VecDeque<WorldEvent>,
+}
+
+#[derive(Debug)]
+struct Member {
+    host: Host,
+    /// The WAL directory.
+    log: PathBuf,
+    /// The directory of the database and snapshots.
+    snap: PathBuf,
+    /// The member ID that the process reported in a status response.
+    identity: Option<u64>,
+    /// The versions of the servers that it has run.
+    servers: Vec<String>,
+}
+
+/// The endpoint at which workloads reach a member: its relay, if it has one.
+const fn public(member: usize) -> usize {
+    2 * member
+}
+
+/// The endpoint at which the harness itself reaches a member.
+const fn direct(member: usize) -> usize {
+    2 * member + 1
+}
+
+/// What a world with these servers can do, of what is needed. Relays and small disks change how
+/// members run, so a world has them only on demand.
+fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
+    let is_offered = |it: &&Capability| CAPABILITIES.contains(it);
+    let mut capabilities =
+        Capabilities::of(&needs.iter().filter(is_offered).copied().collect::<Vec<_>>());
+    for (capability, reason) in [
+        (Capability::PowerLoss, "the operating system keeps unsynced writes"),
+        (Capability::DiskFaults, "members write to this machine's"),
+        (Capability::ClockFaults, "members read this machine's"),
+        (Capability::HostNames, "members ask this machine's resolver"),
+    ] {
+        capabilities.deny(capability, reason);
+    }
+    if cfg!(not(target_os = "linux")) {
+        capabilities.deny(Capability::LinkFaults, "only Linux tells a relay who has dialed it");
+    }
+    if capabilities.has(Capability::FullDisks) && SmallDisk::new().is_err() {
+        let reason = "members have none of their own, because only Linux's root may mount one";
+        capabilities.deny(Capability::FullDisks, reason);
+    }
+    let utility = servers[0].utility();
+    if !utility.is_file() {
+        capabilities.deny(Capability::Backups, format!("there is no {}", utility.display()));
+    }
+    if let Some(old) = servers.iter().find(|server| !server.streams_ranges()) {
+        capabilities.deny(Capability::RangeStream, format!("{} has no RangeStream", old.version));
+    }
+    capabilities
+}
+
+impl ProcessWorld {
+    /// A world without members, for a script with these needs. Members run the first of `programs`
+    /// unless they select another.
+    ///
+    /// # Errors
+    ///
+    /// If a program is neither etcd nor detcd, or no ports are free.
+    pub fn new(programs: &[&Path], needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
+        let servers = server::identify(programs)?;
+        let capabilities = capabilities(&servers, needs);
+        let began = Instant::now();
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let settings =
+            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+        let sockets = ClientHost::new(began);
+        Ok(ProcessWorld {
+            relays: capabilities.has(Capability::LinkFaults).then(Relays::default),
+            capabilities,
+            servers,
+            directory: Arc::new(Scratch::unique()),
+            addresses: Addresses::find()?,
+            began,
+            began_unix_ns: since_epoch.as_nanos() as i64,
+            names: Vec::new(),
+            members: Vec::new(),
+            clients: client::Clients::new(settings),
+            sockets: sockets.map_err(|error| WorldError::Harness(format!("polling: {error}")))?,
+            last_probe: OpId(u32::MAX),
+            reaped: began,
+            waiting: VecDeque::new(),
+        })
+    }
+
+    /// Makes every connection use mutual TLS, with certificates of the world's own. Call it before
+    /// members start.
+    ///
+    /// # Errors
+    ///
+    /// In a build without the `tls` feature, or if the certificates cannot be written.
+    pub fn use_tls(&mut self) -> Result<(), WorldError> {
+        let tls = Tls::generate(&self.directory.join(".tls"));
+        self.sockets.tls = Some(tls.map_err(|error| WorldError::Harness(format!("TLS: {error}")))?);
+        self.addresses.scheme = "https";
+        Ok(())
+    }
+
+    /// A member's process ID, while it runs.
+    pub fn process_id(&self, member: usize) -> Option<u32> {
+        self.members.get(member)?.host.pid()
+    }
+
+    /// Queues an event for each process that has exited.
+    fn reap(&mut self) {
+        self.reaped = Instant::now();
+        for member in 0..self.members.len() {
+            if let Some(exit) = self.members[member].host.reap() {
+                self.retire_connections(member);
+                self.waiting.push_back(WorldEvent::Exited { member, exit });
+            }
+        }
+    }
+
+    /// A call that follows the end of a process is refused, and not lost on an old connection.
+    fn retire_connections(&mut self, member: usize) {
+        for endpoint in [public(member), direct(member)] {
+            self.sockets.endpoints[endpoint].generation += 1;
+        }
+    }
+
+    /// Waits up to `limit` for the clients, and queues what has happened to their operations.
+    fn poll_clients(&mut self, limit: Duration) {
+        self.sockets.turn(&mut self.clients, limit);
+        while let Some(event) = self.clients.events.pop_front() {
+            let event = match event {
+                ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
+                ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
+                ClientEvent::Saved(op, name, chunks) => {
+                    WorldEvent::Completed { op, outcome: self.save_backup(&name, chunks) }
+                }
+            };
+            self.waiting.push_back(event);
+        }
+    }
+
+    fn localized(&self, call: &Call) -> Call {
+        let localize = |urls: &[String]| -> Vec<String> {
+            urls.iter().map(|url| self.addresses.localize(url)).collect()
+        };
+        match call {
+            Call::MemberAdd { peer_urls, is_learner } => {
+                Call::MemberAdd { peer_urls: localize(peer_urls), is_learner: *is_learner }
+            }
+            Call::MemberUpdate { id, peer_urls } => {
+                Call::MemberUpdate { id: *id, peer_urls: localize(peer_urls) }
+            }
+            other => other.clone(),
+        }
+    }
+}
+
+impl World for ProcessWorld {
+    fn name(&self) -> &'static str {
+        "process"
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO.after(self.began.elapsed())
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if self.reaped.elapsed() >= REAP_EVERY {
+                self.reap();
+            }
+            if self.waiting.is_empty() {
+                self.poll_clients(until.since(self.now()).min(REAP_EVERY));
+            }
+            if let Some(event) = self.waiting.pop_front() {
+                return event;
+            }
+            if until <= self.now() {
+                return WorldEvent::Reached;
+            }
+        }
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.capabilities.has(Capability::Backups).then_some(self)
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        None
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        None
+    }
+}
+
+impl Hosts for ProcessWorld {
+    fn members(&self) -> &[MemberName] {
+        &self.names
+    }
+
+    fn peer_url(&self, member: usize) -> String {
+        format!("{}://{}", self.addresses.scheme, self.addresses.peer(member))
+    }
+
+    fn client_url(&self, member: usize) -> String {
+        format!("{}://{}", self.addresses.scheme, self.addresses.client(member))
+    }
+
+    fn known_defects(&self) -> Vec<KnownDefect> {
+        self.servers.iter().flat_map(Server::known_defects).collect()
+    }
+
+    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError> {
+        let place = self.members.len();
+        if place == PLACES {
+            return Err(server::cannot(format!("hold more than {PLACES} members")));
+        }
+        let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
+        let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
+        let host = Host::new(self.directory.join(file_stem(name, place)), disk)?;
+        if let Some(relays) = &mut self.relays {
+            let (at, upstream) = (self.addresses.peer(place), self.addresses.behind_relay(place));
+            relays.add(place, Dialers::Peers, &at, &upstream)?;
+            let at = self.addresses.client(place);
+            let upstream = self.addresses.behind_client_relay(place);
+            relays.add(place, Dialers::Clients, &at, &upstream)?;
+        }
+        let address = self.addresses.client(place).parse().ok();
+        self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
+        let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
+        self.members.push(Member { host, log, snap, identity: None, servers: Vec::new() });
+        self.names.push(name.clone());
+        Ok(place)
+    }
+
+    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
+        self.reap();
+        if self.members[member].host.is_running() {
+            let name = &self.names[member].0;
+            return Err(WorldError::Harness(format!("{name} is already running")));
+        }
+        let server = self.server(launch)?;
+        let arguments = self.arguments(member, server, launch)?;
+        let (program, version) = (server.program.clone(), server.version.clone());
+        let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
+        let listens = value("--listen-client-urls=").expect("it has a default");
+        let listens = listens.split(',').next().and_then(|url| url.split_once("://"));
+        let listens = listens.map_or("", |(_, address)| address).replace("localhost", "127.0.0.1");
+        let is_relayed =
+            self.relays.is_some() && listens == self.addresses.behind_client_relay(member);
+        let dialed = if is_relayed { self.addresses.client(member) } else { listens.clone() };
+        self.sockets.endpoints[public(member)].address = dialed.parse().ok();
+        self.sockets.endpoints[direct(member)].address = listens.parse().ok();
+        self.retire_connections(member);
+        let data = Path::new(value("--data-dir=").expect("it has a default"));
+        let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let started = &mut self.members[member];
+        if launch.wipe {
+            started.host.wipe()?;
+        }
+        started.host.start(&program, &arguments)?;
+        evidence::add_once(&mut started.servers, &version);
+        started.log = log.unwrap_or_else(|| data.join("member/wal"));
+        (started.snap, started.identity) = (data.join("member/snap"), None);
+        if let Some(relays) = &self.relays {
+            relays.process(member, started.host.pid());
+        }
+        Ok(())
+    }
+
+    fn status(&mut self, member: usize) -> MemberStatus {
+        self.reap();
+        self.ask_status(member).unwrap_or_else(|| {
+            let Member { host, identity, .. } = &self.members[member];
+            MemberStatus {
+                running: host.is_running(),
+                exit: host.exit().cloned(),
+                identity: *identity,
+                ..MemberStatus::default()
+            }
+        })
+    }
+
+    fn log_contains(&mut self, member: usize, text: &str) -> bool {
+        log::contains(&self.members[member].host.log(), &self.addresses.localize(text))
+    }
+
+    fn free_members(&mut self) {
+        self.members.iter_mut().for_each(|member| member.host.kill());
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        self.free_members();
+        self.collect_evidence()
+    }
+}
+
+impl Clients for ProcessWorld {
+    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration) {
+        let call = self.localized(call);
+        self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
+        // At once: a fault may be next.
+        self.sockets.flush(&mut self.clients);
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.clients.close_watch(&mut self.sockets, op);
+    }
+
+    fn log_in(&mut self, token: &str) {
+        self.clients.credentials = Credentials::Token(token.to_owned().into());
+    }
+}
+
+impl Drop for ProcessWorld {
+    fn drop(&mut self) {
+        self.free_members();
+    }
+}

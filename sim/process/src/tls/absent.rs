@@ -1,0 +1,34 @@
+//! A build without TLS: these types have no values.
+
+use std::io;
+use std::path::Path;
+
+#[derive(Debug)]
+pub enum Tls {}
+
+#[derive(Debug)]
+pub enum Session {}
+
+impl Tls {
+    pub fn generate(_: &Path) -> io::Result<Tls> {
+        Err(io::Error::other("this detsim was built without `--features tls`"))
+    }
+
+    pub fn flags(&self) -> Vec<(&'static str, String)> {
+        match *self {}
+    }
+
+    pub fn session(&self) -> Session {
+        match *self {}
+    }
+}
+
+impl Session {
+    pub fn encrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
+        match *self {}
+    }
+
+    pub fn decrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
+        match *self {}
+    }
+}

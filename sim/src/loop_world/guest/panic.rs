@@ -1,0 +1,82 @@
+//! Catches a member's panics and reports them with their source location, without printing them.
+//!
+//! The standard hook prints every panic, but in a sweep a member's panic is a finding, not output.
+//! The hook installed here is silent inside `guard`, and forwards all other panics.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
+use std::sync::Once;
+
+thread_local! {
+    static EXPECTED: Cell<bool> = const { Cell::new(false) };
+    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Parts of the paths of the code that runs within a guard and is not the server's.
+const OURS: [&str; 2] = ["sim/kernel/src/", "loop_world/"];
+
+static HOOK: Once = Once::new();
+
+/// Runs code that may panic. Returns a panic's description as the error.
+///
+/// # Panics
+///
+/// If the panic is the kernel's, or that of the guest's glue: it must not be blamed on the member.
+pub fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
+    HOOK.call_once(install);
+    EXPECTED.set(true);
+    let result = panic::catch_unwind(AssertUnwindSafe(code));
+    EXPECTED.set(false);
+    result.map_err(|payload| {
+        let is_ours = PLACE.with_borrow(|place| OURS.iter().any(|it| place.contains(it)));
+        let description = describe(payload);
+        assert!(!is_ours, "the simulation {description}");
+        description
+    })
+}
+
+fn install() {
+    let before = panic::take_hook();
+    panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
+        if EXPECTED.get() {
+            PLACE.set(info.location().map(ToString::to_string).unwrap_or_default());
+        } else {
+            before(info);
+        }
+    }));
+}
+
+/// Formats a caught panic's location and message.
+fn describe(payload: Box<dyn Any + Send>) -> String {
+    let message = match payload.downcast::<String>() {
+        Ok(message) => *message,
+        Err(payload) => match payload.downcast::<&'static str>() {
+            Ok(message) => (*message).to_owned(),
+            Err(_) => "a panic without a message".to_owned(),
+        },
+    };
+    let place = PLACE.take();
+    format!("panicked at {place}: {message}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caught_panic_reports_its_message_and_location() {
+        let reported = guard(|| bytes::Bytes::new().slice(..7)).expect_err("it panics");
+        assert!(
+            reported.starts_with("panicked at ") && reported.contains("bytes.rs:"),
+            "{reported}"
+        );
+        assert!(reported.contains("out of bounds: 7"), "{reported}");
+        assert_eq!(guard(|| 7), Ok(7));
+    }
+
+    #[test]
+    fn a_panic_of_the_simulation_is_not_caught() {
+        assert!(panic::catch_unwind(|| guard(|| -> u8 { panic!("ours") })).is_err());
+    }
+}

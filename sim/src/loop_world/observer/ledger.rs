@@ -1,0 +1,288 @@
+//! Records members' log writes, configurations and acknowledgements: the facts against which raft's
+//! durability, quorum and log invariants are checked.
+//!
+//! A host's log outline is kept until another process starts there. Facts that arise before a
+//! process's identity is known are recorded once it is.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use detcd::id::MemberId;
+use detcd::member::RaftView;
+use detcd::member::io::Role;
+use detcd::message::SnapshotMark;
+use detcd::storage::log::{LogImage, LogNumber, LogWrite, Staged};
+use detsim_record::{RaftEvent, RaftFact, Time};
+
+use super::outline::{Outline, WatchedLog, Written};
+use super::{Log, Seen};
+
+/// The number of read index requests remembered per member. A member accepts the response to any
+/// request of the current round, and sends fewer than this per round.
+const ASKED_MAX: usize = 32;
+
+/// The tracked state of one host's process.
+#[derive(Debug, Default)]
+struct Watched {
+    log: WatchedLog,
+    /// The member's current or last cluster, once known.
+    cluster: Option<Log>,
+    /// The WAL metadata, which is unique to the member.
+    metadata: Bytes,
+    /// The highest consistent index that the disk has reported durable.
+    vouched: u64,
+    /// A fault made the disk lose data since the log was created, which voids its guarantees.
+    is_damaged: bool,
+    /// Events that describe the state found at startup, until they are recorded.
+    found: Vec<RaftEvent>,
+    /// Pending read index requests: their context, and the cluster's commit index at the time.
+    asked: Vec<(u64, u64)>,
+    /// The last recorded read index, with its floor.
+    read: (u64, u64),
+}
+
+/// Records facts.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    facts: Vec<RaftFact>,
+    places: Vec<Watched>,
+    /// The highest commit index of any member, by cluster.
+    commits: BTreeMap<Log, u64>,
+}
+
+impl Ledger {
+    /// Takes the facts recorded so far.
+    pub fn take_recorded(&mut self) -> Vec<RaftFact> {
+        std::mem::take(&mut self.facts)
+    }
+
+    fn record(&mut self, seen: Seen, event: RaftEvent) {
+        self.facts.push(RaftFact {
+            at: Time(seen.at),
+            cluster: seen.identity.1.0,
+            member: seen.member,
+            identity: seen.identity.0.0,
+            incarnation: seen.incarnation,
+            event,
+        });
+    }
+
+    fn at(&mut self, place: usize) -> &mut Watched {
+        if self.places.len() <= place {
+            self.places.resize_with(place + 1, Watched::default);
+        }
+        &mut self.places[place]
+    }
+
+    /// Forgets a host's state, because its disk now holds a different log.
+    pub fn forget(&mut self, place: usize) {
+        *self.at(place) = Watched::default();
+    }
+
+    /// Notes what a starting process found on disk: its log and, if it has a database, the
+    /// consistent index and any corruption.
+    pub fn started(
+        &mut self,
+        place: usize,
+        image: Option<&LogImage>,
+        database: Option<(u64, Vec<String>)>,
+    ) {
+        let before = image.and_then(|image| self.up_to(place, &image.snapshot));
+        let old = std::mem::take(self.at(place));
+        let log = WatchedLog::found(image, before);
+        let mut watched = Watched { cluster: old.cluster, ..Watched::default() };
+        if let Some(image) = image {
+            let (snapshot, last) = (image.snapshot.index, log.staged().last());
+            // Different WAL metadata means a new member.
+            let is_same = image.metadata == old.metadata;
+            watched.is_damaged = is_same && old.is_damaged;
+            if is_same && !old.is_damaged {
+                watched.vouched = old.vouched;
+                watched.found.push(resumed(&old.log, &log, snapshot));
+            }
+            watched.metadata.clone_from(&image.metadata);
+            watched.found.extend(database.map(|(consistent, mut damage)| {
+                if watched.is_damaged {
+                    damage.clear();
+                }
+                let promised = watched.vouched;
+                RaftEvent::Found { snapshot, last, consistent, promised, damage }
+            }));
+        }
+        *self.at(place) = Watched { log, ..watched };
+    }
+
+    /// Notes that a host's database is durable up to a consistent index.
+    pub fn database_durable(&mut self, place: usize, consistent: u64) {
+        let watched = self.at(place);
+        watched.vouched = watched.vouched.max(consistent);
+    }
+
+    /// Notes that a host's disk loses durable data, now or later.
+    pub fn damaged(&mut self, place: usize) {
+        self.at(place).is_damaged = true;
+    }
+
+    /// Notes a staged log write.
+    pub fn staged(&mut self, place: usize, staged: &Staged) {
+        let before = match staged.write() {
+            LogWrite::Snapshot(mark) => self.up_to(place, mark),
+            LogWrite::Create { metadata, .. } => {
+                self.at(place).metadata.clone_from(metadata);
+                None
+            }
+            LogWrite::Save { .. } => None,
+        };
+        self.at(place).log.stage(staged, before);
+    }
+
+    /// The log outline up to a snapshot, taken from this member or another in its cluster. By
+    /// raft's log matching property, logs that share an entry share all earlier entries.
+    fn up_to(&mut self, place: usize, mark: &SnapshotMark) -> Option<Outline> {
+        let cluster = self.at(place).cluster;
+        let own = self.places[place..].iter().take(1);
+        let others = self.places.iter().filter(|watched| watched.cluster == cluster);
+        let mut logs = own.chain(others).map(|watched| watched.log.staged());
+        logs.find(|log| log.holds(mark)).map(|log| log.up_to(mark))
+    }
+
+    /// Notes that a host's log writes up to `number` are durable.
+    pub fn durable(&mut self, place: usize, number: LogNumber) {
+        self.at(place).log.durable_up_to(number);
+    }
+
+    /// A host's durable term and vote.
+    pub fn durable_vote(&self, place: usize) -> Option<(u64, u64)> {
+        Some(self.places.get(place)?.log.durable_vote())
+    }
+
+    /// A member applied an entry.
+    pub fn applied(&mut self, seen: Seen, index: u64) {
+        self.at(seen.member).log.applied = index;
+    }
+
+    /// Records that a member acknowledged its log up to `index` to a leader.
+    pub fn acknowledged(&mut self, seen: Seen, to: MemberId, term: u64, index: u64) {
+        let log = &mut self.at(seen.member).log;
+        if (term, index) <= log.acknowledged || index == 0 {
+            return;
+        }
+        log.acknowledged = (term, index);
+        let is_past = term < log.staged_term();
+        let durable = (!is_past).then(|| log.durable());
+        self.record(seen, RaftEvent::Acknowledged { to: to.0, term, index, durable });
+    }
+
+    /// A configuration took effect.
+    pub fn configured(
+        &mut self,
+        seen: Seen,
+        index: u64,
+        voters: &[MemberId],
+        learners: &[MemberId],
+    ) {
+        let [voters, learners] =
+            [voters, learners].map(|members| members.iter().map(|member| member.0).collect());
+        self.record(seen, RaftEvent::Configured { index, voters, learners });
+    }
+
+    /// A configuration was found in a database.
+    pub fn loaded(&mut self, seen: Seen, index: u64, voters: &[MemberId], learners: &[MemberId]) {
+        let [voters, learners] =
+            [voters, learners].map(|members| members.iter().map(|member| member.0).collect());
+        self.record(seen, RaftEvent::Loaded { index, voters, learners });
+    }
+
+    /// A member asks for a read index.
+    pub fn read_asked(&mut self, seen: Seen, context: u64) {
+        let floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
+        let asked = &mut self.at(seen.member).asked;
+        if asked.len() == ASKED_MAX {
+            asked.remove(0);
+        }
+        asked.push((context, floor));
+    }
+
+    /// A member is given a read index.
+    pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
+        let watched = self.at(seen.member);
+        let Some(at) = watched.asked.iter().rposition(|asked| asked.0 == context) else { return };
+        let floor = watched.asked[at].1;
+        watched.asked.drain(..=at);
+        if watched.read != (index, floor) {
+            watched.read = (index, floor);
+            self.record(seen, RaftEvent::ReadIndex { index, floor });
+        }
+    }
+
+    /// Records the log writes of a step that took the raft state from `before` to `view`.
+    pub fn record_step(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
+        // The state found at startup is recorded first.
+        if before.is_none() {
+            for found in std::mem::take(&mut self.at(seen.member).found) {
+                self.record(seen, found);
+            }
+        }
+        if self.at(seen.member).log.unreported.is_empty() {
+            return;
+        }
+        let commit = before.map_or(0, |before| before.commit);
+        for written in std::mem::take(&mut self.at(seen.member).log.unreported) {
+            let leads = |term: u64| view.role == Role::Leader && view.term == term;
+            let event = match written {
+                Written::Run { first, term, before } => RaftEvent::Run { first, term, before },
+                Written::Replaced { first, last, term } => {
+                    RaftEvent::Replaced { first, last, commit, leads: leads(term) }
+                }
+                Written::Change { index, term, before, applied } if leads(term) => {
+                    RaftEvent::ChangeAppended { index, before, applied }
+                }
+                Written::Change { .. } => continue,
+            };
+            self.record(seen, event);
+        }
+    }
+
+    /// Records elections and commits when the raft state changes from `before` to `view`.
+    pub fn raft(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
+        self.at(seen.member).cluster = Some(seen.log());
+        let highest = self.commits.entry(seen.log()).or_insert(0);
+        *highest = view.commit.max(*highest);
+        if view.role != Role::Leader {
+            return;
+        }
+        let log = &self.at(seen.member).log;
+        let leads = before.is_some_and(|it| it.role == Role::Leader && it.term == view.term);
+        let committed = before.is_some_and(|before| view.commit > before.commit);
+        let committed = committed.then(|| RaftEvent::Committed {
+            term: view.term,
+            index: view.commit,
+            entry_term: log.staged().term(view.commit),
+            durable: log.durable(),
+        });
+        if !leads {
+            let (log, last) = log.staged().before_term(view.term);
+            self.record(seen, RaftEvent::Elected { term: view.term, log, last });
+        }
+        if let Some(committed) = committed {
+            self.record(seen, committed);
+        }
+    }
+}
+
+/// Compares the log found at restart, which starts at `snapshot`, with the old durable log.
+fn resumed(old: &WatchedLog, log: &WatchedLog, snapshot: u64) -> RaftEvent {
+    let (promised, promised_term) = old.last_durable();
+    let found_term = match promised <= snapshot {
+        true => promised_term,
+        false => log.staged().term(promised),
+    };
+    RaftEvent::Resumed {
+        last: log.staged().last(),
+        promised,
+        promised_term,
+        found_term,
+        promised_vote: old.durable_vote(),
+        found_vote: log.durable_vote(),
+    }
+}

@@ -1,0 +1,212 @@
+//! Watches one process's member, step by step, for the trace and for the observer.
+
+use std::time::Duration;
+
+use detcd::config::{CompatVersion, Config};
+use detcd::driver::node::Context;
+use detcd::id::{ClusterId, MemberId};
+use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
+use detcd::member::{Member, RaftView};
+use detsim_record::{FileStats, LogStats, OpId, ResourceSample, Time};
+use thiserror::Error;
+
+use super::super::{DatabaseKind, Shared, host_of};
+use super::meter::Meter;
+use super::{Seen, raft_view, trace};
+
+/// The number of applied entries between full samples of a member's state. A larger state waits for
+/// as many entries as it has keys, or samples would take quadratic time and memory.
+const SAMPLED: u64 = 1_024;
+
+/// A step of background work has done too much.
+#[derive(Debug, Error)]
+#[error("a step spent {0} units of its budget of {STEP_BUDGET}")]
+pub struct Overrun(u64);
+
+/// What is known of one process.
+#[derive(Debug)]
+pub struct Probe {
+    /// The member's index.
+    pub index: usize,
+    identity: Option<(MemberId, ClusterId)>,
+    meter: Meter,
+    /// The current step does background work, which has a budget.
+    is_background: bool,
+    /// The raft state last recorded.
+    recorded: Option<RaftView>,
+    /// The applied index before which its state is not sampled again.
+    next_sample: u64,
+    /// The number of log entries kept for slow followers.
+    catchup_entries: u64,
+    /// The log is compacted as entries are applied, not only when a snapshot is saved.
+    cuts_early: bool,
+    /// How many snapshots, and how many segments of the log, are kept; 0 for all.
+    files_max: (u64, u64),
+    request_timeout: Duration,
+}
+
+impl Probe {
+    pub fn new(index: usize, config: &Config) -> Probe {
+        Probe {
+            index,
+            identity: None,
+            meter: Meter::default(),
+            is_background: false,
+            recorded: None,
+            next_sample: 0,
+            catchup_entries: config.snapshot_catchup_entries,
+            cuts_early: config.compat >= CompatVersion::V3_6,
+            files_max: (config.max_snapshots as u64, config.max_wals as u64),
+            request_timeout: config.request_timeout(),
+        }
+    }
+
+    /// The member and the time, once its identity is known.
+    #[inline]
+    pub fn seen(&self, world: &Shared) -> Option<Seen> {
+        Some(Seen {
+            identity: self.identity?,
+            at: world.kernel.now().0,
+            member: self.index,
+            incarnation: world.kernel.incarnation(host_of(self.index)) - 1,
+            era: world.observer.era(self.index),
+        })
+    }
+
+    #[inline]
+    fn identify(&mut self, world: &mut Shared, member: &Member) {
+        if self.identity.is_none()
+            && let Some(identity) = member.id().zip(member.cluster_id())
+        {
+            self.identity = Some(identity);
+            let host = &mut world.hosts[self.index];
+            (host.identity, host.runs_member) = (Some(identity), true);
+            world.observer.identified(self.index, identity.0);
+        }
+    }
+
+    /// Sees an input before the member does.
+    pub fn input(&mut self, world: &mut Shared, input: &Input) {
+        let now = world.kernel.now();
+        trace::input(&mut world.kernel.trace, now, self.index, input);
+        world.steps += 1;
+        self.is_background = input.is_background();
+        self.meter.input(input, self.recorded);
+        match input {
+            Input::LogDurable(durable) => {
+                world.observer.ledger.durable(self.index, durable.number())
+            }
+            Input::DatabaseDurable(receipt) => {
+                world.observer.ledger.database_durable(self.index, receipt.consistent_index());
+            }
+            _ => {}
+        }
+    }
+
+    /// Sees an output before it takes effect.
+    pub fn output(&mut self, world: &mut Shared, output: &Output, member: &Member) {
+        self.identify(world, member);
+        let now = world.kernel.now();
+        trace::output(&mut world.kernel.trace, now, self.index, output);
+        self.meter.output(output);
+        match output {
+            Output::Log(staged) => world.observer.ledger.staged(self.index, staged),
+            Output::Send { to, message } => {
+                if let Some(seen) = self.seen(world) {
+                    world.observer.sent(seen, *to, message);
+                }
+            }
+            Output::Note(Note::Proposed { request, .. }) => self.meter.proposed(*request),
+            Output::Note(note) => {
+                if let Some(seen) = self.seen(world) {
+                    world.observer.note(seen, note, member);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes that the member has proposed an operation.
+    pub fn proposed(&self, world: &mut Shared, entry_id: u64, op: OpId) {
+        if let Some(seen) = self.seen(world) {
+            world.observer.proposed(seen, entry_id, op);
+        }
+    }
+
+    /// Records the member's state after a step. `files` are those left by the last purge.
+    ///
+    /// # Errors
+    ///
+    /// If the step did background work beyond its budget.
+    pub fn stepped(
+        &mut self,
+        world: &mut Shared,
+        node: &Context<'_>,
+        spent: u64,
+        files: FileStats,
+    ) -> Result<(), Overrun> {
+        if self.is_background && spent > STEP_BUDGET {
+            return Err(Overrun(spent));
+        }
+        self.identify(world, node.member);
+        let Some(seen) = self.seen(world) else { return Ok(()) };
+        if self.meter.is_due(seen.at) {
+            self.measure(world, seen, node, files);
+        }
+        let Some(view) = raft_view(node.member) else { return Ok(()) };
+        let before = self.recorded.replace(view);
+        world.observer.ledger.record_step(seen, before, view);
+        if before.map(|before| RaftView { applied: view.applied, ..before }) != Some(view) {
+            world.observer.raft(seen, before, view);
+        }
+        let is_due = before.is_some_and(|before| before.applied / SAMPLED < view.applied / SAMPLED);
+        if is_due && view.applied >= self.next_sample {
+            let keys = world.observer.sample(seen, node.member);
+            self.next_sample = (view.applied / SAMPLED + keys / SAMPLED + 1) * SAMPLED;
+        }
+        Ok(())
+    }
+
+    /// Records the member's resource statistics, along with the world's own counts.
+    fn measure(&self, world: &mut Shared, seen: Seen, node: &Context<'_>, files: FileStats) {
+        let now = node.now.monotonic;
+        let Some(stats) = node.member.stats(now) else { return };
+        let counted = self.meter.reading();
+        let files = (world.options.database != DatabaseKind::None).then_some(files);
+        let syncs = world.kernel.disk(host_of(self.index)).syncs();
+        world.observer.internals.measured.push(ResourceSample {
+            at: Time(seen.at),
+            cluster: seen.identity.1.0,
+            member: seen.member,
+            incarnation: seen.incarnation,
+            log: LogStats {
+                base: stats.log_base,
+                last: stats.log_last,
+                applied: stats.applied,
+                covered: stats.covered,
+                snapshot: stats.snapshot,
+                holds: stats.holds,
+                is_held: stats.is_log_held,
+                catchup_entries: self.catchup_entries,
+                is_cut_early: self.cuts_early,
+            },
+            streams: (stats.streams, counted.streams),
+            watchers: (stats.watchers, counted.watchers),
+            queued_answers: stats.queued_answers,
+            without_room: counted.without_room,
+            taken_behind: counted.taken_behind,
+            appends_in_flight: stats.appends_in_flight,
+            requests: (stats.requests, counted.requests),
+            leases: (stats.leases, stats.lease_timer_count),
+            clock_ms: now.as_nanos() / 1_000_000,
+            files,
+            files_max: self.files_max,
+            sent: counted.sent,
+            syncs,
+            longest_wait_ms: stats.longest_wait.as_millis() as u64,
+            wait_limit_ms: self.request_timeout.as_millis() as u64,
+            database_bytes: stats.database_bytes,
+            quota_bytes: stats.quota_bytes,
+        });
+    }
+}

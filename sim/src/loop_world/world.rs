@@ -1,0 +1,189 @@
+//! The loop world as the runner sees it.
+
+use std::time::Duration;
+
+use detcd::member::io::Credentials;
+use detsim_kernel::HostId;
+use detsim_record::{Call, Evidence, Internals, MemberName, OpId, Time};
+
+use super::observer::raft_view;
+use super::process::Process;
+use super::{CLIENTS, Host, LoopWorld, Shared};
+use crate::capability::Capabilities;
+use crate::fault::DiskFault;
+use crate::seed::RandomSource;
+use crate::world::{
+    Backups, Clients, DiskState, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
+    WorldError, WorldEvent,
+};
+
+impl World for LoopWorld {
+    fn name(&self) -> &'static str {
+        "loop"
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    fn now(&self) -> Time {
+        Time(self.shared.kernel.now().0)
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if let Some(event) = self.happened.pop_front() {
+                return event;
+            }
+            match self.shared.kernel.next(detsim_kernel::Time(until.0)) {
+                None => return WorldEvent::Reached,
+                Some((CLIENTS, event)) => {
+                    let handled = self.with_clients(|clients, host| host.handle(clients, event));
+                    if let Err((member, unreadable)) = handled {
+                        assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
+                        self.panicked(member, unreadable.to_string());
+                    }
+                }
+                Some((HostId(host), event)) => self.handle(host - 1, event),
+            }
+        }
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        Some(self)
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        Some(self)
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        Some(self)
+    }
+}
+
+impl Hosts for LoopWorld {
+    fn members(&self) -> &[MemberName] {
+        &self.names
+    }
+
+    fn known_defects(&self) -> Vec<KnownDefect> {
+        Vec::new()
+    }
+
+    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError> {
+        if let Some(unknown) = &self.unknown_defect {
+            return Err(WorldError::Harness(unknown.to_string()));
+        }
+        if self.names.contains(name) {
+            return Err(WorldError::Harness(format!("there is a member {} already", name.0)));
+        }
+        let Shared { kernel, options, hosts, .. } = &mut self.shared;
+        let links = |to| if to == CLIENTS { &options.clients } else { &options.peers }.clone();
+        kernel.add_host(&name.0, links);
+        hosts.push(Host { name: name.0.clone(), ..Host::default() });
+        self.names.push(name.clone());
+        self.processes.push(None);
+        self.trace_disk(self.names.len() - 1);
+        Ok(self.names.len() - 1)
+    }
+
+    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
+        self.start_process(member, launch)
+    }
+
+    fn status(&mut self, member: usize) -> MemberStatus {
+        let (host, detcd) = (&self.shared.hosts[member], self.detcd(member));
+        let running = detcd.and_then(|detcd| detcd.member());
+        let raft = running.and_then(raft_view);
+        MemberStatus {
+            running: detcd.is_some(),
+            ready: detcd.is_some_and(|it| it.is_ready && !it.is_stopping),
+            leader: raft.and_then(|it| self.shared.index_of(member, it.leader)),
+            term: raft.map_or(0, |it| it.term),
+            applied: raft.map_or(0, |it| it.applied),
+            revision: running.and_then(|it| it.revision()).unwrap_or_default(),
+            exit: host.exit.clone(),
+            identity: host.identity.map(|(member, _)| member.0),
+        }
+    }
+
+    fn log_contains(&mut self, member: usize, text: &str) -> bool {
+        self.shared.hosts[member].log.of_last_process().any(|(_, line)| {
+            line.message.contains(text) || line.fields.iter().any(|(_, value)| value.contains(text))
+        })
+    }
+
+    fn free_members(&mut self) {
+        self.processes.fill_with(|| None);
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        let logs = self.shared.hosts.iter_mut().map(|it| std::mem::take(&mut it.log).into_record());
+        Evidence { logs: logs.collect(), ..Evidence::default() }
+    }
+}
+
+impl Clients for LoopWorld {
+    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration) {
+        self.with_clients(|clients, host| clients.invoke(host, op, member, call, timeout));
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.with_clients(|clients, host| clients.close_watch(host, op));
+    }
+
+    fn log_in(&mut self, token: &str) {
+        self.shared.clients.credentials = Credentials::Token(token.to_owned().into());
+    }
+}
+
+impl Simulation for LoopWorld {
+    fn trace_hash(&self) -> u64 {
+        self.shared.kernel.hash()
+    }
+
+    fn keep_trace(&mut self) {
+        self.shared.kernel.trace.keep_lines();
+        (0..self.names.len()).for_each(|index| self.trace_disk(index));
+    }
+
+    fn trace(&self) -> Vec<String> {
+        self.shared.kernel.trace.lines().map(|lines| lines.all()).unwrap_or_default()
+    }
+
+    fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
+        self.shared.kernel.streams().branch(number, kinds);
+        for process in &mut self.processes {
+            if let Some(Process::Detcd(detcd)) = process
+                && kinds.contains(&RandomSource::Clocks)
+            {
+                detcd.reseed(&self.shared);
+            }
+        }
+    }
+
+    fn disk(&self, member: usize) -> DiskState {
+        let disk = self.shared.disk(member);
+        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
+        let errors = errors.into_iter().zip(disk.fails_next());
+        DiskState {
+            changes: disk.changes(),
+            pending_errors: errors
+                .filter_map(|(it, is_pending)| is_pending.then_some(it))
+                .collect(),
+            busy_until: Time(disk.busy_until()),
+        }
+    }
+
+    fn enter(&mut self, member: usize, era: usize) {
+        self.shared.observer.enter(member, era);
+    }
+
+    fn internals(&mut self) -> Internals {
+        self.sample_all();
+        let mut internals = self.shared.observer.take_recorded(self.shared.kernel.now().0);
+        internals.identities.resize(self.names.len(), 0);
+        internals
+    }
+}

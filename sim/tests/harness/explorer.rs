@@ -1,0 +1,39 @@
+//! Crash branches of a sweep's runs.
+
+use std::time::Duration;
+
+use detsim::loop_world;
+use detsim::run::{Setup, run};
+use detsim::swarm::FAULTS;
+use detsim::swarm::explorer::{Explorer, Trial};
+use detsim_record::{DiskTransition, Mark, RunRecord, Verdict};
+
+fn simulate(trial: &Trial) -> RunRecord {
+    let (script, seed) = (&trial.drawn.script, trial.seed);
+    let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
+    RunRecord { cpu_ns: record.simulated_ns, ..record }
+}
+
+#[test]
+fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
+    let mut explorer = Explorer::new(7011..=7012, FAULTS, 9_000);
+    let trial = explorer.next().expect("a seed");
+    let parent = simulate(&trial);
+    explorer.observe(&trial, &parent);
+    for _ in 0..4 {
+        let trial = explorer.next().filter(|it| it.branch > 0).expect("a branch");
+        let branch = simulate(&trial);
+        explorer.observe(&trial, &branch);
+        assert_eq!(branch.verdict, Verdict::Passed);
+        assert!(branch.simulated_ns < parent.simulated_ns / 2);
+        let is_crashed = |job: &DiskTransition| {
+            let during = job.at..job.at.after(Duration::from_secs(1));
+            let mut incidents =
+                branch.history.incidents.iter().filter(|it| during.contains(&it.at));
+            incidents.any(|it| it.marks.contains(&Mark::Ended(job.member)))
+        };
+        let jobs = branch.internals.transitions.iter();
+        let mut jobs = jobs.filter(|it| Some(&it.name) == trial.transition.as_ref());
+        assert!(jobs.any(|it| parent.internals.transitions.contains(it) && is_crashed(it)));
+    }
+}

@@ -1,0 +1,9 @@
+//! Tests of the harness that need a world.
+
+mod active_faults;
+mod exemptions;
+mod explorer;
+mod hints;
+mod nemeses;
+mod runs;
+mod shrinking;

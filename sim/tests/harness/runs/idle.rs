@@ -1,0 +1,86 @@
+//! Statements that act on nobody, and the options that statements switch on, in the loop world.
+
+use detsim_record::{RunRecord, Verdict};
+
+use super::script;
+use detsim::loop_world;
+use detsim::run::{Setup, run};
+
+fn simulate(text: &str) -> RunRecord {
+    let script = script(text);
+    run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1))
+}
+
+#[test]
+fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
+    for (statements, why) in [
+        ("kill minority", "`minority` selects no member"),
+        ("clock followers freeze", "`followers` selects no member"),
+        ("expect followers ready", "`followers` selects no member"),
+        ("put k w via=follower", "`follower` selects no member"),
+        ("let old = n1\nrestart rest", "`rest` selects no member"),
+        ("kill n1\nlet old = any", "`any` selects no member"),
+        ("kill n1\nkill leader", "no member has led"),
+        ("kill n1\nstop all", "none of these members ran"),
+        ("pause n1\npause all", "none of these members ran unpaused"),
+        ("pause n1\nstart n1", "n1 is paused"),
+        ("cut n1 | rest", "there is no link between its sides"),
+        ("defragment-offline n1", "n1 runs"),
+        ("resign e lease=7", "no campaign of lease 7 has been won"),
+    ] {
+        let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
+        assert_eq!(record.verdict, Verdict::Unmet, "{statements}");
+        let said = &record.findings[0].explanation;
+        assert!(said.contains(why), "{statements}: {said}");
+    }
+}
+
+#[test]
+fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
+    for (statements, why) in [
+        ("start all", "none of these members was down"),
+        ("resume all", "none of these members was paused"),
+        ("heal", "no fault was injected"),
+        ("heal n1 | clients", "no link was cut"),
+        ("disk n1 recover", "no disk had a fault"),
+        ("kill-at n1 never", "no kill was pending"),
+        ("alarm-disarm", "no alarm was active"),
+        ("at 1s start n1\nrun 2s", "none of these members was down"),
+        ("at 1s kill minority\nrun 2s", "did nothing"),
+        ("at 1s put k w via=follower\nrun 2s", "did nothing"),
+        ("at 1s resign e lease=7\nrun 2s", "did nothing"),
+        ("at 1s resolve p.test to=follower\nrun 2s", "did nothing"),
+        ("nemesis partition every=1s\nrun 2s", "never fired"),
+        ("expect same-data all", "compared a member with itself"),
+        ("kill n1\nexpect no-leader", "none of these members ran"),
+    ] {
+        let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
+        assert_eq!(record.verdict, Verdict::Passed, "{statements}: {:?}", record.findings);
+        let [remark] = record.remarks.as_slice() else {
+            panic!("{statements}: {:?}", record.remarks)
+        };
+        assert!(remark.contains(why), "{statements}: {remark}");
+    }
+}
+
+#[test]
+fn a_script_gets_the_database_that_it_needs_unless_it_names_one() {
+    for (statements, database) in [
+        ("put k v", "none"),
+        ("restart n1 snapshot-count=5", "logical"),
+        ("restart n1 snapshot-count=5\nsave monday", "pages"),
+        ("stop n1\ndisk n1 rot-meta", "pages"),
+        ("option database=logical\ndefragment", "logical"),
+    ] {
+        let record = simulate(&format!("cluster n1\nstart n1\n{statements}\n"));
+        assert_eq!(record.verdict, Verdict::Passed, "{statements}");
+        assert!(record.plan.contains(&format!("database={database}")), "{}", record.plan);
+    }
+}
+
+#[test]
+fn a_cluster_without_names_need_not_recover() {
+    let text = "cluster n1 n2 n3 initial-advertise-peer-urls=http://${name}.test:2380\nstart all\n";
+    assert_eq!(simulate(&format!("{text}converge\ncheck all\n")).verdict, Verdict::Undecided);
+    assert_eq!(simulate(&format!("{text}heal\nconverge\ncheck all\n")).verdict, Verdict::Passed);
+}

@@ -38,9 +38,16 @@ jobs:
         with:
           name: ${{ env.NAME }}
           path: ${{ env.NAME }}.tar.gz
+  # The server is for Linux. The simulator is for any machine.
+  simulator:
+    runs-on: macos-14
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install stable --profile minimal
+      - run: cargo +stable run --locked -p detsim-cli -- run bootstrap --seed 1 --check-determinism
   publish:
     if: github.ref_type == 'tag'
-    needs: build
+    needs: [build, simulator]
     runs-on: ubuntu-latest
     permissions:
       contents: write

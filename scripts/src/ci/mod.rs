@@ -65,7 +65,7 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
     stages.function("tidy", || tidy_stage(root));
     stages.command("licences", &mut deny(root, &["licenses", "sources"]));
     stages.command("lint", lint(root).args(["--", "-D", "warnings"]));
-    let planted = ["--features", "detsim/planted", "--", "-D", "warnings"];
+    let planted = ["--features", "detsim/planted,detsim-cli/tls", "--", "-D", "warnings"];
     stages.command("lint planted", lint(root).args(planted));
     if peers == Peers::Needed {
         stages.command("peers", &mut find_peers(root, scope));
@@ -153,6 +153,7 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
 /// The stages of a full run that do not depend on real time.
 fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
     scenarios::planted(root, stages);
+    scenarios::with_tls(root, stages);
     scenarios::in_the_loop(root, Scope::Full, stages);
     in_a_browser(root, stages);
     stages.command("fuzz targets", &mut fuzz(root));

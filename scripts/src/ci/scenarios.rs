@@ -56,6 +56,14 @@ const GROUPS_FROM_3_6: &[&str] = &["operations"];
 /// Not run against 3.5 or 3.6, where one member can apply a transaction that another rejects.
 const GROUPS_FROM_3_7: &[&str] = &["auth"];
 
+/// Peers, relays, snapshots and every kind of stream.
+const OVER_TLS: [&str; 4] = [
+    "disaster/restore-advertised",
+    "operations/ranges-in-pieces",
+    "partition/leader-isolated",
+    "partition/half-open-clients",
+];
+
 /// An etcd that sends each batch of raft's messages in reverse, as 3.7.0 to 3.7.2 do.
 pub const REVERSING: &str = "3.7.2";
 
@@ -88,18 +96,20 @@ pub fn planted(root: &Path, stages: &mut Stages) {
 
 /// Runs the scenarios against `detcd` processes.
 pub fn with_detcd(root: &Path, scope: Scope, stages: &mut Stages) {
-    let mut run = with_servers(root, &[&detcd()], &groups_for(scope, "3.7"));
-    // Scenarios that save snapshots are skipped without an `etcdctl`, which lies beside etcd.
-    let Some(etcd) = etcd(root, "3.6").map(PathBuf::from) else {
-        stages.command("detcd", &mut run);
-        return;
-    };
-    let mut path = etcd.with_file_name("").into_os_string();
-    path.extend([":".into(), std::env::var_os("PATH").unwrap_or_default()]);
-    stages.command("detcd", run.env("PATH", &path));
-    // One of them must run, so that the rest cannot be skipped unnoticed.
+    stages.command("detcd", &mut with_servers(root, &[&detcd()], &groups_for(scope, "3.7")));
+    // One restore must run, so that the rest cannot be skipped unnoticed.
     let mut run = with_servers(root, &[&detcd()], &["disaster/restore-advertised"]);
-    stages.command("detcd restore", run.arg("--strict").env("PATH", path));
+    stages.command("detcd restore", run.arg("--strict"));
+}
+
+/// Runs a few scenarios over mutual TLS, which only the optimised `detsim` is built with.
+pub fn with_tls(root: &Path, stages: &mut Stages) {
+    let etcd = etcd(root, "3.7").map(|etcd| ("TLS etcd 3.7", format!("etcd={etcd}")));
+    for (name, server) in [("TLS detcd", detcd())].into_iter().chain(etcd) {
+        let mut run = detsim(root, Scope::Full);
+        run.args(["run", "--seed", "1", "--strict", "--tls", "--world", "process"]);
+        stages.command(name, run.args(["--server", &server]).args(OVER_TLS));
+    }
 }
 
 /// The scenario groups for a server that behaves like this etcd version.
@@ -172,6 +182,7 @@ fn detsim(root: &Path, scope: Scope) -> Command {
         return detsim;
     }
     let mut detsim = cargo(root);
-    detsim.args(["run", "--quiet", "--release", "--bin", "detsim", "--features", "planted", "--"]);
+    detsim.args(["run", "--quiet", "--release", "--bin", "detsim"]);
+    detsim.args(["--features", "planted,tls", "--"]);
     detsim
 }

@@ -91,7 +91,7 @@ const BANS: &[Ban] = &[
         words: &["detcd"],
         within: &["sim/checkers/", "sim/harness/", "reports/"],
         except: &[],
-        instead: "checkers share no code with the server: use `detsim_record` types",
+        instead: "checkers and harness share no code with the server: use `detsim_record` types",
     },
     Ban {
         rule: "independence",

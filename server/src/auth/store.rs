@@ -318,7 +318,8 @@ impl AuthStore {
 
     /// Records a change and increments the auth revision.
     fn changed(&mut self, rows: impl IntoIterator<Item = Row>, text: &str) -> Changed {
-        self.revision += 1;
+        // As in etcd: a damaged database may hold any number.
+        self.revision = self.revision.wrapping_add(1);
         let rows = rows.into_iter().chain([Row::Revision]).collect();
         Changed { rows, line: LogLine::new(Level::Info, text), logged_out: None }
     }

@@ -35,7 +35,7 @@ fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
     let found: Vec<_> = printed.lines().filter_map(|line| line.split_once(" found ")).collect();
     assert_eq!(found.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["b", "a"], "{printed}");
     assert!(printed.ends_with(" replay a --seed 1\n"), "{printed}");
-    assert_eq!(printed.matches("not for the loop world").count(), 1, "{printed}");
+    assert_eq!(printed.matches("cannot run real processes").count(), 1, "{printed}");
     assert!(printed.contains("skipped 40 scenarios"), "{printed}");
     assert!(place.0.join("detsim-out/run/1/c-1.html").is_file());
 }

@@ -5,6 +5,7 @@
 //! * In `console`, each line after `$ ` is run by bash, and the lines below it are its output.
 //!   There, `...` stands for any text, and on a line of its own for any lines.
 //! * `console etcd` is the same with a real etcd in `$ETCD`, and is skipped without one.
+//! * `rust from=PATH` is a passage of that file of the repository.
 //! * `sh` takes too long to run. Only the command lines of its `detsim` calls are parsed.
 
 use std::path::{Path, PathBuf};
@@ -69,7 +70,8 @@ impl Shell {
     fn run(&self, command: &str) -> String {
         let programs = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("");
         let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let path = std::iter::once(programs).chain(std::env::split_paths(&inherited));
+        let path = [programs.join("examples"), programs].into_iter();
+        let path = path.chain(std::env::split_paths(&inherited));
         let mut bash = Command::new("bash");
         bash.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(&self.place.0);
         bash.env("PATH", std::env::join_paths(path).unwrap()).env_remove("GITHUB_ACTIONS");
@@ -101,6 +103,10 @@ impl Shell {
     }
 }
 
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
 /// Follows a document, and describes where it does not hold.
 fn follow(name: &str, document: &str) -> Vec<String> {
     let fences = fences(document);
@@ -114,6 +120,14 @@ fn follow(name: &str, document: &str) -> Vec<String> {
             ["console"] | ["console", "etcd"] => shell.transcript(&body),
             ["sh"] => shell.parse(&body),
             [_] => continue,
+            ["rust", from] if let Some(file) = from.strip_prefix("from=") => {
+                let source = std::fs::read_to_string(root().join(file)).unwrap();
+                let patterns = [&[ANY], &body[..], &[ANY]].concat();
+                if lines_match(&patterns, &source.lines().collect::<Vec<_>>()) {
+                    continue;
+                }
+                vec![format!("is not in {file}")]
+            }
             [_, file] if file.starts_with("file=") => {
                 let file = shell.place.0.join(&file["file=".len()..]);
                 std::fs::create_dir_all(file.with_file_name("")).unwrap();
@@ -129,7 +143,7 @@ fn follow(name: &str, document: &str) -> Vec<String> {
 
 #[test]
 fn the_readme_and_the_guides_print_what_they_say() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = root();
     let guides = std::fs::read_dir(root.join("docs")).unwrap();
     let guides = guides.map(|entry| format!("docs/{}", entry.unwrap().file_name().display()));
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();

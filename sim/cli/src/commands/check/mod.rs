@@ -26,6 +26,7 @@ use detsim_campaign::{USAGE, Usage, binary, output};
 pub fn check(command: &Check) -> Result<u8, Usage> {
     // Zeroing huge pages costs more than checking a short history. If this call fails, only that
     // time is lost.
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let mut worst = Verdict::Passed;
     let mut are_all_read = true;

@@ -167,7 +167,8 @@ impl Scope {
 
     fn statement(&mut self, cursor: &mut Cursor) -> Parsed<Statement> {
         let column = cursor.column();
-        if cursor.takes("worlds") {
+        if cursor.peek_word() == Some("worlds") {
+            cursor.advance();
             return former_worlds(cursor);
         }
         let word = first_word(cursor, "a statement", &WORDS)?;

@@ -177,6 +177,8 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use detsim_record::MemberIndex;
+
     use super::*;
     use detsim_record::ProcessExit;
     use detsim_record::samples::stale_read;
@@ -213,11 +215,11 @@ mod tests {
         let crash = |reason: &str| {
             let mut run = stale_read();
             (run.findings[0].checker, run.findings[0].rule) = ("process".into(), "panic".into());
-            run.findings[0].members = vec![1];
+            run.findings[0].members = vec![MemberIndex(1)];
             let (at, reason) = (run.findings[0].at, reason.to_owned());
             run.history.exits.push(ProcessExit {
                 at,
-                member: 1,
+                member: MemberIndex(1),
                 code: 101,
                 reason,
                 panicked: true,

@@ -35,8 +35,8 @@ pub struct Round {
 impl Round {
     /// The latency at quantile `permille`, in milliseconds.
     fn quantile(&self, permille: usize) -> f64 {
-        let place = self.latencies.len() * permille / 1_000;
-        self.latencies.get(place).map_or(0.0, |nanos| *nanos as f64 / 1e6)
+        let index = self.latencies.len() * permille / 1_000;
+        self.latencies.get(index).map_or(0.0, |nanos| *nanos as f64 / 1e6)
     }
 
     fn calls(&self) -> f64 {
@@ -146,7 +146,7 @@ impl Load {
         let shares = |rounds: &Vec<Round>| {
             let (mut bins, calls) = ([0.0; BINS], rounds.iter().map(Round::calls).sum::<f64>());
             for latency in rounds.iter().flat_map(|round| &round.latencies) {
-                bins[(scale.place(*latency) * BINS as f64) as usize] += 100.0 / calls;
+                bins[(scale.position(*latency) * BINS as f64) as usize] += 100.0 / calls;
             }
             bins
         };
@@ -157,7 +157,8 @@ impl Load {
             let point = |(x, y)| Point { at: (x / BINS as f64, y / top), tooltip: String::new() };
             Line { name: server.clone(), points: corners.map(point).collect() }
         };
-        let x_labels = scale.marks().map(|it| (scale.place(it), format!("{} ms", it as f64 / 1e6)));
+        let x_labels =
+            scale.marks().map(|it| (scale.position(it), format!("{} ms", it as f64 / 1e6)));
         Plot {
             label: "latency distribution",
             x_labels: x_labels.collect(),

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use detcd_os::usage::thread_cpu_time;
 use detsim_record::{
-    Blob, Call, CheckReport, ClientId, History, Internals, OpId, Operation, Outcome, Put, Range,
-    Time,
+    Blob, Call, CheckReport, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome,
+    Put, Range, Time,
 };
 
 use crate::check::{self, Checker, Selection};
@@ -143,7 +143,9 @@ impl Measured {
         let options = Options { database, ..Options::new(seed) };
         let mut world = LoopWorld::cluster(options, MEMBERS);
         let limit = world.now().after(READY_WITHIN);
-        while (0..MEMBERS).any(|place| !world.status(place).ready) && world.now() < limit {
+        while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready)
+            && world.now() < limit
+        {
             world.advance(world.now().after(Duration::from_millis(100)));
         }
         Measured {
@@ -193,7 +195,7 @@ impl Measured {
         } else {
             Call::Range(Range { key, ..Range::default() })
         };
-        let (op, member) = (OpId(number), number as usize % MEMBERS);
+        let (op, member) = (OpId(number), MemberIndex(number as usize % MEMBERS));
         self.world.invoke(op, member, &call, PATIENCE);
         self.history.operations.push(Operation {
             id: op,

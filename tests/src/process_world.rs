@@ -7,7 +7,8 @@ use detsim::fault::{End, Fault, MessageClass, NetworkFault};
 use detsim::world::{Clients, Exit, Faults, Hosts, Launch, World, WorldEvent};
 use detsim_process::ProcessWorld;
 use detsim_record::{
-    Blob, Body, Call, MemberName, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
+    Blob, Body, Call, MemberIndex, MemberName, OpId, Outcome, Put, Range, Reply, Watch,
+    WatchMessage,
 };
 
 use crate::peers;
@@ -19,7 +20,7 @@ struct Cluster {
     world: ProcessWorld,
     next_op: u32,
     watched: Vec<WatchMessage>,
-    exits: Vec<(usize, Exit)>,
+    exits: Vec<(MemberIndex, Exit)>,
 }
 
 impl Cluster {
@@ -30,8 +31,11 @@ impl Cluster {
     fn linked(test: &str, size: usize, needs: &[Capability]) -> Option<Cluster> {
         let etcd = peers::etcd(test)?;
         let mut world = ProcessWorld::new(&[&*etcd], needs).unwrap();
-        for place in 0..size {
-            assert_eq!(world.add_member(&MemberName(format!("n{}", place + 1))).unwrap(), place);
+        for member in MemberIndex::below(size) {
+            assert_eq!(
+                world.add_member(&MemberName(format!("n{}", member.number()))).unwrap(),
+                member
+            );
         }
         Some(Cluster { world, next_op: 0, watched: Vec::new(), exits: Vec::new() })
     }
@@ -39,7 +43,9 @@ impl Cluster {
     fn launch(&self, state: &str) -> Launch {
         let members = self.world.members().iter().enumerate();
         let cluster: Vec<String> = members
-            .map(|(place, name)| format!("{}={}", name.0, self.world.peer_url(place)))
+            .map(|(member, name)| {
+                format!("{}={}", name.0, self.world.peer_url(MemberIndex(member)))
+            })
             .collect();
         let flag = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let flags = vec![
@@ -55,10 +61,10 @@ impl Cluster {
     fn start(&mut self, members: std::ops::Range<usize>) {
         let launch = self.launch("new");
         for member in members.clone() {
-            self.world.start(member, &launch).unwrap();
+            self.world.start(MemberIndex(member), &launch).unwrap();
         }
         for member in members {
-            self.until(|cluster| cluster.world.status(member).leader.is_some());
+            self.until(|cluster| cluster.world.status(MemberIndex(member)).leader.is_some());
         }
     }
 
@@ -86,7 +92,7 @@ impl Cluster {
     fn invoke(&mut self, member: usize, call: &Call, timeout: Duration) -> OpId {
         let op = OpId(self.next_op);
         self.next_op += 1;
-        self.world.invoke(op, member, call, timeout);
+        self.world.invoke(op, MemberIndex(member), call, timeout);
         op
     }
 
@@ -130,8 +136,8 @@ fn a_member_keeps_what_it_acknowledged_when_it_is_killed() {
     let Some(mut cluster) = Cluster::new("a member is killed and restarted", 1) else { return };
     cluster.start(0..1);
     assert_eq!(cluster.ok(0, &put("k", "v")).header.revision, 2);
-    cluster.world.inject(Fault::Kill(0)).unwrap();
-    let status = cluster.world.status(0);
+    cluster.world.inject(Fault::Kill(MemberIndex(0))).unwrap();
+    let status = cluster.world.status(MemberIndex(0));
     assert_eq!(status.exit.map(|exit| exit.code), Some(137));
     assert!(matches!(cluster.call(0, &put("k", "w")), Outcome::Fail(_)), "nobody listens");
     cluster.start(0..1);
@@ -143,12 +149,12 @@ fn a_member_keeps_what_it_acknowledged_when_it_is_killed() {
 fn three_members_serve_watches_and_survive_the_loss_of_one() {
     let Some(mut cluster) = Cluster::new("three members", 3) else { return };
     cluster.start(0..3);
-    let leader = cluster.world.status(0).leader.unwrap();
-    let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let leader = cluster.world.status(MemberIndex(0)).leader.unwrap();
+    let (one, other) = ((leader.0 + 1) % 3, (leader.0 + 2) % 3);
     let watch = Watch { key: Blob::text("k"), request_progress_ms: 100, ..Watch::default() };
     let op = cluster.invoke(one, &Call::Watch(watch), Duration::from_secs(10));
     cluster.until(|cluster| cluster.watched.iter().any(|message| message.created));
-    cluster.ok(leader, &put("k", "v"));
+    cluster.ok(leader.0, &put("k", "v"));
     cluster.until(|cluster| cluster.watched.iter().any(|message| !message.events.is_empty()));
     cluster.until(|cluster| cluster.watched.iter().any(|message| message.progress));
     let event = cluster.watched.iter().flat_map(|message| &message.events).next().unwrap();
@@ -158,7 +164,9 @@ fn three_members_serve_watches_and_survive_the_loss_of_one() {
     assert_eq!((closed.body, closed.header.revision), (Body::WatchClosed, 2));
 
     cluster.world.inject(Fault::Kill(leader)).unwrap();
-    cluster.until(|cluster| cluster.world.status(one).leader.is_some_and(|now| now != leader));
+    cluster.until(|cluster| {
+        cluster.world.status(MemberIndex(one)).leader.is_some_and(|now| now != leader)
+    });
     cluster.ok(other, &put("k", "w"));
     assert_eq!(cluster.value(one, "k"), Some(Blob::text("w")));
 }
@@ -176,7 +184,7 @@ fn watches_share_a_stream_and_one_that_requires_a_leader_ends_without_it() {
     cluster.world.close(shared[0]);
     cluster.ok(1, &put("k", "v"));
     cluster.until(|cluster| cluster.watched.iter().filter(|it| !it.events.is_empty()).count() == 2);
-    cluster.world.inject(Fault::Kill(1)).unwrap();
+    cluster.world.inject(Fault::Kill(MemberIndex(1))).unwrap();
     assert_eq!(cluster.outcome(strict), Outcome::Fail("etcdserver: no leader".to_owned()));
     cluster.world.close(shared[1]);
     assert!(matches!(cluster.outcome(shared[1]), Outcome::Ok(_)), "it was still open");
@@ -188,8 +196,8 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
         return;
     };
     cluster.start(0..3);
-    let leader = cluster.world.status(0).leader.unwrap();
-    let rest = [(leader + 1) % 3, (leader + 2) % 3];
+    let leader = cluster.world.status(MemberIndex(0)).leader.unwrap();
+    let rest = [1, 2].map(|ahead| MemberIndex((leader.0 + ahead) % 3));
     for member in rest {
         for (from, to) in [(leader, member), (member, leader)] {
             let (from, to) = (End::Member(from), End::Member(to));
@@ -197,16 +205,16 @@ fn a_partitioned_leader_loses_leadership_and_its_writes() {
             cluster.world.inject(Fault::Network(cut)).unwrap();
         }
     }
-    let op = cluster.invoke(leader, &put("k", "minority"), Duration::from_secs(2));
+    let op = cluster.invoke(leader.0, &put("k", "minority"), Duration::from_secs(2));
     assert!(matches!(cluster.outcome(op), Outcome::Unknown(_)));
     cluster.until(|cluster| cluster.world.status(rest[0]).leader.is_some_and(|now| now != leader));
-    cluster.ok(rest[0], &put("k", "majority"));
+    cluster.ok(rest[0].0, &put("k", "majority"));
     cluster.world.inject(Fault::Network(NetworkFault::HealAll)).unwrap();
     cluster.until(|cluster| {
-        let leaders = [0, 1, 2].map(|member| cluster.world.status(member).leader);
+        let leaders = [0, 1, 2].map(|member| cluster.world.status(MemberIndex(member)).leader);
         leaders[0].is_some() && leaders.iter().all(|one| *one == leaders[0])
     });
-    assert_eq!(cluster.value(leader, "k"), Some(Blob::text("majority")));
+    assert_eq!(cluster.value(leader.0, "k"), Some(Blob::text("majority")));
 }
 
 #[test]
@@ -214,13 +222,13 @@ fn a_paused_member_leaves_a_write_unknown_and_serves_when_resumed() {
     let Some(mut cluster) = Cluster::new("a paused member", 1) else { return };
     cluster.start(0..1);
     assert_eq!(cluster.value(0, "k"), None, "the client connects");
-    cluster.world.inject(Fault::Pause(0)).unwrap();
+    cluster.world.inject(Fault::Pause(MemberIndex(0))).unwrap();
     let op = cluster.invoke(0, &put("k", "v"), Duration::from_millis(300));
     assert!(matches!(cluster.outcome(op), Outcome::Unknown(_)));
-    let status = cluster.world.status(0);
+    let status = cluster.world.status(MemberIndex(0));
     assert!(status.running && !status.ready);
-    cluster.world.inject(Fault::Resume(0)).unwrap();
-    cluster.until(|cluster| cluster.world.status(0).ready);
+    cluster.world.inject(Fault::Resume(MemberIndex(0))).unwrap();
+    cluster.until(|cluster| cluster.world.status(MemberIndex(0)).ready);
     cluster.ok(0, &put("k", "w"));
 }
 
@@ -228,13 +236,13 @@ fn a_paused_member_leaves_a_write_unknown_and_serves_when_resumed() {
 fn joining_a_nonexistent_cluster_is_fatal() {
     let Some(mut cluster) = Cluster::new("a wrong initial-cluster-state", 3) else { return };
     let launch = cluster.launch("existing");
-    cluster.world.start(0, &launch).unwrap();
+    cluster.world.start(MemberIndex(0), &launch).unwrap();
     cluster.until(|cluster| !cluster.exits.is_empty());
     let reason = "cannot fetch cluster info from peer urls: could not retrieve cluster \
                   information from the given URLs";
-    assert_eq!(cluster.exits, [(0, Exit { code: 1, reason: reason.to_owned() })]);
-    assert!(cluster.world.log_contains(0, "discovery failed"));
-    assert!(!cluster.world.log_contains(0, "ready to serve client requests"));
+    assert_eq!(cluster.exits, [(MemberIndex(0), Exit { code: 1, reason: reason.to_owned() })]);
+    assert!(cluster.world.log_contains(MemberIndex(0), "discovery failed"));
+    assert!(!cluster.world.log_contains(MemberIndex(0), "ready to serve client requests"));
 }
 
 #[test]
@@ -242,12 +250,12 @@ fn a_stopped_member_exits_gracefully_and_a_wiped_one_starts_empty() {
     let Some(mut cluster) = Cluster::new("a stopped member", 1) else { return };
     cluster.start(0..1);
     cluster.ok(0, &put("k", "v"));
-    cluster.world.inject(Fault::Stop(0)).unwrap();
+    cluster.world.inject(Fault::Stop(MemberIndex(0))).unwrap();
     cluster.until(|cluster| !cluster.exits.is_empty());
-    assert_eq!((cluster.exits[0].0, cluster.exits[0].1.code), (0, 143));
-    assert!(cluster.world.log_contains(0, "closed etcd server"));
+    assert_eq!((cluster.exits[0].0, cluster.exits[0].1.code), (MemberIndex(0), 143));
+    assert!(cluster.world.log_contains(MemberIndex(0), "closed etcd server"));
     let launch = Launch { wipe: true, ..cluster.launch("new") };
-    cluster.world.start(0, &launch).unwrap();
-    cluster.until(|cluster| cluster.world.status(0).leader.is_some());
+    cluster.world.start(MemberIndex(0), &launch).unwrap();
+    cluster.until(|cluster| cluster.world.status(MemberIndex(0)).leader.is_some());
     assert_eq!(cluster.value(0, "k"), None);
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{OpId, Time};
+use super::{MemberIndex, OpId, Time};
 
 /// How bad a finding is; decides the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub struct Finding {
     /// The operations that prove it.
     pub operations: Vec<OpId>,
     /// The members concerned.
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
     /// When the violation became visible.
     pub at: Time,
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{MemberName, RaftState, Time};
+use super::{MemberIndex, MemberName, RaftState, Time};
 
 /// The most lines of one member that a record holds; the oldest are dropped.
 pub const LOG_LINES_MAX: usize = 20_000;
@@ -78,7 +78,7 @@ pub fn members_folder(page: &str) -> String {
 
 /// The name of a member's files: `STEM.log` is its log, `STEM/` holds its disks. Members have
 /// different stems, whatever their names.
-pub fn file_stem(name: &MemberName, member: usize) -> String {
+pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
     if name.0.chars().all(is_plain) {
         return name.0.clone();
@@ -160,6 +160,9 @@ mod tests {
     #[test]
     fn no_name_leaves_the_folder_or_takes_the_file_of_another() {
         let stem = |name: &str, member| file_stem(&MemberName(name.to_owned()), member);
-        assert_eq!([stem("a_b", 0), stem("a/b", 1), stem("..", 2)], ["a_b", "a_b.1", "__.2"]);
+        assert_eq!(
+            [stem("a_b", MemberIndex(0)), stem("a/b", MemberIndex(1)), stem("..", MemberIndex(2))],
+            ["a_b", "a_b.1", "__.2"]
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Effect, FaultKind, Incident, Mark, Outcome, WatchMessage};
+use super::{Call, Effect, FaultKind, Incident, Mark, MemberIndex, Outcome, WatchMessage};
 
 /// Nanoseconds since the run began.
 #[derive(
@@ -61,7 +61,7 @@ pub struct Operation {
     /// The invoking client.
     pub client: ClientId,
     /// The target member, as an index into `History::members`.
-    pub member: usize,
+    pub member: MemberIndex,
     /// When it was invoked.
     pub invoked: Time,
     /// The request.
@@ -90,7 +90,7 @@ pub struct ProcessExit {
     /// When.
     pub at: Time,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The process's exit code.
     pub code: i32,
     /// The fatal log line's `error` or message, or the panic's text.
@@ -175,7 +175,7 @@ pub struct Restored {
     /// The number of initial members. The log has one entry for each, which is in no snapshot.
     pub founders: u64,
     /// Its members, restored or joined later, each with the time it entered the cluster.
-    pub entered: Vec<(usize, Time)>,
+    pub entered: Vec<(MemberIndex, Time)>,
 }
 
 /// A fault-free period within a run, by the end of which the cluster had converged.
@@ -186,7 +186,7 @@ pub struct QuietPeriod {
     /// When it ended.
     pub until: Time,
     /// Members that had to serve, as in `History::survivors`.
-    pub survivors: Vec<usize>,
+    pub survivors: Vec<MemberIndex>,
 }
 
 /// Everything seen from outside. A black-box verdict rests on this alone.
@@ -208,7 +208,7 @@ pub struct History {
     pub restored: Vec<Restored>,
     /// Members that returned from a restored cluster to the original one, and when.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub returned: Vec<(usize, Time)>,
+    pub returned: Vec<(MemberIndex, Time)>,
     /// Revisions up to this one come from an external snapshot of unknown history; 0 for none.
     #[serde(default)]
     pub imported: i64,
@@ -226,7 +226,7 @@ pub struct History {
     /// Members that must serve again after `healed`: running voters with intact disks. Empty unless
     /// they form a connected quorum, since recovery is not required otherwise.
     #[serde(default)]
-    pub survivors: Vec<usize>,
+    pub survivors: Vec<MemberIndex>,
     /// When the run ended.
     pub ended: Time,
 }
@@ -236,7 +236,8 @@ impl History {
     /// one member was forced to be a new cluster, or most of those that had run lost synced data or
     /// got another data directory (wiped, restored, copied or moved).
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
-        let (mut started, mut lost) = (BTreeSet::<usize>::new(), BTreeSet::<usize>::new());
+        let (mut started, mut lost) =
+            (BTreeSet::<MemberIndex>::new(), BTreeSet::<MemberIndex>::new());
         for incident in self.incidents.iter().take_while(|it| it.at <= to) {
             for mark in &incident.marks {
                 match mark {

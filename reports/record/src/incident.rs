@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Time;
+use super::{MemberIndex, Time};
 
 /// Something the harness did, or a member's process did by itself: a fault begins or ends, a member
 /// starts or exits. For the reader and for checkers that need to know when faults ended.
@@ -15,7 +15,7 @@ pub struct Incident {
     /// When.
     pub at: Time,
     /// The affected members; empty for the whole cluster.
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
     /// A description in the scenario language. For display only: no logic may depend on it.
     pub what: String,
     /// Which processes and faults begin and end with it.
@@ -25,7 +25,7 @@ pub struct Incident {
 
 impl Incident {
     /// An incident without marks.
-    pub fn plain(at: Time, members: Vec<usize>, what: &str) -> Incident {
+    pub fn plain(at: Time, members: Vec<MemberIndex>, what: &str) -> Incident {
         Incident { at, members, what: what.to_owned(), marks: Vec::new() }
     }
 
@@ -43,27 +43,27 @@ impl Incident {
 #[serde(rename_all = "snake_case")]
 pub enum Mark {
     /// The process of the member with this index started.
-    Started(usize),
+    Started(MemberIndex),
     /// The member's process ended.
-    Ended(usize),
+    Ended(MemberIndex),
     /// A tool working on the member's data directory was killed or lost power.
-    ToolKilled(usize),
+    ToolKilled(MemberIndex),
     /// The member's disk was wiped.
-    Wiped(usize),
+    Wiped(MemberIndex),
     /// The member's data directory was restored from a snapshot.
-    Restored(usize),
+    Restored(MemberIndex),
     /// The member's process uses a different data directory than before.
-    Elsewhere(usize),
+    Elsewhere(MemberIndex),
     /// The member started with `--force-new-cluster`: its log is all that the cluster has.
-    Forced(usize),
+    Forced(MemberIndex),
     /// The member's host lost power; the remote ends of its connections are not notified.
-    PowerLost(usize),
+    PowerLost(MemberIndex),
     /// One member's disk was copied to another, which takes over its identity.
     Copied {
         /// The source member's index.
-        from: usize,
+        from: MemberIndex,
         /// The destination member's index.
-        to: usize,
+        to: MemberIndex,
     },
     /// A lasting fault begins.
     Begins(Fault),
@@ -122,7 +122,7 @@ pub struct Fault {
     pub kind: FaultKind,
     /// Indices of the affected members.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
     /// The affected links, as (from, to).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub links: Vec<(LinkEnd, LinkEnd)>,
@@ -157,9 +157,9 @@ pub fn lasting_faults(incidents: &[Incident]) -> Vec<LastingFault<'_>> {
                     all.push(LastingFault { fault, from, to, felt_until: to });
                 }
                 Mark::Ends { fault, felt_until, .. } => {
-                    if let Some(place) = open.remove(fault) {
-                        all[place].to = incident.at;
-                        all[place].felt_until = felt_until.unwrap_or(incident.at).max(incident.at);
+                    if let Some(index) = open.remove(fault) {
+                        all[index].to = incident.at;
+                        all[index].felt_until = felt_until.unwrap_or(incident.at).max(incident.at);
                     }
                 }
                 _ => {}
@@ -170,7 +170,7 @@ pub fn lasting_faults(incidents: &[Incident]) -> Vec<LastingFault<'_>> {
 }
 
 /// A member index, or `None` for all clients.
-pub type LinkEnd = Option<usize>;
+pub type LinkEnd = Option<MemberIndex>;
 
 /// Counts of a fault's effects, by description: `messages lost`.
 pub type Effect = BTreeMap<String, u64>;

@@ -3,7 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{AlarmEntry, Call, Event, KeyValue, MemberEntry, OpId, RaftFact, SharedVec, Time};
+use super::{
+    AlarmEntry, Call, Event, KeyValue, MemberEntry, MemberIndex, OpId, RaftFact, SharedVec, Time,
+};
 
 /// What a committed entry does to the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,7 +126,7 @@ pub struct Applied {
     /// The cluster ID.
     pub cluster: u64,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The process's restart count. A restart applies the log again.
     pub incarnation: u32,
     /// The entry's index.
@@ -150,7 +152,7 @@ pub struct Sample {
     #[serde(default)]
     pub era: usize,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The last entry that the state holds.
     pub index: u64,
     /// The store's revision.
@@ -178,7 +180,7 @@ pub struct VoteSent {
     /// The cluster ID.
     pub cluster: u64,
     /// The voter's member index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The voter's member ID. A host that is wiped and added again gets a new one.
     pub identity: u64,
     /// In which term.
@@ -197,7 +199,7 @@ pub struct VoteSent {
 pub struct RaftState {
     pub at: Time,
     pub cluster: u64,
-    pub member: usize,
+    pub member: MemberIndex,
     /// The member ID.
     pub identity: u64,
     pub incarnation: u32,
@@ -227,7 +229,7 @@ pub struct Repair {
     /// When.
     pub at: Time,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
 }
 
 /// A member's disk began a job that writes, after a job of another kind. Each pair of kinds is
@@ -237,7 +239,7 @@ pub struct DiskTransition {
     /// When.
     pub at: Time,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The two kinds: `install after receive snapshot`.
     pub name: String,
     /// How many writes, syncs and changes of names the job makes.
@@ -250,7 +252,7 @@ pub struct Ready {
     /// When.
     pub at: Time,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
 }
 
 /// A member's log in memory, and what bounds it.
@@ -302,7 +304,7 @@ pub struct ResourceSample {
     /// The cluster ID.
     pub cluster: u64,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The process's restart count.
     pub incarnation: u32,
     /// Its log in memory.

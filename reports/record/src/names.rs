@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Body, Command, MembershipChange, Outcome, RunRecord};
+use crate::{Body, Command, MemberIndex, MembershipChange, Outcome, PerMember, RunRecord};
 
 /// Member IDs are hashes, so they rarely have fewer digits than this.
 const DIGITS_MIN: usize = 12;
@@ -12,34 +12,34 @@ const DIGITS_MAX: usize = 16;
 
 /// Member index and name, by member ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Names(BTreeMap<u64, (usize, String)>);
+pub struct Names(BTreeMap<u64, (MemberIndex, String)>);
 
 impl Names {
     /// Collects the names from a run's white-box observations and member lists.
     pub fn of(run: &RunRecord) -> Names {
-        let mut places: BTreeMap<u64, usize> = BTreeMap::new();
-        let inside = run.internals.identities.iter().enumerate().map(|(place, it)| (*it, place));
+        let mut indices: BTreeMap<u64, MemberIndex> = BTreeMap::new();
+        let inside = run.internals.identities.indexed().map(|(index, it)| (*it, index));
         let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
-        places.extend(inside.chain(raft));
+        indices.extend(inside.chain(raft));
         for (identity, name) in listed(run) {
-            let place = run.history.members.iter().position(|member| member.0 == name);
-            if let Some(place) = place {
-                places.entry(identity).or_insert(place);
+            let index = run.history.members.index_where(|member| member.0 == name);
+            if let Some(index) = index {
+                indices.entry(identity).or_insert(index);
             }
         }
-        places.remove(&0);
-        let mut held: BTreeMap<usize, BTreeSet<u64>> = BTreeMap::new();
-        for (identity, place) in &places {
-            held.entry(*place).or_default().insert(*identity);
+        indices.remove(&0);
+        let mut held: BTreeMap<MemberIndex, BTreeSet<u64>> = BTreeMap::new();
+        for (identity, index) in &indices {
+            held.entry(*index).or_default().insert(*identity);
         }
-        let name = |(identity, place): (u64, usize)| {
-            let name = &run.history.members.get(place)?.0;
+        let name = |(identity, index): (u64, MemberIndex)| {
+            let name = &run.history.members.at(index)?.0;
             // A host that was removed and added again has had two member IDs.
-            let is_one = held.get(&place).is_none_or(|identities| identities.len() == 1);
+            let is_one = held.get(&index).is_none_or(|identities| identities.len() == 1);
             let name = if is_one { name.clone() } else { format!("{name} ({identity:x})") };
-            Some((identity, (place, name)))
+            Some((identity, (index, name)))
         };
-        Names(places.into_iter().filter_map(name).collect())
+        Names(indices.into_iter().filter_map(name).collect())
     }
 
     /// Replaces the member IDs in `text` with names.
@@ -76,8 +76,8 @@ impl Names {
     }
 
     /// The member index for a member ID.
-    pub fn place(&self, identity: u64) -> Option<usize> {
-        self.0.get(&identity).map(|(place, _)| *place)
+    pub fn index_of(&self, identity: u64) -> Option<MemberIndex> {
+        self.0.get(&identity).map(|(index, _)| *index)
     }
 }
 

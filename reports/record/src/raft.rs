@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Time;
+use super::{MemberIndex, Time};
 
 /// A raft event observed on one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct RaftFact {
     /// The cluster ID.
     pub cluster: u64,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The member ID.
     pub identity: u64,
     /// The process's restart count.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Certainty, CheckReport, Clock, Evidence, Finding, History, Internals, Obligations, OpId,
-    Operation, RaftState, Severity, Source,
+    Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -149,7 +149,7 @@ impl RunRecord {
 
     /// The member that an operation was sent to. An imported history may not say.
     pub fn target(&self, operation: &Operation) -> Option<&str> {
-        let name = self.history.members.get(operation.member)?;
+        let name = self.history.members.at(operation.member)?;
         Some(name.0.as_str()).filter(|name| !name.is_empty())
     }
 

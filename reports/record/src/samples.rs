@@ -2,9 +2,9 @@
 
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
-    Fault, FaultKind, Finding, Header, Incident, KeyValue, Mark, MemberName, OpId, Operation,
-    Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, RunRecord, Severity, Time,
-    Verdict,
+    Fault, FaultKind, Finding, Header, Incident, KeyValue, Mark, MemberIndex, MemberName, OpId,
+    Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, RunRecord, Severity,
+    Time, Verdict,
 };
 
 /// Milliseconds since the run began.
@@ -18,10 +18,15 @@ pub struct History {
     pub run: RunRecord,
 }
 
+/// The members with these numbers.
+pub fn indices(members: &[usize]) -> Vec<MemberIndex> {
+    members.iter().copied().map(MemberIndex).collect()
+}
+
 impl History {
     /// An empty run of members `n1`, `n2` and so on.
     pub fn new(members: usize) -> History {
-        let members = (1..=members).map(|place| MemberName(format!("n{place}"))).collect();
+        let members = (1..=members).map(|number| MemberName(format!("n{number}"))).collect();
         let history = crate::History { members, ..Default::default() };
         let run = RunRecord {
             world: "loop".to_owned(),
@@ -37,7 +42,7 @@ impl History {
         self.run.history.operations.push(Operation {
             id,
             client: ClientId(client),
-            member,
+            member: MemberIndex(member),
             invoked: ms(at),
             call,
             completed: Time::NEVER,
@@ -116,23 +121,23 @@ impl History {
     }
 
     pub fn marked(&mut self, at: u64, members: &[usize], what: &str, marks: Vec<Mark>) {
-        let incident = Incident { marks, ..Incident::plain(ms(at), members.to_vec(), what) };
+        let incident = Incident { marks, ..Incident::plain(ms(at), indices(members), what) };
         self.run.history.incidents.push(incident);
         self.reach(at);
     }
 
     pub fn starts(&mut self, at: u64, members: &[usize], what: &str) {
-        let marks = members.iter().map(|place| Mark::Started(*place)).collect();
+        let marks = indices(members).into_iter().map(Mark::Started).collect();
         self.marked(at, members, what, marks);
     }
 
     pub fn stops(&mut self, at: u64, members: &[usize], what: &str) {
-        let marks = members.iter().map(|place| Mark::Ended(*place)).collect();
+        let marks = indices(members).into_iter().map(Mark::Ended).collect();
         self.marked(at, members, what, marks);
     }
 
     pub fn begins(&mut self, at: u64, (id, kind): (u32, FaultKind), on: &[usize], what: &str) {
-        let fault = Fault { id, kind, members: on.to_vec(), links: Vec::new(), rate_ppm: None };
+        let fault = Fault { id, kind, members: indices(on), links: Vec::new(), rate_ppm: None };
         self.marked(at, on, what, vec![Mark::Begins(fault)]);
     }
 
@@ -158,7 +163,7 @@ impl History {
         self.run.internals.raft.push(RaftState {
             at: ms(at),
             cluster: 9,
-            member,
+            member: MemberIndex(member),
             identity,
             incarnation,
             term,
@@ -187,7 +192,7 @@ impl History {
         self.run.internals.applied.push(Applied {
             at,
             cluster,
-            member: 0,
+            member: MemberIndex(0),
             incarnation: 0,
             index,
             term,
@@ -264,7 +269,7 @@ pub fn stale_read() -> RunRecord {
                       acknowledged at revision 3 before it began"
             .to_owned(),
         operations: vec![second, stale],
-        members: vec![0],
+        members: vec![MemberIndex(0)],
         at: ms(6_004),
     }];
     run.checked = vec!["linearizability: 6 operations by search".to_owned()];

@@ -465,7 +465,7 @@ pub fn seconds(nanos: u64, digits: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ClientId, Header, OpId, Put, Time};
+    use crate::{ClientId, Header, MemberIndex, OpId, Put, Time};
 
     fn get(key: &str, end: &[u8]) -> Call {
         let range_end = Blob(end.into());
@@ -515,7 +515,7 @@ mod tests {
             super::outcome(&Operation {
                 id: OpId(0),
                 client: ClientId(0),
-                member: 0,
+                member: MemberIndex(0),
                 invoked: at,
                 call,
                 completed: at,

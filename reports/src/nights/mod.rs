@@ -110,8 +110,8 @@ fn generated() -> String {
 /// What tells a failure from others, and what a line of acknowledgement says. Many scenarios can
 /// fail the same rule for different reasons, so each has its own failures.
 pub fn failure_name(signature: &str, test: &str) -> String {
-    let place = if test == GENERATED { String::new() } else { format!(" in {test}") };
-    let name = format!("{signature}{place}").split_whitespace().collect::<Vec<_>>().join(" ");
+    let location = if test == GENERATED { String::new() } else { format!(" in {test}") };
+    let name = format!("{signature}{location}").split_whitespace().collect::<Vec<_>>().join(" ");
     // That would begin a comment.
     name.replace(" #", " \\#")
 }

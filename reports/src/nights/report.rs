@@ -76,8 +76,8 @@ impl<'a> Report<'a> {
 
     /// The nights of the trend, each with its verdict at the time.
     pub(super) fn recent(&self) -> Vec<(&'a Night, Verdict)> {
-        let places = self.nights.len().saturating_sub(TREND_MAX)..self.nights.len();
-        places.map(|at| (&self.nights[at], verdict(&self.nights[..=at]))).collect()
+        let indices = self.nights.len().saturating_sub(TREND_MAX)..self.nights.len();
+        indices.map(|at| (&self.nights[at], verdict(&self.nights[..=at]))).collect()
     }
 
     /// The failures that are red, or not yet resolved.

@@ -134,8 +134,8 @@ fn ci_reports_tell_red_from_acknowledged_failures() {
 fn markdown_and_page_begin_with_verdict_trend_and_changes() {
     let nights = nights(&[&[], &[("new", 4)]]);
     let assert_order = |text: String, parts: &[&str]| {
-        let places: Vec<_> = parts.iter().map(|part| text.find(part)).collect();
-        assert!(places[0].is_some() && places.is_sorted(), "{places:?} in {text}");
+        let positions: Vec<_> = parts.iter().map(|part| text.find(part)).collect();
+        assert!(positions[0].is_some() && positions.is_sorted(), "{positions:?} in {text}");
     };
     let verdict = "Night 2: red, 1 failure is not acknowledged";
     let rest =

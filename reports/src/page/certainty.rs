@@ -35,9 +35,9 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
 /// Plots the percentage of failing branches against branch time.
 fn plot(found: &Certainty) -> Markup {
     let ended = found.moments.last().map_or(1, |odds| odds.at).max(1);
-    let place = |at: u64| at as f64 / ended as f64;
+    let position = |at: u64| at as f64 / ended as f64;
     let points = found.moments.iter().map(|odds| Point {
-        at: (place(odds.at), f64::from(odds.per_mille()) / 1_000.0),
+        at: (position(odds.at), f64::from(odds.per_mille()) / 1_000.0),
         tooltip: format!(
             "branching at {} s, {} fail",
             seconds(odds.at, 3),
@@ -47,12 +47,12 @@ fn plot(found: &Certainty) -> Markup {
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
     Plot {
         label: "share of failing branches, by branch time",
-        x_labels: quarters.map(|at| (place(at), format!("{} s", seconds(at, 1)))).collect(),
+        x_labels: quarters.map(|at| (position(at), format!("{} s", seconds(at, 1)))).collect(),
         y_labels: [(0.0, "0 %"), (0.5, "50 %"), (1.0, "100 %")]
-            .map(|(place, label)| (place, label.to_owned()))
+            .map(|(position, label)| (position, label.to_owned()))
             .to_vec(),
         lines: vec![Line { name: String::new(), points: points.collect() }],
-        marked: found.decided.map(|(from, to)| (place(from), place(to))),
+        marked: found.decided.map(|(from, to)| (position(from), position(to))),
     }
     .svg()
 }

@@ -35,16 +35,16 @@ struct OperationSequence {
 /// Gives every operation its lane.
 pub fn lanes(operations: &[Operation], ended: Time, proving: &BTreeSet<OpId>) -> Lanes {
     let mut clients: BTreeMap<(bool, ClientId), Vec<OperationSequence>> = BTreeMap::new();
-    for (place, operation) in operations.iter().enumerate() {
+    for (index, operation) in operations.iter().enumerate() {
         let (from, to) = (operation.invoked, until(operation, ended));
         let is_watch = matches!(operation.call, Call::Watch(_));
         let strands = clients.entry((is_watch, operation.client)).or_default();
         match strands.iter_mut().find(|strand| strand.to <= from) {
             Some(strand) => {
                 strand.to = to;
-                strand.operations.push(place);
+                strand.operations.push(index);
             }
-            None => strands.push(OperationSequence { from, to, operations: vec![place] }),
+            None => strands.push(OperationSequence { from, to, operations: vec![index] }),
         }
     }
     let (mut others, mut watches) = (Vec::new(), Vec::new());
@@ -72,8 +72,8 @@ impl Lanes {
                 }
             };
             free_from[lane] = strand.to;
-            for place in strand.operations {
-                self.of[place] = self.many + lane;
+            for index in strand.operations {
+                self.of[index] = self.many + lane;
             }
         }
         self.many += free_from.len();
@@ -84,24 +84,24 @@ impl Lanes {
         let lane = |op: &OpId| self.of.get(op.0 as usize).copied();
         let first: BTreeSet<usize> = operations.iter().filter_map(lane).collect();
         let others = (0..self.many).filter(|lane| !first.contains(lane));
-        let mut places = vec![0; self.many];
-        for (place, lane) in first.iter().copied().chain(others).enumerate() {
-            places[lane] = place;
+        let mut indices = vec![0; self.many];
+        for (index, lane) in first.iter().copied().chain(others).enumerate() {
+            indices[lane] = index;
         }
-        self.of.iter_mut().for_each(|lane| *lane = places[*lane]);
+        self.of.iter_mut().for_each(|lane| *lane = indices[*lane]);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::{OpId, Outcome, Watch};
+    use detsim_record::{MemberIndex, OpId, Outcome, Watch};
 
     fn operation(id: u32, client: u32, from: u64, to: u64) -> Operation {
         Operation {
             id: OpId(id),
             client: ClientId(client),
-            member: 0,
+            member: MemberIndex(0),
             invoked: Time(from),
             call: Call::Status,
             completed: Time(to),

@@ -12,7 +12,9 @@ use serde::Serialize;
 use crate::render::html::{address, embedded, grouped};
 use detsim_record::names::Names;
 use detsim_record::words;
-use detsim_record::{LogEvent, LogLevel, MemberLog, RunRecord, Time, file_stem};
+use detsim_record::{
+    LogEvent, LogLevel, MemberIndex, MemberLog, PerMember, RunRecord, Time, file_stem,
+};
 
 /// The budget of all members' lines together, which they share equally.
 const BYTES_MAX: usize = 600_000;
@@ -23,7 +25,7 @@ const TEXT_CHARS_MAX: usize = 2_500;
 
 /// Time in nanoseconds, member, level, message, fields.
 #[derive(Debug, Serialize)]
-struct Row(u64, usize, LogLevel, String, String);
+struct Row(u64, MemberIndex, LogLevel, String, String);
 
 /// The section; nothing if the run has no logs. `folder` has the files, relative to the page.
 pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
@@ -33,7 +35,7 @@ pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
     }
     let focus = run.primary().or(run.expected.first()).map_or(run.history.ended, |it| it.at);
     let of_member = |(member, log)| rows(member, log, names, focus, BYTES_MAX / logs.len());
-    let mut rows: Vec<Row> = logs.iter().enumerate().flat_map(of_member).collect();
+    let mut rows: Vec<Row> = logs.indexed().flat_map(of_member).collect();
     rows.sort_by_key(|row| row.0);
     let held = logs.iter().map(|log| log.lines.len() as u64).sum::<u64>();
     let dropped = logs.iter().map(|log| log.dropped).sum::<u64>();
@@ -73,7 +75,7 @@ pub fn section(run: &RunRecord, names: &Names, folder: Option<&str>) -> Markup {
 
 /// Links to each member's log, and to its data directories if they were kept.
 fn files(run: &RunRecord, folder: &str) -> Markup {
-    let members = run.history.members.iter().zip(&run.evidence.logs).enumerate();
+    let members = MemberIndex::enumerate(run.history.members.iter().zip(&run.evidence.logs));
     html! {
         ul.files {
             @for (member, (name, log)) in members {
@@ -92,30 +94,36 @@ fn files(run: &RunRecord, folder: &str) -> Markup {
 }
 
 /// The lines of a member that fit into `room` bytes, in the order of time.
-fn rows(member: usize, log: &MemberLog, names: &Names, focus: Time, mut room: usize) -> Vec<Row> {
-    let distance = |place: usize| log.lines[place].at.0.abs_diff(focus.0);
+fn rows(
+    member: MemberIndex,
+    log: &MemberLog,
+    names: &Names,
+    focus: Time,
+    mut room: usize,
+) -> Vec<Row> {
+    let distance = |index: usize| log.lines[index].at.0.abs_diff(focus.0);
     let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
-    for (place, line) in log.lines.iter().enumerate() {
+    for (index, line) in log.lines.iter().enumerate() {
         let kind = line.message.replace(|it: char| it.is_ascii_digit(), "");
-        kinds.entry(kind).or_default().push(place);
+        kinds.entry(kind).or_default().push(index);
     }
     let mut ranked = Vec::with_capacity(log.lines.len());
-    for mut places in kinds.into_values() {
-        places[1..].sort_by_key(|place| distance(*place));
-        ranked.extend(places.into_iter().enumerate());
+    for mut indices in kinds.into_values() {
+        indices[1..].sort_by_key(|index| distance(*index));
+        ranked.extend(indices.into_iter().enumerate());
     }
-    ranked.sort_by_key(|(rank, place)| (*rank, distance(*place)));
+    ranked.sort_by_key(|(rank, index)| (*rank, distance(*index)));
     let mut kept = BTreeMap::new();
-    for (_, place) in ranked {
-        let row = row(member, &log.lines[place], names);
+    for (_, index) in ranked {
+        let row = row(member, &log.lines[index], names);
         let Some(left) = room.checked_sub(LINE_BYTES + row.3.len() + row.4.len()) else { break };
         room = left;
-        kept.insert(place, row);
+        kept.insert(index, row);
     }
     kept.into_values().collect()
 }
 
-fn row(member: usize, line: &LogEvent, names: &Names) -> Row {
+fn row(member: MemberIndex, line: &LogEvent, names: &Names) -> Row {
     // The error is what a reader looks for, and a narrow list shows only the first fields.
     let (error, others): (Vec<_>, Vec<_>) = line.fields.iter().partition(|it| it.0 == "error");
     let mut fields = String::new();

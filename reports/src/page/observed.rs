@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, OpId, Operation, Outcome, Put, Time, Txn, TxnOp,
-    TxnOpReply, TxnReply,
+    Blob, Body, Call, History, KeyValue, MemberIndex, OpId, Operation, Outcome, Put, Time, Txn,
+    TxnOp, TxnOpReply, TxnReply,
 };
 
 /// A key as an operation saw it.
@@ -51,8 +51,8 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
 }
 
 /// The cluster that a member belongs to at a time: 0 for the first, `n` for the `n`th restored one.
-fn era(history: &History, member: usize, at: Time) -> usize {
-    let has_entered = |&(who, since): &(usize, Time)| who == member && since <= at;
+fn era(history: &History, member: MemberIndex, at: Time) -> usize {
+    let has_entered = |&(who, since): &(MemberIndex, Time)| who == member && since <= at;
     let last = history.restored.iter().rposition(|it| it.entered.iter().any(has_entered));
     last.map_or(0, |index| index + 1)
 }

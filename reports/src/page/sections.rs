@@ -13,7 +13,10 @@ use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::words::seconds;
-use detsim_record::{Call, Clock, Finding, OpId, Operation, Outcome, RunRecord, Severity, Time};
+use detsim_record::{
+    Call, Clock, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord, Severity,
+    Time,
+};
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;
@@ -131,7 +134,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
 
 /// The content of a rule's box.
 fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
-    let (place, first) = rule.found[0];
+    let (index, first) = rule.found[0];
     html! {
         summary {
             h2 {
@@ -139,7 +142,7 @@ fn finding(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
                 (first.checker) span { " / " (first.rule) }
                 @if rule.count > 1 { " " b { "× " (grouped(rule.count)) } }
             }
-            " " p.what { (what(run, first, place)) }
+            " " p.what { (what(run, first, index)) }
         }
         p.explanation { (story.names.replace_ids(&first.explanation)) }
         (proof(run, first, story))
@@ -159,9 +162,9 @@ fn again(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
         details.again {
             summary { (more) " more" }
             ul {
-                @for (place, finding) in found.iter().take(AGAIN_MAX) {
+                @for (index, finding) in found.iter().take(AGAIN_MAX) {
                     li {
-                        (moment_link(run, finding, *place)) " "
+                        (moment_link(run, finding, *index)) " "
                         (story.names.replace_ids(&finding.explanation))
                         @for op in finding.operations.iter().take(PROOF_ROWS) {
                             @if is_known(run, *op) { " " (link(run, *op)) }
@@ -179,7 +182,7 @@ fn is_known(run: &RunRecord, op: OpId) -> bool {
 }
 
 /// A finding's severity, time and members.
-fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
+fn what(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
         Severity::Liveness => "the cluster did not recover though it could have",
@@ -187,19 +190,19 @@ fn what(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
         Severity::Unmet => "an expectation of the scenario was not met",
         Severity::Harness => "the harness failed, or the run was not deterministic",
     };
-    let members: BTreeSet<usize> = finding.members.iter().copied().collect();
-    let members: Vec<&str> = members.into_iter().map(|place| name(run, place)).collect();
+    let members: BTreeSet<MemberIndex> = finding.members.iter().copied().collect();
+    let members: Vec<&str> = members.into_iter().map(|index| name(run, index)).collect();
     let members: Vec<&str> = members.into_iter().filter(|name| !name.is_empty()).collect();
     html! {
-        span.severity { (severity) " · " } (moment_link(run, finding, place))
+        span.severity { (severity) " · " } (moment_link(run, finding, index))
         @if !members.is_empty() { " · " (members.join(", ")) }
     }
 }
 
 /// A finding's time, as a link into the timeline.
-fn moment_link(run: &RunRecord, finding: &Finding, place: usize) -> Markup {
+fn moment_link(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
     let at = words::moment(run, finding.at);
-    html! { a href={ "#finding-" (place) } data-finding=(place) { "at " (at) } }
+    html! { a href={ "#finding-" (index) } data-finding=(index) { "at " (at) } }
 }
 
 /// The operations that prove a finding.
@@ -262,8 +265,8 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
     ]
 }
 
-fn name(run: &RunRecord, place: usize) -> &str {
-    run.history.members.get(place).map_or("?", |name| name.0.as_str())
+fn name(run: &RunRecord, member: MemberIndex) -> &str {
+    run.history.members.at(member).map_or("?", |name| name.0.as_str())
 }
 
 /// Describes the members' roles and the active faults at time `at`.
@@ -271,12 +274,12 @@ fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
     let Story { lives, bands, .. } = story;
     let at = at.0.min(run.history.ended.0);
     let mut words: Vec<String> = Vec::new();
-    for place in 0..run.history.members.len() {
-        let Some(segment) = lives.at(place, at) else { continue };
+    for member in run.history.members.indices() {
+        let Some(segment) = lives.at(member, at) else { continue };
         let is_frozen = bands
             .iter()
-            .any(|band| band.kind == "pause" && lasts(band, at) && band.members.contains(&place));
-        let mut said = format!("{} {}", name(run, place), segment.state.verb());
+            .any(|band| band.kind == "pause" && lasts(band, at) && band.members.contains(&member));
+        let mut said = format!("{} {}", name(run, member), segment.state.verb());
         if segment.state > State::Up {
             let _ = write!(said, " in term {}", segment.term);
         }

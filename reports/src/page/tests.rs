@@ -3,7 +3,9 @@
 use super::*;
 use crate::story::{MemberTimelines, State};
 use detsim_record::samples::{History, healthy, ms, stale_read};
-use detsim_record::{Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, Severity};
+use detsim_record::{
+    Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, MemberIndex, Severity,
+};
 
 /// The data embedded for the page's script.
 fn view(page: &str) -> serde_json::Value {
@@ -72,26 +74,27 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
     assert_eq!(text.matches("data-op=\"99\">#99</a>").count(), 2);
     assert_eq!(text.matches("<details class=\"finding").count(), 2);
     assert_eq!(text.matches("\" open>").count(), 1);
-    let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
-    assert!(place("id=\"finding-0\" open>") < place("<b>× 300</b>"));
-    assert!(place("and 249 more") < place("id=\"overview\""));
+    let position = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
+    assert!(position("id=\"finding-0\" open>") < position("<b>× 300</b>"));
+    assert!(position("and 249 more") < position("id=\"overview\""));
     assert!(text.len() < 400_000, "{}", text.len());
 }
 
 #[test]
 fn the_page_begins_with_the_story() {
     let text = page(&stale_read());
-    let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
-    assert!(place("What happened") < place("<li class=\"fault\">"));
-    assert!(place("<li class=\"fault\">") < place("<li class=\"found\">"));
-    assert!(place("<li class=\"found\">") < place("<details class=\"finding"));
-    assert!(place("<details class=\"finding") < place("id=\"timeline\""));
+    let position = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
+    assert!(position("What happened") < position("<li class=\"fault\">"));
+    assert!(position("<li class=\"fault\">") < position("<li class=\"found\">"));
+    assert!(position("<li class=\"found\">") < position("<details class=\"finding"));
+    assert!(position("<details class=\"finding") < position("id=\"timeline\""));
 }
 
 #[test]
 fn the_timeline_shows_availability_and_replaced_disks() {
     let mut run = stale_read();
-    run.history.incidents[3].marks = vec![Mark::Wiped(2), Mark::Started(2)];
+    run.history.incidents[3].marks =
+        vec![Mark::Wiped(MemberIndex(2)), Mark::Started(MemberIndex(2))];
     let data = view(&page(&run));
     assert_eq!(data["disks"], serde_json::json!([[8_000_000_000_u64, 2, "wiped"]]));
     assert_eq!(
@@ -150,7 +153,7 @@ fn member_timelines_track_elections_and_restarts() {
             (8_050, Follower, 3)
         ]
     );
-    assert_eq!(lives.at(1, ms(5_000).0).unwrap().leader, Some(1));
+    assert_eq!(lives.at(MemberIndex(1), ms(5_000).0).unwrap().leader, Some(MemberIndex(1)));
     assert!(lives.0.iter().all(|life| life.last().unwrap().to == ms(12_000).0));
 }
 
@@ -216,8 +219,13 @@ fn a_finding_lists_every_active_fault() {
 fn a_member_that_is_asked_to_restart_comes_back() {
     let mut history = History::new(1);
     history.starts(0, &[0], "start n1");
-    let fault =
-        Fault { id: 0, kind: FaultKind::Stop, members: vec![0], links: vec![], rate_ppm: None };
+    let fault = Fault {
+        id: 0,
+        kind: FaultKind::Stop,
+        members: vec![MemberIndex(0)],
+        links: vec![],
+        rate_ppm: None,
+    };
     let marks = vec![Mark::Happens { fault, effect: Effect::new() }];
     history.marked(10, &[0], "restart n1", marks);
     history.stops(20, &[0], "n1 exits code=0");
@@ -248,7 +256,7 @@ fn hostile_values_stay_text() {
         severity: Severity::Safety,
         explanation: evil.to_owned(),
         operations: vec![put, detsim_record::OpId(99)],
-        members: vec![0, 77],
+        members: vec![MemberIndex(0), MemberIndex(77)],
         at: detsim_record::Time::NEVER,
     }];
     let text = page(&run);
@@ -285,8 +293,10 @@ fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8])
 #[test]
 fn an_empty_record_has_a_page() {
     let mut run = History::new(0).run;
-    let marks = vec![Mark::Ended(4), Mark::ends(3, Effect::new())];
-    run.history.incidents.push(Incident { marks, ..Incident::plain(ms(1), vec![4], "kill n5") });
+    let marks = vec![Mark::Ended(MemberIndex(4)), Mark::ends(3, Effect::new())];
+    run.history
+        .incidents
+        .push(Incident { marks, ..Incident::plain(ms(1), vec![MemberIndex(4)], "kill n5") });
     assert!(page(&run).contains("Nothing was found."));
 }
 
@@ -298,7 +308,7 @@ fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
     history.wrote(ops[0], 101, 2);
     history.wrote(ops[1], 3001, 2);
     let mut history = history.run.history;
-    let entered = vec![(0, ms(2000))];
+    let entered = vec![(MemberIndex(0), ms(2000))];
     history.restored.push(Restored { saved: ops[0], bumped: 0, founders: 1, entered });
     for (operation, cluster) in history.operations.iter_mut().zip([7, 8]) {
         let Some(Outcome::Ok(reply)) = &mut operation.outcome else { panic!("no reply") };

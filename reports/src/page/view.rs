@@ -13,7 +13,7 @@ use crate::story::{Band, Segment, Story};
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::{
-    Blob, Call, Clock, Finding, LongestOrder, Mark, OpId, Outcome, RunRecord, Time,
+    Blob, Call, Clock, Finding, LongestOrder, Mark, MemberIndex, OpId, Outcome, RunRecord, Time,
 };
 
 /// Maximum number of filterable keys per operation.
@@ -47,10 +47,10 @@ pub struct View<'a> {
     /// Per member: from, to, whether it serves clients.
     services: Vec<Vec<(u64, u64, u8)>>,
     /// Disk replacements: time, member, kind.
-    disks: Vec<(u64, usize, &'static str)>,
+    disks: Vec<(u64, MemberIndex, &'static str)>,
     bands: Vec<BandView<'a>>,
     /// Time, description, members.
-    incidents: Vec<(u64, String, &'a [usize])>,
+    incidents: Vec<(u64, String, &'a [MemberIndex])>,
     lanes: usize,
     ops: Operations,
     /// Time, watch operation, description, keys.
@@ -66,7 +66,7 @@ struct BandView<'a> {
     kind: &'a str,
     what: Cow<'a, str>,
     ended_by: &'a str,
-    members: &'a [usize],
+    members: &'a [MemberIndex],
     /// The fault's effects: `12 messages lost`.
     effect: Vec<String>,
 }
@@ -75,7 +75,7 @@ struct BandView<'a> {
 #[derive(Debug, Default, Serialize)]
 struct Operations {
     client: Vec<u32>,
-    member: Vec<usize>,
+    member: Vec<MemberIndex>,
     lane: Vec<usize>,
     invoked: Vec<u64>,
     /// -1 if it never completed.
@@ -109,7 +109,7 @@ struct FindingView {
     from: u64,
     to: u64,
     ops: Vec<u32>,
-    members: Vec<usize>,
+    members: Vec<MemberIndex>,
 }
 
 impl<'a> View<'a> {
@@ -121,9 +121,9 @@ impl<'a> View<'a> {
         proving: &BTreeSet<OpId>,
     ) -> View<'a> {
         let history = &run.history;
-        let places: BTreeMap<&Blob, usize> = keys.keys().zip(0..).collect();
+        let indices: BTreeMap<&Blob, usize> = keys.keys().zip(0..).collect();
         let of = |keys: Vec<&Blob>| -> Vec<usize> {
-            keys.into_iter().filter_map(|key| places.get(key).copied()).collect()
+            keys.into_iter().filter_map(|key| indices.get(key).copied()).collect()
         };
         let lanes = lanes::lanes(&history.operations, history.ended, proving);
         let watched = history.watched.iter().map(|watched| {
@@ -133,7 +133,7 @@ impl<'a> View<'a> {
         });
         let segments = story.lives.0.iter().map(|life| {
             let segment = |it: &Segment| {
-                let leader = it.leader.map_or(-1, |place| place as i64);
+                let leader = it.leader.map_or(-1, |member| member.0 as i64);
                 (it.from, it.to, it.state as u8, it.term, leader)
             };
             life.iter().map(segment).collect()
@@ -192,11 +192,11 @@ impl<'a> BandView<'a> {
 }
 
 /// Disks that were wiped, restored from a snapshot, or copied.
-fn disks(run: &RunRecord) -> Vec<(u64, usize, &'static str)> {
+fn disks(run: &RunRecord) -> Vec<(u64, MemberIndex, &'static str)> {
     let marks = run.history.incidents.iter().flat_map(|incident| {
         incident.marks.iter().filter_map(|mark| match mark {
-            Mark::Wiped(place) => Some((incident.at.0, *place, "wiped")),
-            Mark::Restored(place) => Some((incident.at.0, *place, "restored")),
+            Mark::Wiped(member) => Some((incident.at.0, *member, "wiped")),
+            Mark::Restored(member) => Some((incident.at.0, *member, "restored")),
             Mark::Copied { to, .. } => Some((incident.at.0, *to, "copied")),
             _ => None,
         })

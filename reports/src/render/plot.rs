@@ -47,9 +47,9 @@ impl Plot<'_> {
     pub fn svg(&self) -> Markup {
         let named = self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty());
         let named: Vec<(usize, &Line)> = named.collect();
-        let x_labels = self.x_labels.iter().map(|(place, label)| {
+        let x_labels = self.x_labels.iter().map(|(position, label)| {
             let half = label.chars().count() as f64 * CHARACTER.0 / 2.0;
-            (x(*place).min(SIZE.0 - half), half + 3.0, label)
+            (x(*position).min(SIZE.0 - half), half + 3.0, label)
         });
         let y_labels = self.y_labels.iter().map(|(at, label)| (y(*at), CHARACTER.1 / 2.0, label));
         html! {
@@ -116,12 +116,12 @@ fn colour(line: usize) -> String {
 /// The number of line colours in `page.css`.
 const COLOURS: usize = 6;
 
-fn x(place: f64) -> f64 {
-    MARGIN.0 + place.clamp(0.0, 1.0) * (SIZE.0 - 8.0 - MARGIN.0)
+fn x(position: f64) -> f64 {
+    MARGIN.0 + position.clamp(0.0, 1.0) * (SIZE.0 - 8.0 - MARGIN.0)
 }
 
-fn y(place: f64) -> f64 {
-    TOP + (1.0 - place.clamp(0.0, 1.0)) * (SIZE.1 - MARGIN.1 - TOP)
+fn y(position: f64) -> f64 {
+    TOP + (1.0 - position.clamp(0.0, 1.0)) * (SIZE.1 - MARGIN.1 - TOP)
 }
 
 /// A logarithmic axis.
@@ -139,7 +139,7 @@ impl Scale {
     }
 
     /// A value's position as a fraction of the axis.
-    pub fn place(&self, value: u64) -> f64 {
+    pub fn position(&self, value: u64) -> f64 {
         ((value.max(1) as f64).log10() - self.from) / (self.to - self.from)
     }
 
@@ -155,7 +155,7 @@ impl Scale {
             _ => &[10],
         };
         let marks = decades.flat_map(move |decade| steps.iter().map(move |it| it * decade / 10));
-        marks.filter(|value| *value > 0 && (0.0..=1.0).contains(&self.place(*value)))
+        marks.filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
     }
 }
 

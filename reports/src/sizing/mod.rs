@@ -5,8 +5,8 @@ pub mod report;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Incident, Mark, Operation, Outcome, RaftRole, ResourceSample, RunRecord, Time,
-    event_latencies,
+    Call, Incident, Mark, MemberIndex, Operation, Outcome, RaftRole, ResourceSample, RunRecord,
+    Time, event_latencies,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -132,7 +132,7 @@ fn first(soonest: &mut Option<u64>, operation: &Operation, since: Time) {
 }
 
 /// The member that was started after the fault, and when.
-fn returned(run: &RunRecord, fault: Time) -> Option<(usize, Time)> {
+fn returned(run: &RunRecord, fault: Time) -> Option<(MemberIndex, Time)> {
     let later = run.history.incidents.iter().filter(|incident| incident.at > fault);
     later.flat_map(|it| it.marks.iter().map(|mark| (it.at, mark))).find_map(|(at, mark)| match mark
     {
@@ -150,7 +150,7 @@ fn cost(
 ) -> Option<u64> {
     let asked = run.history.operations.first()?.invoked;
     let lasts = until.min(run.history.ended).since(asked).as_nanos();
-    let mut ends: BTreeMap<usize, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
+    let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
     let within = run.internals.measured.iter().filter(|it| asked <= it.at && it.at < until);
     for measured in within {
         ends.entry(measured.member).or_insert((measured, measured)).1 = measured;
@@ -215,8 +215,13 @@ mod tests {
         history.wrote(after, 3_000, 3);
         let mut run = history.run;
         assert_eq!(Measurements::of(&run).recovers, None, "nothing broke");
-        let (at, marks) = (ms(2_000), vec![Mark::Ended(0)]);
-        run.history.incidents.push(Incident { at, members: vec![0], what: String::new(), marks });
+        let (at, marks) = (ms(2_000), vec![Mark::Ended(MemberIndex(0))]);
+        run.history.incidents.push(Incident {
+            at,
+            members: vec![MemberIndex(0)],
+            what: String::new(),
+            marks,
+        });
         let figures = Measurements::of(&run);
         assert_eq!((figures.recovers, figures.writes), (Some(1_000_000_000), vec![4_000_000]));
     }

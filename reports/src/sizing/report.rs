@@ -274,17 +274,17 @@ impl Report {
         }
         let first = self.faults.first()?;
         let fault = &first.description;
-        let outage = |place: usize| {
-            let runs = self.of(place).filter(|run| run.fault == 0);
+        let outage = |index: usize| {
+            let runs = self.of(index).filter(|run| run.fault == 0);
             let after = runs.map(|run| run.after(first).unwrap_or(NEVER)).collect();
             Percentiles::of(after).map(|spread| spread.median).filter(|it| *it != NEVER)
         };
-        let messages = |place: usize| {
-            let many = self.of(place).filter_map(|run| run.figures.messages).collect();
+        let messages = |index: usize| {
+            let many = self.of(index).filter_map(|run| run.figures.messages).collect();
             Percentiles::of(many).map(|spread| spread.median)
         };
-        let quiet = (0..self.settings.len()).filter(|place| self.elections(*place) == 0);
-        let best = quiet.filter_map(|place| Some((outage(place)?, place))).min();
+        let quiet = (0..self.settings.len()).filter(|index| self.elections(*index) == 0);
+        let best = quiet.filter_map(|index| Some((outage(index)?, index))).min();
         let Some((outage, best)) = best else {
             return Some(
                 "Every setting had spurious elections or never resumed writes: try longer \
@@ -302,8 +302,8 @@ impl Report {
              at most once every {rare}.",
             Unit::Nanoseconds.show(outage)
         );
-        let others = (0..self.settings.len()).filter(|place| *place != best);
-        let cheapest = others.filter_map(|place| Some((messages(place)?, place))).min();
+        let others = (0..self.settings.len()).filter(|index| *index != best);
+        let cheapest = others.filter_map(|index| Some((messages(index)?, index))).min();
         if let (Some(costs), Some((least, other))) = (messages(best), cheapest)
             && least < costs
         {
@@ -390,18 +390,18 @@ impl Report {
             let samples = &row.samples;
             let ranks = (0..=POINTS).map(|step| (samples.len() - 1) * step / POINTS);
             let points = ranks.filter(|rank| is_measured(&samples[*rank])).map(|rank| Point {
-                at: (scale.place(samples[rank]), (rank + 1) as f64 / samples.len() as f64),
+                at: (scale.position(samples[rank]), (rank + 1) as f64 / samples.len() as f64),
                 tooltip: String::new(),
             });
             Line { name: setting.describe(), points: points.collect() }
         };
         let unit = rows[0].unit;
-        let x_labels = scale.marks().map(|value| (scale.place(value), unit.show(value)));
+        let x_labels = scale.marks().map(|value| (scale.position(value), unit.show(value)));
         Plot {
             label: &rows[0].what,
             x_labels: x_labels.collect(),
             y_labels: [(0.0, "0 %"), (0.5, "50 %"), (0.95, "95 %")]
-                .map(|(place, label)| (place, label.to_owned()))
+                .map(|(position, label)| (position, label.to_owned()))
                 .to_vec(),
             lines: drawn().map(line).collect(),
             marked: None,

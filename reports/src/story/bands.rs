@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::timelines::MemberTimelines;
-use detsim_record::{Effect, Fault, FaultKind, Incident, Mark, RunRecord};
+use detsim_record::{Effect, Fault, FaultKind, Incident, Mark, MemberIndex, RunRecord};
 
 /// A fault from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Band {
     /// The incident that ended it.
     pub ended_by: String,
     /// The affected members; empty for the whole cluster.
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
     /// Its effects.
     pub effect: Effect,
 }
@@ -43,8 +43,8 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
                     bands.push(Band { to, effect, ..band(position, incident, fault) });
                 }
                 Mark::Ends { fault, effect, .. } => {
-                    let Some(place) = open.remove(fault) else { continue };
-                    let band: &mut Band = &mut bands[place];
+                    let Some(index) = open.remove(fault) else { continue };
+                    let band: &mut Band = &mut bands[index];
                     band.to = Some(incident.at.0);
                     band.ended_by.clone_from(&incident.what);
                     band.effect.clone_from(effect);
@@ -55,8 +55,8 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
         bands.extend(down(position, incident, lives));
     }
     for (fault, effect) in &run.history.unended {
-        if let Some(place) = open.get(fault) {
-            bands[*place].effect.clone_from(effect);
+        if let Some(index) = open.get(fault) {
+            bands[*index].effect.clone_from(effect);
         }
     }
     bands
@@ -64,7 +64,7 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
 
 fn band(position: usize, incident: &Incident, fault: &Fault) -> Band {
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-    let mut members: Vec<usize> = fault.members.iter().copied().chain(ends).collect();
+    let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
     members.sort_unstable();
     members.dedup();
     Band {
@@ -82,12 +82,13 @@ fn band(position: usize, incident: &Incident, fault: &Fault) -> Band {
 /// The downtime of the processes that ended in an incident, until all have restarted.
 fn down(position: usize, incident: &Incident, lives: &MemberTimelines) -> Option<Band> {
     let ended = |mark: &Mark| match mark {
-        Mark::Ended(place) => Some(*place),
+        Mark::Ended(member) => Some(*member),
         _ => None,
     };
-    let members: Vec<usize> = incident.marks.iter().filter_map(ended).collect();
+    let members: Vec<MemberIndex> = incident.marks.iter().filter_map(ended).collect();
     let from = incident.at.0;
-    let ups: Option<Vec<u64>> = members.iter().map(|place| lives.up_after(*place, from)).collect();
+    let ups: Option<Vec<u64>> =
+        members.iter().map(|member| lives.up_after(*member, from)).collect();
     let to = ups.and_then(|ups| ups.into_iter().max());
     // A restart that takes no time shows nothing, unless the host lost power in it.
     let has_lost_power = incident.marks.iter().any(|it| matches!(it, Mark::PowerLost(_)));

@@ -258,9 +258,10 @@ mod tests {
         let moments = [odds(0, 0, 8), odds(4_000, 0, 8), odds(5_000, 8, 8)];
         run.certainty = Some(of(&moments, &[("disk", odds(4_000, 6, 8))]));
         let text = render(&run);
-        let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
-        assert!(place("8 of 8  ####################") < place("reseeded source"));
-        assert!(place("disk") < place("what happened around that moment"));
+        let position =
+            |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
+        assert!(position("8 of 8  ####################") < position("reseeded source"));
+        assert!(position("disk") < position("what happened around that moment"));
         assert_eq!(render(&stale_read()), "");
     }
 }

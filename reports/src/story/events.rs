@@ -5,7 +5,7 @@ use super::bands::Band;
 use super::service::Service;
 use super::timelines::{MemberTimelines, Segment, State};
 use detsim_record::names::Names;
-use detsim_record::{Body, Call, Mark, Operation, Outcome, RunRecord};
+use detsim_record::{Body, Call, Mark, MemberIndex, Operation, Outcome, PerMember, RunRecord};
 
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,7 +66,7 @@ pub struct Event {
     /// What happened.
     pub text: String,
     /// The affected members; empty for the whole cluster.
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
 }
 
 /// Members that start serving less than this apart share an event, and shorter outages are omitted;
@@ -74,9 +74,10 @@ pub struct Event {
 const TOGETHER_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
-fn names(run: &RunRecord, places: &[usize]) -> String {
-    let name = |place: &usize| run.history.members.get(*place).map_or("?", |it| it.0.as_str());
-    places.iter().map(name).collect::<Vec<_>>().join(" ")
+fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
+    let name =
+        |member: &MemberIndex| run.history.members.at(*member).map_or("?", |it| it.0.as_str());
+    members.iter().map(name).collect::<Vec<_>>().join(" ")
 }
 
 /// Events for faults and downtime. Non-faults are omitted, since their effects are reported. A
@@ -90,7 +91,7 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
     let text = |band: &Band| {
         // The duration is that of the members that are down longest.
         let mut last = band.members.clone();
-        last.retain(|place| match (lives.up_after(*place, band.from), band.to) {
+        last.retain(|member| match (lives.up_after(*member, band.from), band.to) {
             (Some(up), Some(to)) => to < up + TOGETHER_NS,
             (up, _) => up.is_none(),
         });
@@ -118,12 +119,12 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
         let (mut first, mut wiped, mut restored) = (Vec::new(), Vec::new(), Vec::new());
         for mark in &incident.marks {
             match mark {
-                Mark::Started(place) if seen.get(*place) == Some(&false) => {
-                    seen[*place] = true;
-                    first.push(*place);
+                Mark::Started(member) if seen.at(*member) == Some(&false) => {
+                    seen[*member] = true;
+                    first.push(*member);
                 }
-                Mark::Wiped(place) => wiped.push(*place),
-                Mark::Restored(place) => restored.push(*place),
+                Mark::Wiped(member) => wiped.push(*member),
+                Mark::Restored(member) => restored.push(*member),
                 Mark::Copied { from, to } => {
                     let (of, copy) = (names(run, &[*from]), names(run, &[*to]));
                     let text = format!("the disk of {copy} is copied from {of}");
@@ -163,25 +164,25 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
 /// Events for elections, naming any stale leaders.
 pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
     let mut events = Vec::new();
-    for (place, life) in lives.0.iter().enumerate() {
+    for (member, life) in lives.0.indexed() {
         for pair in life.windows(2) {
             let (before, segment) = (&pair[0], &pair[1]);
             let leads = |it: &Segment| it.state == State::Leader && it.term == segment.term;
             if !leads(segment) || leads(before) {
                 continue;
             }
-            let is_deaf = |other: &usize| {
+            let is_deaf = |other: &MemberIndex| {
                 let then = lives.at(*other, segment.from);
-                *other != place
+                *other != member
                     && then.is_some_and(|it| it.state == State::Leader && it.term < segment.term)
             };
-            let deaf: Vec<usize> = (0..lives.0.len()).filter(is_deaf).collect();
-            let mut text = format!("{} leads in term {}", names(run, &[place]), segment.term);
+            let deaf: Vec<MemberIndex> = lives.0.indices().filter(is_deaf).collect();
+            let mut text = format!("{} leads in term {}", names(run, &[member]), segment.term);
             if !deaf.is_empty() {
                 let verb = if deaf.len() == 1 { "does" } else { "do" };
                 text.push_str(&format!("; {} still {verb} in an earlier one", names(run, &deaf)));
             }
-            let members = [vec![place], deaf].concat();
+            let members = [vec![member], deaf].concat();
             let to = Some(segment.from);
             events.push(Event { from: segment.from, to, topic: Topic::Election, text, members });
         }
@@ -192,12 +193,12 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
 /// Events for members that start serving clients, and for their outages.
 pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
     let (mut begun, mut events) = (Vec::new(), Vec::new());
-    for (place, of_member) in services.iter().enumerate() {
+    for (member, of_member) in services.indexed() {
         let mut has_served = false;
         for service in of_member {
             if service.is_served {
                 if !std::mem::replace(&mut has_served, true) {
-                    begun.push((service.from, place));
+                    begun.push((service.from, member));
                 }
                 continue;
             }
@@ -206,7 +207,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
             if is_long && (has_served || to.is_none()) {
                 // The member may be healthy by now, with its clients still waiting on lost
                 // requests.
-                let (name, members) = (names(run, &[place]), vec![place]);
+                let (name, members) = (names(run, &[member]), vec![member]);
                 let text = match has_served {
                     true => format!("clients of {name} get no answers"),
                     false => format!("{name} answers no client"),
@@ -218,7 +219,7 @@ pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
     begun.sort_unstable();
     let together = begun.chunk_by(|one, next| next.0 - one.0 < TOGETHER_NS);
     events.extend(together.map(|together| {
-        let mut members: Vec<usize> = together.iter().map(|(_, place)| *place).collect();
+        let mut members: Vec<MemberIndex> = together.iter().map(|(_, member)| *member).collect();
         members.sort_unstable();
         let verb = if members.len() == 1 { "serves" } else { "serve" };
         let text = format!("{} {verb} clients", names(run, &members));
@@ -249,7 +250,7 @@ pub fn changes(run: &RunRecord, known: &Names) -> Vec<Event> {
             to: Some(at),
             topic: Topic::Membership,
             text: format!("{} {what}", known.of_identity(identity)),
-            members: known.place(identity).into_iter().collect(),
+            members: known.index_of(identity).into_iter().collect(),
         })
     };
     run.history.operations.iter().filter_map(change).collect()

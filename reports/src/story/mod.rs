@@ -23,7 +23,7 @@ use std::fmt::Write;
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::words::seconds;
-use detsim_record::{Finding, RunRecord, Severity};
+use detsim_record::{Finding, MemberIndex, RunRecord, Severity};
 
 pub use bands::{Band, bands};
 pub use events::{Event, Topic};
@@ -130,7 +130,7 @@ fn found(run: &RunRecord, finding: &Finding) -> Event {
 struct Focus<'a> {
     /// From the start of the finding's evidence to the finding's time.
     span: Option<(u64, u64)>,
-    members: &'a [usize],
+    members: &'a [MemberIndex],
     is_liveness: bool,
 }
 

@@ -3,12 +3,12 @@
 use super::{MemberTimelines, State};
 use detsim_record::names::Names;
 use detsim_record::words;
-use detsim_record::{Finding, Outcome, RunRecord};
+use detsim_record::{Finding, MemberIndex, Outcome, PerMember, RunRecord};
 
 /// Requests, replies, incidents and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     let names = Names::of(run);
-    let member = |place: usize| run.history.members.get(place).map_or("?", |name| &name.0);
+    let member = |index: MemberIndex| run.history.members.at(index).map_or("?", |name| &name.0);
     let mut moments: Vec<(u64, String)> = Vec::new();
     for operation in &run.history.operations {
         let (number, client) = (operation.id.0, operation.client.0);
@@ -29,10 +29,10 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     moments.extend(
         incidents.map(|it| (it.at.0, names.replace_ids(&words::incident(it)).into_owned())),
     );
-    for (place, life) in MemberTimelines::of(run).0.iter().enumerate() {
+    for (index, life) in MemberTimelines::of(run).0.indexed() {
         let rendered = |state: State, term: u64| match state {
-            State::Down | State::Up => format!("{} {}", member(place), state.verb()),
-            _ => format!("{} {} in term {term}", member(place), state.verb()),
+            State::Down | State::Up => format!("{} {}", member(index), state.verb()),
+            _ => format!("{} {} in term {term}", member(index), state.verb()),
         };
         moments.extend(life.iter().map(|it| (it.from, rendered(it.state, it.term))));
     }

@@ -16,16 +16,16 @@ pub struct Rule<'a> {
 /// Findings grouped by rule: the primary one, its consequences, and then the expected ones.
 pub fn rules(run: &RunRecord) -> Vec<Rule<'_>> {
     let mut rules: Vec<Rule<'_>> = Vec::new();
-    for (place, finding) in run.findings.iter().chain(&run.expected).enumerate() {
-        let is_expected = place >= run.findings.len();
+    for (index, finding) in run.findings.iter().chain(&run.expected).enumerate() {
+        let is_expected = index >= run.findings.len();
         let is_alike = |rule: &&mut Rule<'_>| {
             rule.is_expected == is_expected && rule.found[0].1.signature() == finding.signature()
         };
         match rules.iter_mut().find(is_alike) {
-            Some(rule) => rule.found.push((place, finding)),
+            Some(rule) => rule.found.push((index, finding)),
             None => {
                 let count = run.count(finding);
-                rules.push(Rule { is_expected, found: vec![(place, finding)], count });
+                rules.push(Rule { is_expected, found: vec![(index, finding)], count });
             }
         }
     }

@@ -3,7 +3,7 @@
 //! serves local reads.
 
 use super::timelines::{MemberTimelines, State};
-use detsim_record::{Call, Operation, Outcome, RunRecord};
+use detsim_record::{Call, MemberIndex, Operation, Outcome, PerMember, RunRecord};
 
 /// A request that waits this long marks an outage, in nanoseconds.
 const WAITS_NS: u64 = 1_000_000_000;
@@ -23,21 +23,21 @@ pub struct Service {
 pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
     let mut asked: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
     for operation in run.history.operations.iter().filter(|it| needs_the_cluster(&it.call)) {
-        if let Some(of_member) = asked.get_mut(operation.member) {
+        if let Some(of_member) = asked.at_mut(operation.member) {
             of_member.push(operation);
         }
     }
-    let of_member = |(place, asked): (usize, &Vec<&Operation>)| {
-        let ready = run.internals.ready.iter().filter(|ready| ready.member == place);
+    let of_member = |(member, asked): (MemberIndex, &Vec<&Operation>)| {
+        let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
         let answers = answers(asked);
         let mut services = Vec::new();
-        for (from, to) in running(lives, place) {
+        for (from, to) in running(lives, member) {
             of_process((from, to), asked, &answers, &ready, &mut services);
         }
         services
     };
-    asked.iter().enumerate().map(of_member).collect()
+    asked.indexed().map(of_member).collect()
 }
 
 /// When requests were answered, ascending.
@@ -49,9 +49,9 @@ fn answers(asked: &[&Operation]) -> Vec<u64> {
 }
 
 /// The intervals in which a member's process runs.
-fn running(lives: &MemberTimelines, place: usize) -> Vec<(u64, u64)> {
+fn running(lives: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
     let mut running: Vec<(u64, u64)> = Vec::new();
-    for segment in lives.0.get(place).into_iter().flatten() {
+    for segment in lives.0.at(member).into_iter().flatten() {
         match running.last_mut() {
             _ if segment.state == State::Down => {}
             Some((_, to)) if *to == segment.from => *to = segment.to,
@@ -130,7 +130,7 @@ mod tests {
     fn a_member_serves_while_requests_are_answered() {
         let mut history = History::new(1);
         history.starts(0, &[0], "start n1");
-        history.run.internals.ready = vec![Ready { at: ms(300), member: 0 }];
+        history.run.internals.ready = vec![Ready { at: ms(300), member: MemberIndex(0) }];
         for at in [1_000, 2_000, 9_000] {
             let put = history.put(0, at, "k", "v");
             history.wrote(put, at + 10, 2);

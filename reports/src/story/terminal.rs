@@ -149,14 +149,15 @@ mod tests {
         let mut run = stale_read();
         run.findings.push(run.findings[0].clone());
         let text = render(&run, Detail::Verbose);
-        let place = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
+        let position =
+            |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));
         assert!(
-            place("found linearizability/stale-read 2 times, first at 6.004 s")
-                < place("  #4 client 3 at n1: get x from 6.000000 s: 1 @2 · rev 2")
+            position("found linearizability/stale-read 2 times, first at 6.004 s")
+                < position("  #4 client 3 at n1: get x from 6.000000 s: 1 @2 · rev 2")
         );
-        assert!(place("#4 client 3") < place("what happened"));
-        assert!(place("what happened") < place("!    6.004 s"));
-        assert!(place("the end") < place("not checked"));
+        assert!(position("#4 client 3") < position("what happened"));
+        assert!(position("what happened") < position("!    6.004 s"));
+        assert!(position("the end") < position("not checked"));
         assert_eq!(text.matches("saw revision 2").count(), 1, "{text}");
         let brief = render(&run, Detail::Brief);
         assert!(brief.lines().nth(1).unwrap().starts_with("2 linearizable reads"), "{brief}");

@@ -13,13 +13,13 @@ fn rendered(run: &RunRecord) -> Vec<String> {
 fn a_story_lists_faults_elections_and_the_first_finding_in_time_order() {
     let lines = rendered(&stale_read());
     assert!(lines.len() <= LINES_MAX, "{lines:#?}");
-    let place = |what: &str| {
+    let position = |what: &str| {
         let at = lines.iter().position(|line| line.contains(what));
         at.unwrap_or_else(|| panic!("no {what} in {lines:#?}"))
     };
-    assert!(place("3000 cut n1 | n2 n3, for 6.000 s") < place("n2 leads in term 3"));
-    assert!(place("n2 leads in term 3; n1 still does") < place("linearizability/stale-read"));
-    assert!(place("linearizability/stale-read") < place("kill n3"));
+    assert!(position("3000 cut n1 | n2 n3, for 6.000 s") < position("n2 leads in term 3"));
+    assert!(position("n2 leads in term 3; n1 still does") < position("linearizability/stale-read"));
+    assert!(position("linearizability/stale-read") < position("kill n3"));
 }
 
 #[test]
@@ -32,7 +32,12 @@ fn events_relevant_to_the_first_finding_are_selected() {
         history.begins(at, (fault, FaultKind::Pause), &[2], &format!("pause n3 again {fault}"));
         history.ends(at + 500, &[fault], "resume n3");
     }
-    history.marked(20_000, &[1], "start n2 wipe", vec![Mark::Wiped(1), Mark::Started(1)]);
+    history.marked(
+        20_000,
+        &[1],
+        "start n2 wipe",
+        vec![Mark::Wiped(MemberIndex(1)), Mark::Started(MemberIndex(1))],
+    );
     history.begins(41_000, (50, FaultKind::Cut), &[0, 1, 2], "cut n1 | n2 n3");
     history.incident(60_000, &[], "heal");
     run.findings[0].at = ms(42_000);

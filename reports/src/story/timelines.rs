@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Mark, RaftRole, RaftState, RunRecord};
+use detsim_record::{Mark, MemberIndex, PerMember, RaftRole, RaftState, RunRecord};
 
 /// A member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ pub struct Segment {
     /// Its term; 0 while it has no role.
     pub term: u64,
     /// The member index of its known leader.
-    pub leader: Option<usize>,
+    pub leader: Option<MemberIndex>,
 }
 
 /// Segments by member index, covering the whole run without gaps.
@@ -58,29 +58,29 @@ pub struct MemberTimelines(pub Vec<Vec<Segment>>);
 impl MemberTimelines {
     /// Builds the timelines of a run.
     pub fn of(run: &RunRecord) -> MemberTimelines {
-        let places = identities(run);
+        let indices = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
         for incident in &run.history.incidents {
             while let Some(state) = raft.next_if(|state| state.at < incident.at) {
-                see(&mut members, &places, state);
+                see(&mut members, &indices, state);
             }
             incident.marks.iter().for_each(|mark| happen(&mut members, incident.at.0, mark));
         }
-        raft.for_each(|state| see(&mut members, &places, state));
+        raft.for_each(|state| see(&mut members, &indices, state));
         MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
     }
 
     /// A member's segment at time `at`.
-    pub fn at(&self, member: usize, at: u64) -> Option<Segment> {
-        let segments = self.0.get(member)?;
+    pub fn at(&self, member: MemberIndex, at: u64) -> Option<Segment> {
+        let segments = self.0.at(member)?;
         let after = segments.partition_point(|segment| segment.to <= at);
         segments.get(after).or(segments.last()).copied()
     }
 
     /// The first time from `at` on that a member is running, if any.
-    pub fn up_after(&self, member: usize, at: u64) -> Option<u64> {
-        let segments = self.0.get(member)?;
+    pub fn up_after(&self, member: MemberIndex, at: u64) -> Option<u64> {
+        let segments = self.0.at(member)?;
         let later = segments.iter().filter(|segment| segment.to > at);
         let first = later.into_iter().find(|segment| segment.state != State::Down)?;
         Some(first.from.max(at))
@@ -88,8 +88,8 @@ impl MemberTimelines {
 }
 
 /// Member indices by member ID.
-fn identities(run: &RunRecord) -> BTreeMap<u64, usize> {
-    let known = run.internals.identities.iter().enumerate().map(|(place, it)| (*it, place));
+fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
+    let known = run.internals.identities.indexed().map(|(member, it)| (*it, member));
     let seen = run.raft_states().iter().map(|state| (state.identity, state.member));
     known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
 }
@@ -108,7 +108,7 @@ impl Member {
         self.segments.last().map_or(State::Down, |segment| segment.state)
     }
 
-    fn become_at(&mut self, at: u64, state: State, term: u64, leader: Option<usize>) {
+    fn become_at(&mut self, at: u64, state: State, term: u64, leader: Option<MemberIndex>) {
         let same = |it: &Segment| (it.state, it.term, it.leader) == (state, term, leader);
         if self.segments.last().is_some_and(same) {
             return;
@@ -147,14 +147,14 @@ impl Member {
 
 fn happen(members: &mut [Member], at: u64, mark: &Mark) {
     match mark {
-        Mark::Started(place) => members.get_mut(*place).into_iter().for_each(|it| it.come_up(at)),
-        Mark::Ended(place) => members.get_mut(*place).into_iter().for_each(|it| it.go_down(at)),
+        Mark::Started(member) => members.at_mut(*member).into_iter().for_each(|it| it.come_up(at)),
+        Mark::Ended(member) => members.at_mut(*member).into_iter().for_each(|it| it.go_down(at)),
         _ => {}
     }
 }
 
-fn see(members: &mut [Member], places: &BTreeMap<u64, usize>, seen: &RaftState) {
-    let Some(member) = members.get_mut(seen.member) else { return };
+fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &RaftState) {
+    let Some(member) = members.at_mut(seen.member) else { return };
     // The last state of a process is recorded when it ends, and its successor may have started.
     if member.ended.is_some_and(|ended| seen.incarnation <= ended) {
         return;
@@ -166,6 +166,6 @@ fn see(members: &mut [Member], places: &BTreeMap<u64, usize>, seen: &RaftState) 
         RaftRole::Candidate => State::Candidate,
         RaftRole::Leader => State::Leader,
     };
-    let leader = places.get(&seen.leader).copied();
+    let leader = indices.get(&seen.leader).copied();
     member.become_at(seen.at.0, state, seen.term, leader);
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use detsim_record::words::counted;
-use detsim_record::{FaultKind, Incident, Mark, RunRecord, Time, Verdict};
+use detsim_record::{FaultKind, Incident, Mark, MemberIndex, RunRecord, Time, Verdict};
 use detsim_reports::command;
 use detsim_reports::outline::Outline;
 
@@ -278,8 +278,8 @@ fn operations(scenario: &Loaded, command: &Enumerate) -> Result<Vec<(String, u64
             .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
-    let counted = names.into_iter().enumerate().map(|(place, name)| {
-        let count = world.disk(place).changes;
+    let counted = MemberIndex::enumerate(names).map(|(member, name)| {
+        let count = world.disk(member).changes;
         (name, count)
     });
     let is_wanted = |name: &String| command.members.is_empty() || command.members.contains(name);

@@ -65,7 +65,7 @@ impl Loaded {
         prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
     }
 
-    /// Its place among the scenarios that are recommended to newcomers, if it is one of them.
+    /// Its rank among the scenarios that are recommended to newcomers, if it is one of them.
     pub fn showcase(&self) -> Option<u32> {
         let said = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
         said.trim().trim_end_matches('.').parse().ok()

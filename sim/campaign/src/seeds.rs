@@ -25,8 +25,8 @@ impl Seeds {
     }
 
     /// The seed at a 0-based offset.
-    pub fn at(self, place: u64) -> Option<u64> {
-        let seed = self.first.checked_add(place)?;
+    pub fn at(self, offset: u64) -> Option<u64> {
+        let seed = self.first.checked_add(offset)?;
         self.last.is_none_or(|last| seed <= last).then_some(seed)
     }
 
@@ -83,7 +83,7 @@ mod tests {
     fn offsets_count_from_the_first_seed() {
         let seeds = Seeds { first: 3, last: Some(5) };
         assert_eq!(
-            (0..4).map(|place| seeds.at(place)).collect::<Vec<_>>(),
+            (0..4).map(|offset| seeds.at(offset)).collect::<Vec<_>>(),
             [Some(3), Some(4), Some(5), None]
         );
         assert_eq!(seeds.count(), Some(3));

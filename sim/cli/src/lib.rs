@@ -144,7 +144,7 @@ struct Replay {
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
-    place: WorldArgs,
+    world: WorldArgs,
     /// Also explain every consequence, and list what was and was not checked.
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
@@ -203,7 +203,7 @@ struct Explain {
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
-    place: WorldArgs,
+    world: WorldArgs,
     /// Find when the failure became certain, and which source of randomness decided it. Runs
     /// branches (identical up to some moment, reseeded from there) for this long, or for a minute.
     #[arg(long, value_name = "TIME", value_parser = time, num_args = 0..=1, require_equals = true,
@@ -304,7 +304,7 @@ fn unlike(before: &RunRecord, now: &RunRecord) -> String {
 
 fn replay(command: Replay) -> Result<u8, Usage> {
     let (loaded, seed) = one(&command.plan, command.seed)?;
-    let choice = Choice::new(&command.place)?;
+    let choice = Choice::new(&command.world)?;
     let job = Job { scenario: &loaded, seed };
     let keep = match command.trace {
         Some(_) => campaign::Keep::Trace,

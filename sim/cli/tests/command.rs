@@ -25,15 +25,15 @@ use std::process::{Child, Command, Output, Stdio};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A test's temporary working directory.
-struct Place(PathBuf);
+struct Workdir(PathBuf);
 
-impl Place {
-    fn new(name: &str) -> Place {
+impl Workdir {
+    fn new(name: &str) -> Workdir {
         let process = std::process::id();
         let folder = std::env::temp_dir().join(format!("detsim-command-{process}-{name}"));
         let _ = std::fs::remove_dir_all(&folder);
         std::fs::create_dir_all(&folder).expect("temporary folders can be made");
-        Place(folder)
+        Workdir(folder)
     }
 
     fn detsim(&self, arguments: &[&str]) -> Command {
@@ -48,7 +48,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Workdir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
@@ -64,12 +64,12 @@ fn interrupt(child: &Child) {
 
 #[test]
 fn exits_quietly_on_a_broken_pipe() {
-    let place = Place::new("pipe");
+    let workdir = Workdir::new("pipe");
     for what in [&["list"][..], &["list", "flags"], &["completions", "bash"]] {
         // Close the read end before the command starts.
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let mut child = place.detsim(what).stdout(writer).spawn().unwrap();
+        let mut child = workdir.detsim(what).stdout(writer).spawn().unwrap();
         let mut stderr = String::new();
         child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
         assert_eq!(stderr, "", "{what:?}");
@@ -79,9 +79,9 @@ fn exits_quietly_on_a_broken_pipe() {
 
 #[test]
 fn an_interrupted_run_reports_partial_results() {
-    let place = Place::new("interrupted");
-    std::fs::write(place.0.join("it"), "cluster n1\nstart all\nput k v\ncheck all\n").unwrap();
-    let mut child = place.detsim(&["run", "it", "--seeds", "1..1000000"]).spawn().unwrap();
+    let workdir = Workdir::new("interrupted");
+    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\ncheck all\n").unwrap();
+    let mut child = workdir.detsim(&["run", "it", "--seeds", "1..1000000"]).spawn().unwrap();
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut first = String::new();
     stderr.read_line(&mut first).unwrap();
@@ -97,43 +97,49 @@ fn an_interrupted_run_reports_partial_results() {
     assert_eq!(output.status.code(), Some(130), "{rest}");
     let table = text(&output.stdout);
     assert!(table.contains("interrupted: some runs were not started"), "{table}");
-    assert!(place.0.join("detsim-out/run/1/index.html").is_file());
+    assert!(workdir.0.join("detsim-out/run/1/index.html").is_file());
 }
 
 #[test]
 fn each_failed_run_gets_its_own_replayable_artifacts() {
-    let place = Place::new("failed");
-    std::fs::write(place.0.join("it"), "cluster n1\nstart all\nput k v\nget k; expect value=w\n")
+    let workdir = Workdir::new("failed");
+    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\nget k; expect value=w\n")
         .unwrap();
     for number in ["1", "2"] {
-        let output = place.run(&["run", "it", "--seed", "3"]);
+        let output = workdir.run(&["run", "it", "--seed", "3"]);
         assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));
         assert!(!output.stdout.contains(&0x1b), "colours in a pipe");
         let folder = Path::new("detsim-out/run").join(number);
         assert!(text(&output.stdout).contains(&folder.join("index.html").display().to_string()));
         for ending in ["plan", "json", "html"] {
             let file = folder.join(format!("it-3.{ending}")).display().to_string();
-            let output = place.run(&["replay", &file]);
+            let output = workdir.run(&["replay", &file]);
             assert_eq!(output.status.code(), Some(7), "{file}: {}", text(&output.stderr));
             assert!(text(&output.stdout).contains("expect/answer"), "{file}");
         }
     }
-    assert_eq!(std::fs::read_link(place.0.join("detsim-out/run/latest")).unwrap(), Path::new("2"));
-    let refused = place.run(&["run", "it", "--seed", "3", "--out", "detsim-out/run/1"]);
+    assert_eq!(
+        std::fs::read_link(workdir.0.join("detsim-out/run/latest")).unwrap(),
+        Path::new("2")
+    );
+    let refused = workdir.run(&["run", "it", "--seed", "3", "--out", "detsim-out/run/1"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(text(&refused.stderr).contains("already contains files"));
 }
 
 #[test]
 fn the_seed_option_overrides_the_seed_of_a_plan() {
-    let place = Place::new("plan");
-    std::fs::write(place.0.join("plan"), "seed 7\ncluster n1\nstart all\nget k; expect value=w\n")
-        .unwrap();
+    let workdir = Workdir::new("plan");
+    std::fs::write(
+        workdir.0.join("plan"),
+        "seed 7\ncluster n1\nstart all\nget k; expect value=w\n",
+    )
+    .unwrap();
     for (named, seed) in [(&[][..], 7), (&["--seed", "3"], 3)] {
         let shown =
             [("run", format!("plan-{seed}.html")), ("replay", format!("with seed {seed} "))];
         for (command, seed) in shown {
-            let output = place.run(&[&[command, "plan"], named].concat());
+            let output = workdir.run(&[&[command, "plan"], named].concat());
             let (printed, stderr) = (text(&output.stdout), text(&output.stderr));
             assert_eq!(output.status.code(), Some(7), "{command}: {stderr}");
             assert!(printed.contains(&seed), "{command} {named:?}: {printed}");
@@ -143,69 +149,69 @@ fn the_seed_option_overrides_the_seed_of_a_plan() {
 
 #[test]
 fn a_report_that_cannot_be_written_fails_the_command() {
-    let place = Place::new("unwritable");
-    std::fs::write(place.0.join("it"), "cluster n1\nstart all\nput k v\n").unwrap();
-    let at_once = place.run(&["run", "it", "--seed", "1", "--out", "it/below"]);
+    let workdir = Workdir::new("unwritable");
+    std::fs::write(workdir.0.join("it"), "cluster n1\nstart all\nput k v\n").unwrap();
+    let at_once = workdir.run(&["run", "it", "--seed", "1", "--out", "it/below"]);
     assert_eq!(at_once.status.code(), Some(2));
     assert!(text(&at_once.stderr).starts_with("cannot write reports to it/below: "));
-    let late = place.run(&["run", "it", "--seed", "1", "--junit", "it/below.xml"]);
+    let late = workdir.run(&["run", "it", "--seed", "1", "--junit", "it/below.xml"]);
     assert_eq!(late.status.code(), Some(5), "{}", text(&late.stderr));
     assert!(text(&late.stderr).contains("reports could not be saved: it/below.xml"));
 }
 
 #[test]
 fn version_shows_a_digest_and_the_bare_command_takes_run_options() {
-    let place = Place::new("itself");
-    let version = text(&place.run(&["--version"]).stdout);
+    let workdir = Workdir::new("itself");
+    let version = text(&workdir.run(&["--version"]).stdout);
     let digest = version.split_once("(binary ").map(|(_, rest)| rest.trim_end_matches(")\n"));
     assert_eq!(digest.map(str::len), Some(16), "{version}");
-    let refused = place.run(&["--seeds", "5..1"]);
+    let refused = workdir.run(&["--seeds", "5..1"]);
     assert!(text(&refused.stderr).contains("expected a range like"), "{}", text(&refused.stderr));
 }
 
 #[test]
 fn a_shrunk_run_still_fails() {
-    let place = Place::new("small");
+    let workdir = Workdir::new("small");
     let long = "cluster n1 n2 n3\nstart all\nexpect all ready\nworkload register clients=2\n\
                 nemesis pause every=100ms..200ms for=50ms\nrun 1s\nheal\nget k; expect value=w\n";
-    std::fs::write(place.0.join("long"), long).unwrap();
-    std::fs::write(place.0.join("sound"), "cluster n1\nstart all\nput k v\n").unwrap();
-    let output = place.run(&["shrink", "long"]);
+    std::fs::write(workdir.0.join("long"), long).unwrap();
+    std::fs::write(workdir.0.join("sound"), "cluster n1\nstart all\nput k v\n").unwrap();
+    let output = workdir.run(&["shrink", "long"]);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let file = "detsim-out/shrink/1/long-1.scenario";
-    let small = std::fs::read_to_string(place.0.join(file)).unwrap();
+    let small = std::fs::read_to_string(workdir.0.join(file)).unwrap();
     assert!(text(&output.stdout).starts_with(&small));
     assert!(small.starts_with("# expect/answer, from long.\n"), "{small}");
     assert!(small.contains("get k") && !small.contains("pause"), "{small}");
     assert!(!small.contains("workload"), "{small}");
-    assert_eq!(place.run(&["replay", file]).status.code(), Some(7));
-    let refused = place.run(&["shrink", "sound", "--seed", "3"]);
+    assert_eq!(workdir.run(&["replay", file]).status.code(), Some(7));
+    let refused = workdir.run(&["shrink", "sound", "--seed", "3"]);
     assert_eq!(refused.status.code(), Some(2));
     assert!(text(&refused.stderr).contains("has nothing to shrink"));
 }
 
 #[test]
 fn a_run_is_compared_with_itself_without_one_of_its_lines() {
-    let place = Place::new("diff");
+    let workdir = Workdir::new("diff");
     let script = "cluster n1 n2 n3\nstart all\nworkload register\nat 2s kill leader\nrun 5s\n";
-    std::fs::write(place.0.join("it"), format!("{script}check all\n")).unwrap();
-    let output = place.run(&["diff", "it", "--seed", "3", "--without", "kill"]);
+    std::fs::write(workdir.0.join("it"), format!("{script}check all\n")).unwrap();
+    let output = workdir.run(&["diff", "it", "--seed", "3", "--without", "kill"]);
     let printed = text(&output.stdout);
     assert!(printed.starts_with("without `at 2s kill leader`\n"), "{printed}");
     assert!(printed.contains("\nidentical until 2.0"), "{printed}");
-    let output = place.run(&["diff", "it", "--seed", "3"]);
+    let output = workdir.run(&["diff", "it", "--seed", "3"]);
     assert_eq!(output.status.code(), Some(2));
     assert!(text(&output.stderr).contains("--without"), "{}", text(&output.stderr));
 }
 
 #[test]
 fn size_measures_write_downtime() {
-    let place = Place::new("size");
+    let workdir = Workdir::new("size");
     let settings = ["--election-timeout", "500ms,1s", "--absence", "5s"];
     let csv = ["--csv", "figures.csv"];
-    let output = place.run(&[&["size", "--seeds", "1..2"], &settings[..], &csv].concat());
+    let output = workdir.run(&[&["size", "--seeds", "1..2"], &settings[..], &csv].concat());
     let printed = text(&output.stdout);
-    let figures = std::fs::read_to_string(place.0.join("figures.csv")).unwrap();
+    let figures = std::fs::read_to_string(workdir.0.join("figures.csv")).unwrap();
     assert!(
         figures.starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
     );
@@ -219,31 +225,31 @@ fn size_measures_write_downtime() {
     assert!(after("1000").iter().all(|s| (0.8..3.0).contains(s)), "{printed}");
     assert_eq!((after("500").len(), after("1000").len()), (2, 2));
     assert!(printed.contains("\nUse election timeout 500ms, "), "{printed}");
-    assert!(place.0.join("detsim-out/size/1/index.html").exists());
+    assert!(workdir.0.join("detsim-out/size/1/index.html").exists());
 }
 
 #[test]
 fn size_fails_if_no_member_starts() {
     let output =
-        Place::new("no-size").run(&["size", "--seeds", "1..1", "--election-timeout", "60s"]);
+        Workdir::new("no-size").run(&["size", "--seeds", "1..1", "--election-timeout", "60s"]);
     assert!(text(&output.stderr).contains("8 of the runs measured nothing"));
     assert!(!output.status.success());
 }
 
 #[test]
 fn merge_fails_on_missing_or_truncated_shards() {
-    let place = Place::new("merge");
+    let workdir = Workdir::new("merge");
     for (part, out) in [("1/2", "one"), ("2/2", "two")] {
-        place.run(&["sweep", "--seeds", "1..2", "--faults", "1s", "--shard", part, "--out", out]);
+        workdir.run(&["sweep", "--seeds", "1..2", "--faults", "1s", "--shard", part, "--out", out]);
     }
     let merge = |parts: &[&str]| {
-        let output = place.run(&[&["merge", "--junit", "all.xml"], parts].concat());
-        (output.status.code(), std::fs::read_to_string(place.0.join("all.xml")).unwrap())
+        let output = workdir.run(&[&["merge", "--junit", "all.xml"], parts].concat());
+        (output.status.code(), std::fs::read_to_string(workdir.0.join("all.xml")).unwrap())
     };
     assert_eq!(merge(&["one", "two"]).0, Some(0));
     let (code, cases) = merge(&["one"]);
     assert!(code == Some(5) && cases.contains("shard 2/2 is missing"), "{cases}");
-    let file = place.0.join("two/sweep.jsonl");
+    let file = workdir.0.join("two/sweep.jsonl");
     let lines = std::fs::read(&file).unwrap();
     std::fs::write(file, &lines[..lines.len() - 100]).unwrap();
     let (code, cases) = merge(&["one", "two"]);
@@ -252,35 +258,35 @@ fn merge_fails_on_missing_or_truncated_shards() {
 
 #[test]
 fn a_query_counts_all_failures_though_few_have_records() {
-    let place = Place::new("query");
+    let workdir = Workdir::new("query");
     let fails = "cluster n1\nstart all\nexpect all ready\nget k; expect value=v\n";
-    std::fs::write(place.0.join("fails.scenario"), fails).unwrap();
-    place.run(&["run", "fails.scenario", "--seeds", "1..14", "--shrink", "0s", "--out", "runs"]);
-    let printed = text(&place.run(&["query", "n1 leads", "runs"]).stdout);
+    std::fs::write(workdir.0.join("fails.scenario"), fails).unwrap();
+    workdir.run(&["run", "fails.scenario", "--seeds", "1..14", "--shrink", "0s", "--out", "runs"]);
+    let printed = text(&workdir.run(&["query", "n1 leads", "runs"]).stdout);
     assert!(printed.contains(" 14 of 14 preceded"), "{printed}");
 }
 
 #[test]
 fn a_sweep_with_json_output_shrinks_its_failures() {
-    let place = Place::new("json-shrink");
+    let workdir = Workdir::new("json-shrink");
     let sweep = ["sweep", "--seeds", "1..1", "--faults", "1s", "--out", "it", "--json"];
-    assert!(place.run(&sweep).status.success());
+    assert!(workdir.run(&sweep).status.success());
     // No seed fails, so resume from a log that claims one did.
-    let log = place.0.join("it/sweep.jsonl");
+    let log = workdir.0.join("it/sweep.jsonl");
     let failed = std::fs::read_to_string(&log).unwrap().replace("\"passed\"", "\"safety\"");
     std::fs::write(log, failed).unwrap();
-    let output = place.run(&[&sweep[..], &["--resume"]].concat());
+    let output = workdir.run(&[&sweep[..], &["--resume"]].concat());
     assert!(text(&output.stderr).contains("shrinking "), "{output:?}");
     serde_json::from_slice::<serde_json::Value>(&output.stdout).expect("only JSON is printed");
 }
 
 #[test]
 fn fmt_takes_the_scenarios_below_a_folder() {
-    let place = Place::new("fmt-folder");
-    std::fs::create_dir_all(place.0.join("a/b")).unwrap();
-    std::fs::write(place.0.join("a/b/it.scenario"), "cluster   n1\n").unwrap();
-    std::fs::write(place.0.join("a/README.md"), "not a scenario\n").unwrap();
-    assert_eq!(text(&place.run(&["fmt", "--check", "a"]).stdout), "a/b/it.scenario\n");
-    assert!(place.run(&["fmt", "a"]).status.success());
-    assert!(place.run(&["fmt", "--check", "a"]).status.success());
+    let workdir = Workdir::new("fmt-folder");
+    std::fs::create_dir_all(workdir.0.join("a/b")).unwrap();
+    std::fs::write(workdir.0.join("a/b/it.scenario"), "cluster   n1\n").unwrap();
+    std::fs::write(workdir.0.join("a/README.md"), "not a scenario\n").unwrap();
+    assert_eq!(text(&workdir.run(&["fmt", "--check", "a"]).stdout), "a/b/it.scenario\n");
+    assert!(workdir.run(&["fmt", "a"]).status.success());
+    assert!(workdir.run(&["fmt", "--check", "a"]).status.success());
 }

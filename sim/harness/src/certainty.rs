@@ -120,11 +120,11 @@ impl Search<'_, '_> {
             let Some(more) = self.odds(moments) else { return round };
             for more in more {
                 match known.binary_search_by_key(&more.at, |odds| odds.at) {
-                    Ok(place) => {
-                        known[place].failed += more.failed;
-                        known[place].runs += more.runs;
+                    Ok(index) => {
+                        known[index].failed += more.failed;
+                        known[index].runs += more.runs;
                     }
-                    Err(place) => known.insert(place, more),
+                    Err(index) => known.insert(index, more),
                 }
             }
         }

@@ -4,6 +4,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use detsim_record::MemberIndex;
+
 pub use detsim_kernel::Side;
 pub use detsim_kernel::clock::ClockFault;
 pub use detsim_kernel::disk::OperationTime;
@@ -14,36 +16,36 @@ pub use detsim_kernel::net::LinkQuality;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// SIGKILL. Writes that reached the operating system survive.
-    Kill(usize),
+    Kill(MemberIndex),
     /// Hosts lose their power at the same moment: unsynced writes may be lost.
-    PowerLoss(Vec<usize>),
+    PowerLoss(Vec<MemberIndex>),
     /// SIGTERM.
-    Stop(usize),
+    Stop(MemberIndex),
     /// SIGSTOP.
-    Pause(usize),
+    Pause(MemberIndex),
     /// SIGCONT.
-    Resume(usize),
+    Resume(MemberIndex),
     /// Arms a kill at a future event; `None` clears it.
-    CrashPoint(usize, Option<Trap>),
+    CrashPoint(MemberIndex, Option<Trap>),
     /// Sets the processor time of each step; zero restores the default.
-    Processor(usize, Duration),
+    Processor(MemberIndex, Duration),
     /// A change of the network.
     Network(NetworkFault),
     /// A host name, in lower case, resolves to this address from now on, or to none.
     Resolve(String, Option<IpAddr>),
     /// A change of a disk.
-    Disk(usize, DiskFault),
+    Disk(MemberIndex, DiskFault),
     /// Copies the first host's disk to the second's. Neither may be running a process.
-    CopyDisk(usize, usize),
+    CopyDisk(MemberIndex, MemberIndex),
     /// A change of a host's clocks.
-    Clock(usize, ClockFault),
+    Clock(MemberIndex, ClockFault),
 }
 
 /// An endpoint of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     /// A member, by its index in `Hosts::members`.
-    Member(usize),
+    Member(MemberIndex),
     /// All clients.
     Clients,
 }
@@ -52,7 +54,7 @@ pub enum End {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The member with this index.
-    Member(usize),
+    Member(MemberIndex),
     /// A link from one end to another.
     Link(End, End),
 }

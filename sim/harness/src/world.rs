@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Evidence, FaultKind, Imported, Internals, MemberName, OpId, Outcome, Time,
+    Call, Evidence, FaultKind, Imported, Internals, MemberIndex, MemberName, OpId, Outcome, Time,
 };
 use thiserror::Error;
 
@@ -148,19 +148,19 @@ pub enum WorldEvent {
     /// A member's process exited.
     Exited {
         /// The member's index.
-        member: usize,
+        member: MemberIndex,
         /// The exit status.
         exit: Exit,
     },
     /// A `Fault::CrashPoint` killed a member's process or cut its power.
     Trapped {
         /// The member's index.
-        member: usize,
+        member: MemberIndex,
     },
     /// A restore or an offline defragmentation finished.
     Restored {
         /// The member's index.
-        member: usize,
+        member: MemberIndex,
         /// The tool's exit status, if it failed.
         result: Result<(), Exit>,
     },
@@ -177,7 +177,7 @@ pub struct MemberStatus {
     /// It serves clients, and was not asked to stop.
     pub ready: bool,
     /// The index of the member that it considers the leader, if any.
-    pub leader: Option<usize>,
+    pub leader: Option<MemberIndex>,
     /// Its raft term.
     pub term: u64,
     /// Its applied index.
@@ -191,8 +191,8 @@ pub struct MemberStatus {
 }
 
 /// The address of a member's simulated host, from `10.0.0.1` on.
-pub fn host_address(member: usize) -> IpAddr {
-    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member as u32).into()
+pub fn host_address(member: MemberIndex) -> IpAddr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member.0 as u32).into()
 }
 
 /// The log index that an imported snapshot is taken to have: no cluster of the run wrote it.
@@ -227,11 +227,11 @@ pub trait Hosts {
     /// The members of the run by index; grows with `add_member`.
     fn members(&self) -> &[MemberName];
     /// A member's peer URL. Also valid for members that have not been added yet.
-    fn peer_url(&self, member: usize) -> String {
+    fn peer_url(&self, member: MemberIndex) -> String {
         format!("http://{}:2380", host_address(member))
     }
     /// A member's client URL.
-    fn client_url(&self, member: usize) -> String {
+    fn client_url(&self, member: MemberIndex) -> String {
         format!("http://{}:2379", host_address(member))
     }
     /// The known server defects that runs work around, unless a script says otherwise.
@@ -241,18 +241,18 @@ pub trait Hosts {
     /// # Errors
     ///
     /// If the name is taken, or the world can hold no more hosts.
-    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError>;
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError>;
     /// Starts a member's process. One that refuses its flags starts, and exits.
     ///
     /// # Errors
     ///
     /// If the host runs a process already, or the world has no server that takes these flags.
-    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError>;
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError>;
     /// A member's status.
-    fn status(&mut self, member: usize) -> MemberStatus;
+    fn status(&mut self, member: MemberIndex) -> MemberStatus;
     /// Whether a line with this text is in the member's log since its last start: in the message
     /// or in a field.
-    fn log_contains(&mut self, member: usize, text: &str) -> bool;
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool;
     /// Frees the members' memory, for the checkers to use. The world must not advance afterwards.
     fn free_members(&mut self);
     /// Takes what the members left: their logs and, of real servers, versions and files. The world
@@ -278,7 +278,7 @@ pub trait Faults {
 pub trait Clients {
     /// Sends a client operation, which ends with `WorldEvent::Completed`. A watch stays open until
     /// `close`, and completes when it ends.
-    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration);
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration);
     /// Closes a watch.
     fn close(&mut self, op: OpId);
     /// Makes all clients authenticate with this token from now on.
@@ -292,9 +292,10 @@ pub trait Clients {
 pub trait Backups {
     /// Starts restoring a data directory from a saved snapshot. Completes with
     /// `WorldEvent::Restored` or `Trapped`.
-    fn restore(&mut self, member: usize, restore: &Restore) -> Result<(), WorldError>;
+    fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError>;
     /// Starts defragmenting a database. Completes with `WorldEvent::Restored` or `Trapped`.
-    fn defragment_offline(&mut self, member: usize, data_dir: &str) -> Result<(), WorldError>;
+    fn defragment_offline(&mut self, member: MemberIndex, data_dir: &str)
+    -> Result<(), WorldError>;
     /// Imports an external snapshot as if a client had saved it. Returns its content and size.
     fn import(&mut self, backup: &str, file: &str) -> Result<(Imported, u64), WorldError>;
     /// The status of a saved snapshot, or the tool's exit status if it cannot read the file.
@@ -326,10 +327,10 @@ pub trait Simulation {
     /// Reseeds the given sources of randomness for the branch with this number.
     fn branch(&mut self, number: u64, kinds: &[RandomSource]);
     /// The state of a member's disk.
-    fn disk(&self, member: usize) -> DiskState;
+    fn disk(&self, member: MemberIndex) -> DiskState;
     /// Assigns a member to another of the run's clusters from its next start. Era 0 is the first
     /// cluster; the others are restored from snapshots.
-    fn enter(&mut self, member: usize, era: usize);
+    fn enter(&mut self, member: MemberIndex, era: usize);
     /// Takes the internals recorded so far, with the members' current states. Empty without
     /// [`Capability::Internals`].
     fn internals(&mut self) -> Internals;

@@ -8,13 +8,14 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use detsim::world::WorldError;
+use detsim_record::MemberIndex;
 
 /// The maximum number of members in a world.
-pub const PLACES: usize = 32;
+pub const MEMBERS_MAX: usize = 32;
 
 const FIRST_PORT: u16 = 10_000;
 const BLOCKS: u32 = 156;
-const PORTS: u16 = PLACES as u16 * 4;
+const PORTS: u16 = MEMBERS_MAX as u16 * 4;
 
 /// The number of searches so far. Blocks are used in rotation, so that stragglers of an ended
 /// world do not reach the next one.
@@ -49,23 +50,23 @@ impl Addresses {
     }
 
     /// A member's advertised peer address.
-    pub fn peer(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.port(place))
+    pub fn peer(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member))
     }
 
     /// A member's peer listen address when it is behind a relay.
-    pub fn behind_relay(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.port(place) + 2)
+    pub fn behind_relay(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 2)
     }
 
     /// A member's advertised client address.
-    pub fn client(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.port(place) + 1)
+    pub fn client(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 1)
     }
 
     /// A member's client listen address when it is behind a relay.
-    pub fn behind_client_relay(&self, place: usize) -> String {
-        format!("127.0.0.1:{}", self.port(place) + 3)
+    pub fn behind_client_relay(&self, member: MemberIndex) -> String {
+        format!("127.0.0.1:{}", self.port(member) + 3)
     }
 
     /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
@@ -86,15 +87,15 @@ impl Addresses {
         let (host, port) = address.split_at(address.find(':').unwrap_or(address.len()));
         let host = host.parse::<Ipv4Addr>().ok().filter(|it| !it.is_unspecified())?;
         Some(match (host.octets().map(usize::from), port) {
-            ([10, 0, 0, number @ 1..=PLACES], ":2380") => self.peer(number - 1),
-            ([10, 0, 0, number @ 1..=PLACES], ":2379") => self.client(number - 1),
+            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2380") => self.peer(MemberIndex(number - 1)),
+            ([10, 0, 0, number @ 1..=MEMBERS_MAX], ":2379") => self.client(MemberIndex(number - 1)),
             ([_, b, c, d], _) => format!("127.{b}.{c}.{d}{port}"),
         })
     }
 
-    fn port(&self, place: usize) -> u16 {
-        assert!(place < PLACES, "the process world supports at most {PLACES} members");
-        self.base + 4 * place as u16
+    fn port(&self, member: MemberIndex) -> u16 {
+        assert!(member.0 < MEMBERS_MAX, "the process world supports at most {MEMBERS_MAX} members");
+        self.base + 4 * member.0 as u16
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim::backup;
 use detsim::capability::Capability;
-use detsim_record::{Imported, Outcome};
+use detsim_record::{Imported, MemberIndex, Outcome};
 use serde_json::Value;
 
 use super::ProcessWorld;
@@ -40,7 +40,7 @@ fn exit(output: &Output) -> Exit {
 
 impl Backups for ProcessWorld {
     /// Restores a data directory, synchronously.
-    fn restore(&mut self, member: usize, restore: &Restore) -> Result<(), WorldError> {
+    fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
         let is_switch = |name: &str| ["mark-compacted", "skip-hash-check"].contains(&name);
         let flags = self.servers[0].translate(restore.flags.clone())?;
@@ -60,7 +60,11 @@ impl Backups for ProcessWorld {
     }
 
     /// Defragments the database in a data directory, synchronously.
-    fn defragment_offline(&mut self, member: usize, data_dir: &str) -> Result<(), WorldError> {
+    fn defragment_offline(
+        &mut self,
+        member: MemberIndex,
+        data_dir: &str,
+    ) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
         let mut command = Command::new(utl);
         command.arg("defrag").arg(format!("--data-dir={data_dir}"));
@@ -116,7 +120,7 @@ impl ProcessWorld {
     }
 
     /// Runs a tool on a member's disk.
-    fn run_tool(&mut self, member: usize, mut command: Command) -> Result<(), WorldError> {
+    fn run_tool(&mut self, member: MemberIndex, mut command: Command) -> Result<(), WorldError> {
         let disk = self.members[member].host.data("");
         let harness = |error| WorldError::Harness(format!("{}: {error}", disk.display()));
         std::fs::create_dir_all(&disk).map_err(harness)?;

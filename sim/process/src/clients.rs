@@ -40,7 +40,7 @@ struct Connection {
 /// The clients' sockets.
 #[derive(Debug)]
 pub struct ClientHost {
-    /// What `Sockets::connect` takes for members.
+    /// By the number that `Sockets::connect` takes.
     pub endpoints: Vec<Endpoint>,
     pub tls: Option<Tls>,
     began: Instant,

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use detsim_record::{
-    Directory, Evidence, LOG_LINES_MAX, LogEvent, LogLevel, MemberLog, RaftRole, RaftState, Time,
+    Directory, Evidence, LOG_LINES_MAX, LogEvent, LogLevel, MemberIndex, MemberLog, RaftRole,
+    RaftState, Time,
 };
 use serde_json::{Map, Value};
 
@@ -29,7 +30,7 @@ impl ProcessWorld {
         let mut evidence = Evidence::default();
         let began = self.began;
         let time = |at: Instant| Time::ZERO.after(at.duration_since(began));
-        for (place, member) in self.members.iter_mut().enumerate() {
+        for (index, member) in MemberIndex::enumerate(&mut self.members) {
             // Without room for the copy, the logs are still worth keeping.
             let _ = member.host.keep_disk();
             let (mut lines, mut dropped) = (VecDeque::new(), 0);
@@ -37,7 +38,7 @@ impl ProcessWorld {
                 let span = (time(process.started), time(process.ended.unwrap_or(process.started)));
                 let mut state = None;
                 for line in events(&text, span, self.began_unix_ns) {
-                    if let Some(next) = role(&line, state, (place, incarnation)) {
+                    if let Some(next) = role(&line, state, (index, incarnation)) {
                         state = Some(next);
                         evidence.roles.push(next);
                     }
@@ -142,7 +143,7 @@ fn time_of_day(text: &str) -> Option<i64> {
 fn role(
     line: &LogEvent,
     before: Option<RaftState>,
-    (member, incarnation): (usize, u32),
+    (member, incarnation): (MemberIndex, u32),
 ) -> Option<RaftState> {
     let (change, term) = line.message.rsplit_once(" at term ")?;
     let term = term.split_whitespace().next()?.parse().ok()?;
@@ -223,7 +224,7 @@ mod tests {
                    raft2024/10/03 23:59:59 INFO: a became leader at term 4";
         let mut states: Vec<RaftState> = Vec::new();
         for line in read(log) {
-            states.extend(role(&line, states.last().copied(), (0, 0)));
+            states.extend(role(&line, states.last().copied(), (MemberIndex(0), 0)));
         }
         let seen: Vec<_> = states.iter().map(|it| (it.role, it.term, it.leader)).collect();
         let follows = |term, leader| (RaftRole::Follower, term, leader);

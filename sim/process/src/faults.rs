@@ -7,6 +7,7 @@ use detsim::fault::{
     DiskFault, EffectCounts, Fault, LinkQuality, MessageClass, NetworkFault, Subject,
 };
 use detsim::world::{Faults, World, WorldError};
+use detsim_record::MemberIndex;
 
 use crate::host::Host;
 use crate::{ProcessWorld, damage};
@@ -50,7 +51,7 @@ impl Faults for ProcessWorld {
 impl ProcessWorld {
     /// A member's host, if its process is running. A process that has just exited is not an error:
     /// its `Exited` event is queued.
-    fn running(&mut self, member: usize) -> Option<&mut Host> {
+    fn running(&mut self, member: MemberIndex) -> Option<&mut Host> {
         self.reap();
         Some(&mut self.members[member].host).filter(|host| host.is_running())
     }
@@ -77,8 +78,8 @@ impl ProcessWorld {
         Ok(())
     }
 
-    fn copy_disk(&mut self, from: usize, to: usize) -> Result<(), WorldError> {
-        let Ok([source, target]) = self.members.get_disjoint_mut([from, to]) else {
+    fn copy_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
+        let Ok([source, target]) = self.members.get_disjoint_mut([from.0, to.0]) else {
             return Err(WorldError::Harness("copying a disk onto itself".to_owned()));
         };
         let copied = target.host.copy_disk(&source.host);
@@ -87,7 +88,7 @@ impl ProcessWorld {
         Ok(())
     }
 
-    fn disk(&mut self, member: usize, fault: &DiskFault) -> Result<(), WorldError> {
+    fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         let log = &self.members[member].log.clone();
         let damaged = match fault {
             DiskFault::Recover => return self.members[member].host.make_room(),

@@ -4,13 +4,14 @@ use super::ProcessWorld;
 use super::server::{Server, cannot};
 use detsim::language::flags::SERVER;
 use detsim::world::{Hosts, Launch, WorldError};
+use detsim_record::MemberIndex;
 
 impl ProcessWorld {
     /// A member's command line: the requested flags, mapped to this world's addresses and
     /// directories, plus defaults that keep processes from colliding.
     pub(super) fn arguments(
         &self,
-        member: usize,
+        member: MemberIndex,
         server: &Server,
         launch: &Launch,
     ) -> Result<Vec<String>, WorldError> {
@@ -58,8 +59,8 @@ impl ProcessWorld {
     pub(super) fn server(&self, launch: &Launch) -> Result<&Server, WorldError> {
         let number = launch.flags.iter().find(|(name, _)| name == SERVER);
         let number = number.map_or("1", |(_, number)| number);
-        let place = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        match place.and_then(|place| self.servers.get(place)) {
+        let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+        match index.and_then(|index| self.servers.get(index)) {
             Some(server) => Ok(server),
             None => Err(cannot(format!("run server {number}: name it with another --server"))),
         }

@@ -41,12 +41,12 @@ use detsim::world::{
     Backups, Clients, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World, WorldError,
     WorldEvent,
 };
-use detsim_record::{Call, Evidence, MemberName, OpId, Time, file_stem};
+use detsim_record::{Call, Evidence, MemberIndex, MemberName, OpId, PerMember, Time, file_stem};
 
 pub use self::files::copy_folder;
 pub use self::server::version;
 
-use self::address::{Addresses, PLACES};
+use self::address::{Addresses, MEMBERS_MAX};
 use self::clients::{ClientHost, Endpoint};
 use self::files::Scratch;
 use self::host::Host;
@@ -109,13 +109,13 @@ struct Member {
 }
 
 /// The endpoint at which workloads reach a member: its relay, if it has one.
-const fn public(member: usize) -> usize {
-    2 * member
+const fn public(member: MemberIndex) -> usize {
+    2 * member.0
 }
 
 /// The endpoint at which the harness itself reaches a member.
-const fn direct(member: usize) -> usize {
-    2 * member + 1
+const fn direct(member: MemberIndex) -> usize {
+    2 * member.0 + 1
 }
 
 /// What a world with these servers can do, of what is needed. Relays and small disks change how
@@ -196,14 +196,14 @@ impl ProcessWorld {
     }
 
     /// A member's process ID, while it runs.
-    pub fn process_id(&self, member: usize) -> Option<u32> {
-        self.members.get(member)?.host.pid()
+    pub fn process_id(&self, member: MemberIndex) -> Option<u32> {
+        self.members.at(member)?.host.pid()
     }
 
     /// Queues an event for each process that has exited.
     fn reap(&mut self) {
         self.reaped = Instant::now();
-        for member in 0..self.members.len() {
+        for member in self.members.indices() {
             if let Some(exit) = self.members[member].host.reap() {
                 self.retire_connections(member);
                 self.waiting.push_back(WorldEvent::Exited { member, exit });
@@ -212,7 +212,7 @@ impl ProcessWorld {
     }
 
     /// A call that follows the end of a process is refused, and not lost on an old connection.
-    fn retire_connections(&mut self, member: usize) {
+    fn retire_connections(&mut self, member: MemberIndex) {
         for endpoint in [public(member), direct(member)] {
             self.sockets.endpoints[endpoint].generation += 1;
         }
@@ -297,11 +297,11 @@ impl Hosts for ProcessWorld {
         &self.names
     }
 
-    fn peer_url(&self, member: usize) -> String {
+    fn peer_url(&self, member: MemberIndex) -> String {
         format!("{}://{}", self.addresses.scheme, self.addresses.peer(member))
     }
 
-    fn client_url(&self, member: usize) -> String {
+    fn client_url(&self, member: MemberIndex) -> String {
         format!("{}://{}", self.addresses.scheme, self.addresses.client(member))
     }
 
@@ -309,30 +309,30 @@ impl Hosts for ProcessWorld {
         self.servers.iter().flat_map(Server::known_defects).collect()
     }
 
-    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError> {
-        let place = self.members.len();
-        if place == PLACES {
-            return Err(server::cannot(format!("hold more than {PLACES} members")));
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        let member = MemberIndex(self.members.len());
+        if self.members.len() == MEMBERS_MAX {
+            return Err(server::cannot(format!("hold more than {MEMBERS_MAX} members")));
         }
         let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
         let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
-        let host = Host::new(self.directory.join(file_stem(name, place)), disk)?;
+        let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
         if let Some(relays) = &mut self.relays {
-            let (at, upstream) = (self.addresses.peer(place), self.addresses.behind_relay(place));
-            relays.add(place, Dialers::Peers, &at, &upstream)?;
-            let at = self.addresses.client(place);
-            let upstream = self.addresses.behind_client_relay(place);
-            relays.add(place, Dialers::Clients, &at, &upstream)?;
+            let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
+            relays.add(member, Dialers::Peers, &at, &upstream)?;
+            let at = self.addresses.client(member);
+            let upstream = self.addresses.behind_client_relay(member);
+            relays.add(member, Dialers::Clients, &at, &upstream)?;
         }
-        let address = self.addresses.client(place).parse().ok();
+        let address = self.addresses.client(member).parse().ok();
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
         let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
         self.members.push(Member { host, log, snap, identity: None, servers: Vec::new() });
         self.names.push(name.clone());
-        Ok(place)
+        Ok(member)
     }
 
-    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.reap();
         if self.members[member].host.is_running() {
             let name = &self.names[member].0;
@@ -367,7 +367,7 @@ impl Hosts for ProcessWorld {
         Ok(())
     }
 
-    fn status(&mut self, member: usize) -> MemberStatus {
+    fn status(&mut self, member: MemberIndex) -> MemberStatus {
         self.reap();
         self.ask_status(member).unwrap_or_else(|| {
             let Member { host, identity, .. } = &self.members[member];
@@ -380,7 +380,7 @@ impl Hosts for ProcessWorld {
         })
     }
 
-    fn log_contains(&mut self, member: usize, text: &str) -> bool {
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         log::contains(&self.members[member].host.log(), &self.addresses.localize(text))
     }
 
@@ -395,7 +395,7 @@ impl Hosts for ProcessWorld {
 }
 
 impl Clients for ProcessWorld {
-    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration) {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         let call = self.localized(call);
         self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
         // At once: a fault may be next.

@@ -22,6 +22,7 @@ use detsim::fault::{EffectCounts, FaultEffect};
 use detsim::fault::{End, LinkQuality};
 use detsim::seed::{Draw, Stream};
 use detsim::world::WorldError;
+use detsim_record::MemberIndex;
 
 /// Linux's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
@@ -63,7 +64,7 @@ struct State {
     busy: BTreeMap<Link, Instant>,
     tallies: BTreeMap<Link, EffectCounts>,
     /// Process IDs by member index.
-    processes: BTreeMap<usize, u32>,
+    processes: BTreeMap<MemberIndex, u32>,
     connections: BTreeMap<u64, Connection>,
     /// Connections that were dialed during a cut and wait for it to heal.
     waiting: BTreeMap<u64, (Link, TcpStream)>,
@@ -107,7 +108,7 @@ impl Relays {
     /// Puts a relay in front of the member that will listen at `upstream`.
     pub fn add(
         &mut self,
-        place: usize,
+        member: MemberIndex,
         dialers: Dialers,
         at: &str,
         upstream: &str,
@@ -117,16 +118,16 @@ impl Relays {
         let listener = TcpListener::bind(at).map_err(harness)?;
         self.listening.push(listener.local_addr().map_err(harness)?);
         let shared = Arc::clone(&self.shared);
-        std::thread::spawn(move || accept(&listener, (place, dialers), upstream, &shared));
+        std::thread::spawn(move || accept(&listener, (member, dialers), upstream, &shared));
         Ok(())
     }
 
     /// Sets or clears a member's process ID.
-    pub fn process(&self, place: usize, pid: Option<u32>) {
+    pub fn process(&self, member: MemberIndex, pid: Option<u32>) {
         let mut state = self.shared.lock();
         match pid {
-            Some(pid) => state.processes.insert(place, pid),
-            None => state.processes.remove(&place),
+            Some(pid) => state.processes.insert(member, pid),
+            None => state.processes.remove(&member),
         };
     }
 
@@ -294,7 +295,7 @@ impl Shared {
 
 fn accept(
     listener: &TcpListener,
-    (place, dialers): (usize, Dialers),
+    (member, dialers): (MemberIndex, Dialers),
     upstream: SocketAddr,
     shared: &Arc<Shared>,
 ) {
@@ -315,7 +316,7 @@ fn accept(
                 Dialers::Peers => owner(&downstream, &shared).map(End::Member),
             };
             // A connection that cannot be relayed is closed: the member does not listen.
-            let ends = (opener, End::Member(place));
+            let ends = (opener, End::Member(member));
             let _ = relay(downstream, ends, early.ok_or(upstream), &shared);
         });
     }
@@ -368,14 +369,14 @@ fn close(socket: &TcpStream) {
 
 /// The index of the member whose process holds the other end of a connection.
 #[cfg(target_os = "linux")]
-fn owner(downstream: &TcpStream, shared: &Shared) -> Option<usize> {
+fn owner(downstream: &TcpStream, shared: &Shared) -> Option<MemberIndex> {
     let ends = (downstream.peer_addr().ok()?, downstream.local_addr().ok()?);
     let socket = owner::socket_between(ends.0, ends.1)?;
     let processes = shared.lock().processes.clone();
-    processes.into_iter().find(|(_, pid)| owner::holds(*pid, socket)).map(|(place, _)| place)
+    processes.into_iter().find(|(_, pid)| owner::holds(*pid, socket)).map(|(member, _)| member)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn owner(_: &TcpStream, _: &Shared) -> Option<usize> {
+fn owner(_: &TcpStream, _: &Shared) -> Option<MemberIndex> {
     unreachable!("only Linux has relays")
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use detcd::api::ApiError;
 use detsim::world::{MemberStatus, WorldEvent};
-use detsim_record::{Body, Call, OpId, Outcome};
+use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember};
 
 use crate::{ProcessWorld, direct};
 
@@ -19,7 +19,7 @@ const ASKS_WHO: [&str; 3] = [
 
 impl ProcessWorld {
     /// A member's status; `None` if it does not answer.
-    pub(crate) fn ask_status(&mut self, member: usize) -> Option<MemberStatus> {
+    pub(crate) fn ask_status(&mut self, member: MemberIndex) -> Option<MemberStatus> {
         let outcome = self.probe(member)?;
         let asked = &self.members[member];
         let (ready, identity) = (!asked.host.is_stopping(), asked.identity);
@@ -40,7 +40,7 @@ impl ProcessWorld {
     }
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
-    fn probe(&mut self, member: usize) -> Option<Outcome> {
+    fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
         let host = &self.members[member].host;
         if !host.is_running() || host.is_paused() {
             return None;
@@ -66,15 +66,15 @@ impl ProcessWorld {
     }
 
     /// The index of the member with this ID, if any running member reports it.
-    fn index_of(&mut self, identity: u64) -> Option<usize> {
+    fn index_of(&mut self, identity: u64) -> Option<MemberIndex> {
         if identity == 0 {
             return None;
         }
         let known = |world: &ProcessWorld| {
-            world.members.iter().position(|member| member.identity == Some(identity))
+            world.members.index_where(|member| member.identity == Some(identity))
         };
         known(self).or_else(|| {
-            for member in 0..self.members.len() {
+            for member in self.members.indices() {
                 if self.members[member].identity.is_none() {
                     self.probe(member);
                 }

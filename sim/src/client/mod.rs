@@ -99,7 +99,7 @@ pub struct Clients {
     pool: Pool,
     pending: BTreeMap<OpId, Pending>,
     calls: BTreeMap<OpId, OpenCall>,
-    /// The watch streams that more watches may join, by member, number and `require_leader`.
+    /// The watch streams that more watches may join, by endpoint, number and `require_leader`.
     joinable: BTreeMap<(usize, u32, bool), OpId>,
     timers: BinaryHeap<Reverse<(Time, OpId, Timer)>>,
 }
@@ -161,24 +161,24 @@ impl Clients {
         }
     }
 
-    /// Sends an operation to a member. A watch times out only until it is created.
+    /// Sends an operation to an endpoint. A watch times out only until it is created.
     pub fn invoke(
         &mut self,
         sockets: &mut impl Sockets,
         op: OpId,
-        member: usize,
+        endpoint: usize,
         request: &Call,
         timeout: Duration,
     ) {
         let mut shape = convert::shape(request);
         let (call, awaited) = match request {
-            Call::Watch(watch) => self.add_watch(sockets, (op, member), watch, &mut shape),
+            Call::Watch(watch) => self.add_watch(sockets, (op, endpoint), watch, &mut shape),
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
             Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
             Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
             _ => (op, Awaited::Reply),
         };
-        let connection = self.open_call(sockets, call, member).connection;
+        let connection = self.open_call(sockets, call, endpoint).connection;
         let pending = Pending { call, is_read: request.is_read(), unsent: Some(shape), awaited };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((sockets.now().after(timeout), op, Timer::Timeout)));
@@ -191,10 +191,10 @@ impl Clients {
         &mut self,
         sockets: &mut impl Sockets,
         name: OpId,
-        member: usize,
+        endpoint: usize,
     ) -> &mut OpenCall {
         self.calls.entry(name).or_insert_with(|| OpenCall {
-            connection: self.pool.acquire(sockets, member, name),
+            connection: self.pool.acquire(sockets, endpoint, name),
             is_begun: false,
             unacknowledged_bytes: 0,
             watches: None,

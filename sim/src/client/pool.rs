@@ -13,8 +13,9 @@ pub trait Sockets {
     /// The current time.
     fn now(&self) -> Time;
 
-    /// Opens a connection to a member. `ServerFrame::Ready` follows once that serves.
-    fn connect(&mut self, connection: ConnectionId, member: usize);
+    /// Opens a connection to an endpoint, which the world numbers: a member may have several.
+    /// `ServerFrame::Ready` follows once the member serves.
+    fn connect(&mut self, connection: ConnectionId, endpoint: usize);
 
     /// Whether a connection is known to work, or at least not known to be broken or stalled.
     fn is_healthy(&mut self, connection: ConnectionId) -> bool;
@@ -28,7 +29,7 @@ pub trait Sockets {
 
 #[derive(Debug, Default)]
 struct Connection {
-    member: usize,
+    endpoint: usize,
     is_ready: bool,
     /// It takes no more calls, and is closed after its last.
     is_retired: bool,
@@ -40,7 +41,7 @@ pub(super) struct Pool {
     calls_max: usize,
     connections: Vec<Connection>,
     free: Vec<ConnectionId>,
-    /// By member, the connections that are neither retired nor full.
+    /// By endpoint, the connections that are neither retired nor full.
     available: Vec<Vec<ConnectionId>>,
 }
 
@@ -53,35 +54,35 @@ impl Pool {
     pub fn acquire(
         &mut self,
         sockets: &mut impl Sockets,
-        member: usize,
+        endpoint: usize,
         call: OpId,
     ) -> ConnectionId {
-        if self.available.len() <= member {
-            self.available.resize(member + 1, Vec::new());
+        if self.available.len() <= endpoint {
+            self.available.resize(endpoint + 1, Vec::new());
         }
         let id = loop {
-            match self.available[member].last() {
+            match self.available[endpoint].last() {
                 Some(&id) if sockets.is_healthy(id) => break id,
                 Some(&id) => self.retire(sockets, id),
-                None => break self.connect(sockets, member),
+                None => break self.connect(sockets, endpoint),
             }
         };
         let calls = &mut self.connections[id].calls;
         calls.push(call);
         if calls.len() == self.calls_max {
-            self.available[member].pop();
+            self.available[endpoint].pop();
         }
         id
     }
 
-    fn connect(&mut self, sockets: &mut impl Sockets, member: usize) -> ConnectionId {
+    fn connect(&mut self, sockets: &mut impl Sockets, endpoint: usize) -> ConnectionId {
         let id = self.free.pop().unwrap_or_else(|| {
             self.connections.push(Connection::default());
             self.connections.len() - 1
         });
-        self.connections[id] = Connection { member, ..Connection::default() };
-        self.available[member].push(id);
-        sockets.connect(id, member);
+        self.connections[id] = Connection { endpoint, ..Connection::default() };
+        self.available[endpoint].push(id);
+        sockets.connect(id, endpoint);
         id
     }
 
@@ -89,7 +90,7 @@ impl Pool {
     pub fn release(&mut self, sockets: &mut impl Sockets, id: ConnectionId, call: OpId) {
         let connection = &mut self.connections[id];
         if connection.calls.len() == self.calls_max && !connection.is_retired {
-            self.available[connection.member].push(id);
+            self.available[connection.endpoint].push(id);
         }
         connection.calls.retain(|it| *it != call);
         self.close_if_over(sockets, id);
@@ -99,7 +100,7 @@ impl Pool {
     pub fn retire(&mut self, sockets: &mut impl Sockets, id: ConnectionId) {
         let connection = &mut self.connections[id];
         if !std::mem::replace(&mut connection.is_retired, true) {
-            self.available[connection.member].retain(|it| *it != id);
+            self.available[connection.endpoint].retain(|it| *it != id);
             self.close_if_over(sockets, id);
         }
     }

@@ -51,10 +51,10 @@ pub fn damaging_change(
     bytes: &[u8],
     mut below: impl FnMut(u64) -> u64,
 ) -> Option<Change> {
-    let mut one_of = |places: &[u64]| {
-        let place = below(places.len().max(1) as u64) as usize;
+    let mut one_of = |offsets: &[u64]| {
+        let index = below(offsets.len().max(1) as u64) as usize;
         let mask = 1 << below(8);
-        places.get(place).map(|&offset| Change::Flip { offset, mask })
+        offsets.get(index).map(|&offset| Change::Flip { offset, mask })
     };
     let database = || Database::find(bytes);
     match damage {
@@ -100,11 +100,11 @@ mod tests {
 
     /// A put at revision `main`, or a tombstone if `value` is `None`.
     fn change(main: u64, key: &str, value: Option<&str>) -> BucketChange {
-        let mut place = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
-        place.extend(value.is_none().then_some(b't'));
+        let mut row_key = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
+        row_key.extend(value.is_none().then_some(b't'));
         let value = value.unwrap_or_default().as_bytes().to_vec().into();
         let pair = KeyValue { key: key.as_bytes().to_vec().into(), value, ..KeyValue::default() };
-        BucketChange::put(bucket::KEY, place, pair.encode_to_vec())
+        BucketChange::put(bucket::KEY, row_key, pair.encode_to_vec())
     }
 
     /// A database that was written in these commits.
@@ -177,10 +177,10 @@ mod tests {
     #[test]
     fn leased_values_are_damaged_only_if_there_are_no_others() {
         let row = |main: u64, key: &str, lease: i64| {
-            let place = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
+            let row_key = [&main.to_be_bytes()[..], b"_", &0u64.to_be_bytes()[..]].concat();
             let (key, value) = (key.as_bytes().to_vec().into(), b"value".to_vec().into());
             let pair = KeyValue { key, value, lease, ..KeyValue::default() };
-            BucketChange::put(bucket::KEY, place, pair.encode_to_vec())
+            BucketChange::put(bucket::KEY, row_key, pair.encode_to_vec())
         };
         let rotten = |rows: Vec<BucketChange>, seed: u64| {
             let disk = committed([rows]);

@@ -87,13 +87,13 @@ impl<'a> Database<'a> {
 
     /// The states of the valid meta pages, with their transaction IDs.
     fn metas(bytes: &'a [u8]) -> impl Iterator<Item = (u64, Database<'a>)> {
-        let places = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
-        places.filter_map(|at| Database::at(bytes, at)).take(2)
+        let offsets = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));
+        offsets.filter_map(|at| Database::at(bytes, at)).take(2)
     }
 
     fn at(bytes: &'a [u8], at: usize) -> Option<(u64, Database<'a>)> {
         let meta = bytes.get(at..at + META_BYTES)?;
-        let field = |place: usize| number::<8>(meta, HEADER + place);
+        let field = |offset: usize| number::<8>(meta, HEADER + offset);
         let is_sound = number::<4>(meta, HEADER)? == u64::from(MAGIC)
             && field(56)? == checksum(&meta[HEADER..HEADER + 56]);
         let database = Database {
@@ -131,10 +131,10 @@ impl<'a> Database<'a> {
     }
 
     /// Parses a stored `KeyValue`; `None` if it is malformed.
-    fn pair(&self, place: &Range<usize>) -> Option<Pair> {
+    fn pair(&self, range: &Range<usize>) -> Option<Pair> {
         let mut pair = Pair::default();
-        let mut at = place.start;
-        while at < place.end {
+        let mut at = range.start;
+        while at < range.end {
             let tag = self.varint(&mut at)?;
             let content = self.varint(&mut at)?;
             if tag & 7 == 0 {
@@ -143,7 +143,7 @@ impl<'a> Database<'a> {
             }
             let end = at.checked_add(usize::try_from(content).ok()?)?;
             match tag {
-                _ if tag & 7 != 2 || end > place.end => return None,
+                _ if tag & 7 != 2 || end > range.end => return None,
                 _ if tag >> 3 == KEY_FIELD => pair.key = Some(at..end),
                 _ if tag >> 3 == VALUE_FIELD => pair.value = Some(at..end),
                 _ => {}
@@ -242,7 +242,7 @@ impl<'a> Database<'a> {
         let count = number::<2>(self.bytes, page + 10).unwrap_or(0) as usize;
         let row = |index: usize| {
             let at = page + HEADER + index * ELEMENT;
-            let field = |place: usize| number::<4>(self.bytes, at + place);
+            let field = |offset: usize| number::<4>(self.bytes, at + offset);
             let key = at + field(4)? as usize;
             let value = key + field(8)? as usize;
             let end = value + field(12)? as usize;

@@ -15,7 +15,7 @@ use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::report::{Level, LogLine};
 use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
-use detsim_record::{Imported, Outcome};
+use detsim_record::{Imported, MemberIndex, Outcome};
 
 use super::guest::path;
 use super::process::{Process, parse};
@@ -24,7 +24,7 @@ use crate::backup::{assemble, corrupt_backup, disk_with, import, put_file};
 use crate::fault::BackupDamage;
 use crate::world::{BackupStatus, Backups, Exit, Restore, WorldError};
 
-fn place(name: &str) -> NamedPath {
+fn location(name: &str) -> NamedPath {
     NamedPath::new(name, format!("{name}.db"))
 }
 
@@ -59,7 +59,7 @@ fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSett
 
 impl Backups for LoopWorld {
     /// Copies a snapshot to a host, and restores a data directory from it.
-    fn restore(&mut self, index: usize, restore: &Restore) -> Result<(), WorldError> {
+    fn restore(&mut self, index: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         self.need_tools(index)?;
         let file = self.saved(&restore.from)?;
         self.shared.fact(("restore", index, format!("{restore:?}")));
@@ -86,7 +86,7 @@ impl Backups for LoopWorld {
     }
 
     /// Defragments the database in a data directory.
-    fn defragment_offline(&mut self, index: usize, data_dir: &str) -> Result<(), WorldError> {
+    fn defragment_offline(&mut self, index: MemberIndex, data_dir: &str) -> Result<(), WorldError> {
         self.need_tools(index)?;
         self.shared.fact(("defragment", index, data_dir));
         let dir = NamedPath::new(path(data_dir), data_dir);
@@ -114,7 +114,7 @@ impl Backups for LoopWorld {
     /// The `snapshot status` of a saved snapshot.
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let disk = disk_with(name, &self.saved(name)?);
-        let status = backup::status(&disk, &place(name), CompatVersion::default());
+        let status = backup::status(&disk, &location(name), CompatVersion::default());
         Ok(status.map_err(exit).map(|status| BackupStatus {
             hash: status.hash,
             revision: status.revision,
@@ -139,7 +139,7 @@ impl LoopWorld {
     pub(super) fn save_backup(&mut self, name: &str, chunks: Vec<SnapshotResponse>) -> Outcome {
         let (file, outcome) = assemble(name, chunks);
         if let Some(file) = file {
-            let path = place(name).path;
+            let path = location(name).path;
             self.imports.remove(&path);
             self.backups.put(&path, file);
         }
@@ -158,7 +158,7 @@ impl LoopWorld {
     }
 
     /// Fails unless an offline tool can run on a host.
-    fn need_tools(&self, index: usize) -> Result<(), WorldError> {
+    fn need_tools(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.need_member(index)?;
         if self.processes[index].is_some() || self.shared.disk(index).is_hung() {
             let name = &self.names[index].0;
@@ -171,7 +171,7 @@ impl LoopWorld {
     /// Starts a tool, which exits when its disk operations are complete.
     fn run_tool(
         &mut self,
-        index: usize,
+        index: MemberIndex,
         tool: impl FnOnce(&Arc<dyn Disk>, &mut Vec<LogLine>) -> Result<(), Exit>,
     ) {
         self.spawn(index);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use detsim_kernel::Event;
 use detsim_kernel::net::SocketId;
-use detsim_record::{OpId, Time};
+use detsim_record::{MemberIndex, OpId, Time};
 
 use super::{CLIENTS, Frame, Kernel, Options, Task, Wire, client_address};
 use crate::client::grpc::{Codec, Unreadable};
@@ -12,7 +12,7 @@ use crate::client::{ClientFrame, Clients, ConnectionId, Sockets};
 
 #[derive(Debug)]
 struct Connection {
-    member: usize,
+    member: MemberIndex,
     socket: SocketId,
     /// With `wire=bytes`.
     codec: Option<Codec>,
@@ -43,7 +43,7 @@ impl ClientHost<'_> {
         &mut self,
         clients: &mut Clients,
         event: Event<Frame, Task>,
-    ) -> Result<(), (usize, Unreadable)> {
+    ) -> Result<(), (MemberIndex, Unreadable)> {
         match event {
             Event::Deadline => clients.tick(self),
             Event::Message(socket, Frame::Server(frame)) => {
@@ -101,7 +101,9 @@ impl Sockets for ClientHost<'_> {
         Time(self.kernel.now().0)
     }
 
-    fn connect(&mut self, id: ConnectionId, member: usize) {
+    fn connect(&mut self, id: ConnectionId, endpoint: usize) {
+        // Each member has one endpoint.
+        let member = MemberIndex(endpoint);
         let socket = self.kernel.connect(CLIENTS, client_address(member), id as u32);
         let window_bytes = u32::try_from(self.options.client_window_bytes).unwrap_or(u32::MAX >> 1);
         let codec = (self.options.wire == Wire::Bytes).then(|| Codec::new(window_bytes));

@@ -4,6 +4,7 @@
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;
 use detsim_kernel::{CrashPoint, HostId};
+use detsim_record::MemberIndex;
 
 use super::{CLIENTS, LoopWorld, Shared, host_of};
 use crate::disk::{Fault as DeviceFault, OperationKind, VirtualDisk};
@@ -39,7 +40,12 @@ fn class_of(kind: MessageType) -> Option<MessageClass> {
 impl Shared {
     /// Whether the link from a member to a peer drops this kind of message. If so, counts one.
     #[inline]
-    pub(super) fn drops_class(&mut self, index: usize, to: MemberId, kind: MessageType) -> bool {
+    pub(super) fn drops_class(
+        &mut self,
+        index: MemberIndex,
+        to: MemberId,
+        kind: MessageType,
+    ) -> bool {
         if self.class_cuts.is_empty() {
             return false;
         }
@@ -54,7 +60,7 @@ impl Shared {
 
     /// Counts a raft message toward a member's crash point. Returns its side if this is it.
     #[inline]
-    pub(super) fn count_message(&mut self, index: usize, kind: MessageType) -> Option<Side> {
+    pub(super) fn count_message(&mut self, index: MemberIndex, kind: MessageType) -> Option<Side> {
         let Trap { side, occasion, count, .. } = self.hosts[index].crash_point.as_mut()?;
         let CrashTrigger::Send(class) = *occasion else { return None };
         if *count == 0 || class != MessageClass::All && class_of(kind) != Some(class) {
@@ -107,7 +113,7 @@ impl LoopWorld {
     }
 
     /// Applies a disk fault to a member.
-    fn disk_fault(&mut self, index: usize, fault: &DiskFault) -> Result<(), WorldError> {
+    fn disk_fault(&mut self, index: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.need_member(index)?;
         if matches!(fault, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) {
             self.need_idle(index)?;
@@ -156,7 +162,7 @@ impl LoopWorld {
     }
 
     /// Copies one host's disk to another's, durably.
-    fn copy_host_disk(&mut self, from: usize, to: usize) -> Result<(), WorldError> {
+    fn copy_host_disk(&mut self, from: MemberIndex, to: MemberIndex) -> Result<(), WorldError> {
         self.need_idle(from)?;
         self.need_idle(to)?;
         self.shared.fact(("copy disk", from, to));
@@ -167,7 +173,7 @@ impl LoopWorld {
     }
 
     /// Sets or clears the point at which a host's process is killed.
-    pub(super) fn set_crash_point(&mut self, index: usize, point: Option<Trap>) {
+    pub(super) fn set_crash_point(&mut self, index: MemberIndex, point: Option<Trap>) {
         use OperationKind::{Metadata, Sync, Write};
         self.shared.fact(("crash point", index, format!("{point:?}")));
         let host = &mut self.shared.hosts[index];
@@ -240,7 +246,7 @@ impl Faults for LoopWorld {
         let kernel = &self.shared.kernel;
         match subject {
             Subject::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
-            Subject::Member(index) if index < self.names.len() => {
+            Subject::Member(index) if index.0 < self.names.len() => {
                 kernel.host_effects(host_of(index))
             }
             Subject::Member(_) => EffectCounts::default(),

@@ -31,7 +31,7 @@ use detcd::storage::bolt::BoltOptions;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
 use detsim_kernel::HostId;
-use detsim_record::MemberName;
+use detsim_record::{MemberIndex, MemberName, PerMember};
 use rand_chacha::rand_core::RngCore;
 
 use self::clients::{ClientHost, Connections};
@@ -129,12 +129,12 @@ type Kernel = detsim_kernel::Kernel<Frame, Task>;
 const CLIENTS: HostId = HostId(0);
 
 /// The host of the member with this index.
-const fn host_of(index: usize) -> HostId {
-    HostId(index + 1)
+const fn host_of(index: MemberIndex) -> HostId {
+    HostId(index.number())
 }
 
 /// Where clients find the member with this index.
-fn client_address(index: usize) -> String {
+fn client_address(index: MemberIndex) -> String {
     format!("{}:2379", host_address(index))
 }
 
@@ -183,17 +183,17 @@ impl Shared {
         self.kernel.trace.fact(self.kernel.now(), what);
     }
 
-    fn log(&mut self, index: usize, line: LogLine) {
+    fn log(&mut self, index: MemberIndex, line: LogLine) {
         self.hosts[index].log.write(self.kernel.now().0, line);
     }
 
     /// A handle to a member's disk for its current process.
-    fn disk(&self, index: usize) -> VirtualDisk {
+    fn disk(&self, index: MemberIndex) -> VirtualDisk {
         VirtualDisk(self.kernel.disk(host_of(index)).mount())
     }
 
     /// The random seed of a member's current process.
-    fn entropy(&self, index: usize) -> [u8; 32] {
+    fn entropy(&self, index: MemberIndex) -> [u8; 32] {
         let (name, incarnation) =
             (&self.hosts[index].name, self.kernel.incarnation(host_of(index)));
         let mut entropy = [0; 32];
@@ -204,11 +204,11 @@ impl Shared {
         entropy
     }
 
-    /// Where the member `id` runs, or last ran, in the cluster of the member with the index `asker`.
-    fn index_of(&self, asker: usize, id: MemberId) -> Option<usize> {
+    /// Where the member `id` runs, or last ran, in the cluster of the member `asker`.
+    fn index_of(&self, asker: MemberIndex, id: MemberId) -> Option<MemberIndex> {
         let wanted = Some((id, self.hosts[asker].identity?.1));
-        let running = self.hosts.iter().position(|it| it.runs_member && it.identity == wanted);
-        running.or_else(|| self.hosts.iter().position(|host| host.identity == wanted))
+        let running = self.hosts.index_where(|it| it.runs_member && it.identity == wanted);
+        running.or_else(|| self.hosts.index_where(|host| host.identity == wanted))
     }
 }
 
@@ -334,29 +334,30 @@ impl LoopWorld {
     /// A world with a cluster of `of` founding members, all started.
     pub fn cluster(options: Options, of: usize) -> LoopWorld {
         let mut world = LoopWorld::new(options);
-        for place in 0..of {
-            world.add_member(&MemberName(format!("n{}", place + 1))).expect("a new name");
+        for member in MemberIndex::below(of) {
+            world.add_member(&MemberName(format!("n{}", member.number()))).expect("a new name");
         }
-        for place in 0..of {
-            let launch = world.founder(place, of);
-            world.start(place, &launch).expect("it does not run");
+        for member in MemberIndex::below(of) {
+            let launch = world.founder(member, of);
+            world.start(member, &launch).expect("it does not run");
         }
         world
     }
 
     /// The flags of a founding member in a cluster of `of` members.
-    pub fn founder(&self, place: usize, of: usize) -> Launch {
-        let listed: Vec<String> =
-            (0..of).map(|place| format!("n{}={}", place + 1, self.peer_url(place))).collect();
-        let name = format!("n{}", place + 1);
+    pub fn founder(&self, member: MemberIndex, of: usize) -> Launch {
+        let listed: Vec<String> = MemberIndex::below(of)
+            .map(|member| format!("n{}={}", member.number(), self.peer_url(member)))
+            .collect();
+        let name = format!("n{}", member.number());
         let flags = [
             ("data-dir", format!("{name}.etcd")),
             ("name", name),
             ("initial-cluster", listed.join(",")),
-            ("initial-advertise-peer-urls", self.peer_url(place)),
-            ("listen-peer-urls", self.peer_url(place)),
-            ("advertise-client-urls", self.client_url(place)),
-            ("listen-client-urls", self.client_url(place)),
+            ("initial-advertise-peer-urls", self.peer_url(member)),
+            ("listen-peer-urls", self.peer_url(member)),
+            ("advertise-client-urls", self.client_url(member)),
+            ("listen-client-urls", self.client_url(member)),
         ];
         let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
         Launch { flags, wipe: false }
@@ -398,10 +399,10 @@ impl LoopWorld {
     }
 
     /// Adds a member's disk operations to the lines of the trace, if those are kept.
-    fn trace_disk(&self, index: usize) {
+    fn trace_disk(&self, index: MemberIndex) {
         let kernel = &self.shared.kernel;
         if let Some(lines) = kernel.trace.lines() {
-            kernel.disk(host_of(index)).trace_to(index, lines.clone());
+            kernel.disk(host_of(index)).trace_to(index.0, lines.clone());
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use detcd::config::{Config, flags};
 use detcd::report::{Level, LogLine};
 use detsim_kernel::Event;
+use detsim_record::{MemberIndex, PerMember};
 
 use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
 use super::{Frame, LoopWorld, Task, client_address, host_of};
@@ -49,7 +50,7 @@ fn address(url: &str) -> String {
 
 /// Where a member listens for peers. A wildcard stands for the host's own address, and for those
 /// that it advertises.
-fn peer_addresses(index: usize, config: &Config) -> Vec<String> {
+fn peer_addresses(index: MemberIndex, config: &Config) -> Vec<String> {
     let own = format!("//{}:", host_address(index));
     let bound = |url: &String| url.replace("//0.0.0.0:", &own).replace("//[::]:", &own);
     let mut urls: Vec<String> = config.listen_peer_urls.iter().map(bound).collect();
@@ -67,7 +68,7 @@ impl LoopWorld {
     /// Starts a member's process.
     pub(super) fn start_process(
         &mut self,
-        index: usize,
+        index: MemberIndex,
         launch: &Launch,
     ) -> Result<(), WorldError> {
         self.need_idle(index)?;
@@ -98,7 +99,11 @@ impl LoopWorld {
     }
 
     /// Binds a starting member's ports. Clients find it at its host's address, whatever its flags.
-    fn listen(&mut self, index: usize, config: Config) -> Result<Config, (Exit, Vec<LogLine>)> {
+    fn listen(
+        &mut self,
+        index: MemberIndex,
+        config: Config,
+    ) -> Result<Config, (Exit, Vec<LogLine>)> {
         flags::warnings(&config).into_iter().for_each(|line| self.shared.log(index, line));
         let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_PORT));
         for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
@@ -113,14 +118,14 @@ impl LoopWorld {
     }
 
     /// Begins a process, of a member or of a tool.
-    pub(super) fn spawn(&mut self, index: usize) {
+    pub(super) fn spawn(&mut self, index: MemberIndex) {
         self.shared.kernel.spawn(host_of(index));
         self.shared.hosts[index].log.begin_process();
     }
 
     /// Hands an event of the kernel to a host's process.
     #[inline]
-    pub(super) fn handle(&mut self, index: usize, event: Event<Frame, Task>) {
+    pub(super) fn handle(&mut self, index: MemberIndex, event: Event<Frame, Task>) {
         let process = self.processes[index].as_mut().expect("only processes have events");
         let ended = match (process, event) {
             (_, Event::Crashed) => return self.crashed(index),
@@ -152,13 +157,13 @@ impl LoopWorld {
     }
 
     /// Ends a member that has panicked, or broken a rule that the world holds it to.
-    pub(super) fn panicked(&mut self, index: usize, reason: String) {
+    pub(super) fn panicked(&mut self, index: MemberIndex, reason: String) {
         self.shared.log(index, LogLine::new(Level::Fatal, format!("panic: {reason}")));
         self.exit(index, Exit { code: PANICKED, reason });
     }
 
     /// A process exits.
-    fn exit(&mut self, index: usize, exit: Exit) {
+    fn exit(&mut self, index: MemberIndex, exit: Exit) {
         self.shared.kernel.kill(host_of(index));
         self.shared.fact(("exit", index, exit.code, &exit.reason));
         self.forget(index, exit.clone());
@@ -166,19 +171,19 @@ impl LoopWorld {
     }
 
     /// A process has ended at its crash point.
-    fn crashed(&mut self, index: usize) {
+    fn crashed(&mut self, index: MemberIndex) {
         self.shared.fact(("crash point", index));
         let has_lost_power = self.shared.hosts[index].crash_point.take().is_some_and(|it| it.power);
         self.killed(index, if has_lost_power { "power loss" } else { "signal: killed" });
         self.happened.push_back(WorldEvent::Trapped { member: index });
     }
 
-    fn killed(&mut self, index: usize, reason: &str) {
+    fn killed(&mut self, index: MemberIndex, reason: &str) {
         self.forget(index, Exit { code: KILLED, reason: reason.to_owned() });
     }
 
     /// Drops a process that the kernel has ended.
-    fn forget(&mut self, index: usize, exit: Exit) {
+    fn forget(&mut self, index: MemberIndex, exit: Exit) {
         self.processes[index] = None;
         self.shared.observer.flush_deferred(index, self.shared.kernel.now().0);
         let host = &mut self.shared.hosts[index];
@@ -186,7 +191,7 @@ impl LoopWorld {
     }
 
     /// Sends SIGTERM. A process has no handler for it until it is ready to serve clients.
-    pub(super) fn stop_process(&mut self, index: usize) -> Result<(), WorldError> {
+    pub(super) fn stop_process(&mut self, index: MemberIndex) -> Result<(), WorldError> {
         self.need_running(index)?;
         self.shared.fact(("stop", index));
         match &mut self.processes[index] {
@@ -199,7 +204,7 @@ impl LoopWorld {
     }
 
     /// Sends SIGKILL.
-    pub(super) fn kill_process(&mut self, index: usize) -> Result<(), WorldError> {
+    pub(super) fn kill_process(&mut self, index: MemberIndex) -> Result<(), WorldError> {
         self.need_running(index)?;
         self.shared.fact(("kill", index));
         self.shared.kernel.kill(host_of(index));
@@ -208,7 +213,7 @@ impl LoopWorld {
     }
 
     /// Cuts the power of a host.
-    pub(super) fn cut_power(&mut self, index: usize) {
+    pub(super) fn cut_power(&mut self, index: MemberIndex) {
         self.shared.fact(("power loss", index));
         self.shared.kernel.power_off(host_of(index));
         if let Some(Process::Tool(_)) = self.processes[index] {
@@ -221,32 +226,32 @@ impl LoopWorld {
     }
 
     /// Sets a host's processor time per step.
-    pub(super) fn slow_down(&mut self, index: usize, step: Duration) {
+    pub(super) fn slow_down(&mut self, index: MemberIndex, step: Duration) {
         self.shared.fact(("processor", index, step));
         self.shared.kernel.set_step_time(host_of(index), step);
     }
 
     /// A host's `detcd`, if one runs.
-    pub(super) fn detcd(&self, index: usize) -> Option<&Detcd> {
+    pub(super) fn detcd(&self, index: MemberIndex) -> Option<&Detcd> {
         let Some(Process::Detcd(detcd)) = &self.processes[index] else { return None };
         Some(detcd)
     }
 
     /// Fails unless there is a member with this index.
-    pub(super) fn need_member(&self, index: usize) -> Result<(), WorldError> {
+    pub(super) fn need_member(&self, index: MemberIndex) -> Result<(), WorldError> {
         let missing = || WorldError::Harness(format!("there is no member with index {index}"));
-        self.names.get(index).map(drop).ok_or_else(missing)
+        self.names.at(index).map(drop).ok_or_else(missing)
     }
 
     /// Fails unless a member's process runs.
-    pub(super) fn need_running(&self, index: usize) -> Result<(), WorldError> {
+    pub(super) fn need_running(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.need_member(index)?;
         let stopped = || WorldError::Harness(format!("{} does not run", self.names[index].0));
         self.detcd(index).map(drop).ok_or_else(stopped)
     }
 
     /// Fails if a process runs on a host, and so has its disk open.
-    pub(super) fn need_idle(&self, index: usize) -> Result<(), WorldError> {
+    pub(super) fn need_idle(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.need_member(index)?;
         match self.processes[index] {
             None => Ok(()),

@@ -8,7 +8,7 @@ mod watches;
 
 use std::time::Duration;
 
-use detsim_record::{Blob, Call, OpId, Outcome, Put, Range};
+use detsim_record::{Blob, Call, MemberIndex, OpId, Outcome, Put, Range};
 
 use super::{LoopWorld, Options, Wire};
 use crate::fault::Fault;
@@ -20,6 +20,15 @@ fn run(world: &mut LoopWorld, ms: u64) -> Vec<WorldEvent> {
     let until = world.now().after(Duration::from_millis(ms));
     std::iter::from_fn(|| Some(world.advance(until)).filter(|it| *it != WorldEvent::Reached))
         .collect()
+}
+
+const N1: MemberIndex = MemberIndex(0);
+const N2: MemberIndex = MemberIndex(1);
+const N3: MemberIndex = MemberIndex(2);
+
+/// The member after this one in a cluster of three.
+fn next(member: MemberIndex) -> MemberIndex {
+    MemberIndex((member.0 + 1) % 3)
 }
 
 /// Runs a test on a cluster that serves, with typed messages and with bytes.
@@ -41,7 +50,7 @@ fn get(key: &str) -> Call {
 }
 
 /// Invokes an operation and waits for its outcome, for at most five seconds.
-fn ask(world: &mut LoopWorld, op: u32, member: usize, call: &Call) -> Outcome {
+fn ask(world: &mut LoopWorld, op: u32, member: MemberIndex, call: &Call) -> Outcome {
     world.invoke(OpId(op), member, call, Duration::from_secs(5));
     outcome(world, op)
 }
@@ -56,8 +65,8 @@ fn outcome(world: &mut LoopWorld, op: u32) -> Outcome {
     }
 }
 
-fn leader(world: &mut LoopWorld) -> usize {
-    world.status(0).leader.expect("there is a leader")
+fn leader(world: &mut LoopWorld) -> MemberIndex {
+    world.status(N1).leader.expect("there is a leader")
 }
 
 fn cut(world: &mut LoopWorld, from: End, to: End, class: MessageClass) {

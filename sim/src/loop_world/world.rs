@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use detcd::member::io::Credentials;
 use detsim_kernel::HostId;
-use detsim_record::{Call, Evidence, Internals, MemberName, OpId, Time};
+use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, PerMember, Time};
 
 use super::observer::raft_view;
 use super::process::Process;
@@ -44,7 +44,7 @@ impl World for LoopWorld {
                         self.panicked(member, unreadable.to_string());
                     }
                 }
-                Some((HostId(host), event)) => self.handle(host - 1, event),
+                Some((HostId(host), event)) => self.handle(MemberIndex(host - 1), event),
             }
         }
     }
@@ -71,7 +71,7 @@ impl Hosts for LoopWorld {
         Vec::new()
     }
 
-    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError> {
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         if let Some(unknown) = &self.unknown_defect {
             return Err(WorldError::Harness(unknown.to_string()));
         }
@@ -84,15 +84,16 @@ impl Hosts for LoopWorld {
         hosts.push(Host { name: name.0.clone(), ..Host::default() });
         self.names.push(name.clone());
         self.processes.push(None);
-        self.trace_disk(self.names.len() - 1);
-        Ok(self.names.len() - 1)
+        let member = MemberIndex(self.names.len() - 1);
+        self.trace_disk(member);
+        Ok(member)
     }
 
-    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.start_process(member, launch)
     }
 
-    fn status(&mut self, member: usize) -> MemberStatus {
+    fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let (host, detcd) = (&self.shared.hosts[member], self.detcd(member));
         let running = detcd.and_then(|detcd| detcd.member());
         let raft = running.and_then(raft_view);
@@ -108,7 +109,7 @@ impl Hosts for LoopWorld {
         }
     }
 
-    fn log_contains(&mut self, member: usize, text: &str) -> bool {
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         self.shared.hosts[member].log.of_last_process().any(|(_, line)| {
             line.message.contains(text) || line.fields.iter().any(|(_, value)| value.contains(text))
         })
@@ -125,8 +126,8 @@ impl Hosts for LoopWorld {
 }
 
 impl Clients for LoopWorld {
-    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration) {
-        self.with_clients(|clients, host| clients.invoke(host, op, member, call, timeout));
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        self.with_clients(|clients, host| clients.invoke(host, op, member.0, call, timeout));
     }
 
     fn close(&mut self, op: OpId) {
@@ -145,7 +146,7 @@ impl Simulation for LoopWorld {
 
     fn keep_trace(&mut self) {
         self.shared.kernel.trace.keep_lines();
-        (0..self.names.len()).for_each(|index| self.trace_disk(index));
+        self.names.indices().for_each(|index| self.trace_disk(index));
     }
 
     fn trace(&self) -> Vec<String> {
@@ -163,7 +164,7 @@ impl Simulation for LoopWorld {
         }
     }
 
-    fn disk(&self, member: usize) -> DiskState {
+    fn disk(&self, member: MemberIndex) -> DiskState {
         let disk = self.shared.disk(member);
         let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
         let errors = errors.into_iter().zip(disk.fails_next());
@@ -176,7 +177,7 @@ impl Simulation for LoopWorld {
         }
     }
 
-    fn enter(&mut self, member: usize, era: usize) {
+    fn enter(&mut self, member: MemberIndex, era: usize) {
         self.shared.observer.enter(member, era);
     }
 

@@ -32,10 +32,10 @@ fn spans(record: &RunRecord) -> Vec<(FaultKind, String, String)> {
                     spans.push((fault.kind, incident.what.clone(), "lasts".to_owned()));
                 }
                 Mark::Ends { fault, .. } => {
-                    let place = open.remove(fault).expect("it began");
+                    let index = open.remove(fault).expect("it began");
                     // Ignore the exit code and reason.
                     let what = incident.what.split(" code=").next();
-                    spans[place].2 = what.unwrap_or_default().to_owned();
+                    spans[index].2 = what.unwrap_or_default().to_owned();
                 }
                 Mark::Happens { fault, .. } => {
                     spans.push((fault.kind, incident.what.clone(), "at once".to_owned()));

@@ -9,8 +9,8 @@ use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
 use detsim_record::{
-    AuthCall, Blob, Call, ClientId, Command, FaultKind, Finding, Mark, OpId, Operation, Outcome,
-    Range, RunRecord, Time, Verdict, lasting_faults,
+    AuthCall, Blob, Call, ClientId, Command, FaultKind, Finding, Mark, MemberIndex, OpId,
+    Operation, Outcome, Range, RunRecord, Time, Verdict, lasting_faults,
 };
 
 const SEEDS: [u64; 3] = [1, 2, 3];
@@ -83,7 +83,9 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         Exemption::DegradedLink => hang(record, 0, ended.after(Duration::from_secs(10))),
         Exemption::MemberDown | Exemption::NoLeader => hang(record, 0, last_ready),
         // On the member whose connections were left alone.
-        Exemption::ConnectionLoss => operations[excused.expect("a request")].member = 2,
+        Exemption::ConnectionLoss => {
+            operations[excused.expect("a request")].member = MemberIndex(2)
+        }
         Exemption::DeadConnection => {
             let invoked = operations[excused.expect("a request")].invoked;
             hang(record, 0, invoked.after(Duration::from_millis(11)));
@@ -159,7 +161,8 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
             }
         }
         Exemption::BitRot => {
-            let sample = record.internals.samples.iter_mut().rfind(|sample| sample.member == 2);
+            let sample =
+                record.internals.samples.iter_mut().rfind(|sample| sample.member == MemberIndex(2));
             let value = &mut sample.expect("it runs at the end").keys[0].value;
             let mut bytes = value.0.to_vec();
             bytes[0] ^= 0b11;
@@ -191,7 +194,15 @@ fn add(record: &mut RunRecord, member: usize, call: Call, invoked: Time, takes: 
     let id = OpId(history.operations.len() as u32);
     let (client, completed) = (ClientId(u32::MAX), invoked.after(takes));
     let outcome = Some(Outcome::Fail("context deadline exceeded".to_owned()));
-    history.operations.push(Operation { id, client, member, invoked, call, completed, outcome });
+    history.operations.push(Operation {
+        id,
+        client,
+        member: MemberIndex(member),
+        invoked,
+        call,
+        completed,
+        outcome,
+    });
 }
 
 #[test]

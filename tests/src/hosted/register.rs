@@ -73,7 +73,7 @@ pub(super) async fn work(
         history.operations.push(Operation {
             process,
             text: format!("{access:?}"),
-            place: format!("operation {number}"),
+            location: format!("operation {number}"),
             invoked,
             returned,
             times: (invoked, returned),

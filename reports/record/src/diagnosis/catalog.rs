@@ -16,7 +16,7 @@ static CATALOG: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
     entries.collect()
 });
 
-/// A rule's place in the order of precedence, from 0; `None` if the catalog lacks it.
+/// A rule's index in the order of precedence, from 0; `None` if the catalog lacks it.
 pub fn precedence(checker: &str, rule: &str) -> Option<usize> {
     CATALOG.iter().position(|(name, _)| match name.split_once('/') {
         Some(both) => both == (checker, rule),
@@ -26,7 +26,7 @@ pub fn precedence(checker: &str, rule: &str) -> Option<usize> {
 
 /// The template of a rule's sentence.
 pub fn template(checker: &str, rule: &str) -> &'static str {
-    precedence(checker, rule).map_or(UNKNOWN, |place| &CATALOG[place].1)
+    precedence(checker, rule).map_or(UNKNOWN, |index| &CATALOG[index].1)
 }
 
 /// Every name with its template.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::words;
 use crate::{
-    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, Outcome, RunRecord, Severity, Time,
+    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, MemberIndex, Outcome, PerMember,
+    RunRecord, Severity, Time,
 };
 
 /// A kind of fault in words, with `#` for its members: for one, and for several.
@@ -24,7 +25,7 @@ const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED,
 /// A fault of one kind, on all the members that one incident concerns.
 struct Struck<'a> {
     phrase: Phrase,
-    members: BTreeSet<usize>,
+    members: BTreeSet<MemberIndex>,
     links: &'a [(LinkEnd, LinkEnd)],
 }
 
@@ -73,24 +74,25 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
 }
 
 /// Members by name: `n1, n2 and n3`.
-pub fn members(history: &History, members: impl Iterator<Item = usize>) -> String {
-    let members: BTreeSet<usize> = members.collect();
-    let names = members.iter().filter_map(|it| Some(history.members.get(*it)?.0.clone()));
+pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) -> String {
+    let members: BTreeSet<MemberIndex> = members.collect();
+    let names = members.iter().filter_map(|it| Some(history.members.at(*it)?.0.clone()));
     let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
     if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }
 
 /// The gravest fault of an incident, if it has one, as seen from the time `now`.
 fn struck<'a>(history: &History, incident: &'a Incident, now: Time) -> Option<Struck<'a>> {
-    let is_back = |member: &usize| {
+    let is_back = |member: &MemberIndex| {
         let mut since = history.incidents.iter().filter(|it| (incident.at..=now).contains(&it.at));
         since.any(|it| it.marks.contains(&Mark::Started(*member)))
     };
-    let one = |phrase, member: &usize| Struck { phrase, members: [*member].into(), links: &[] };
-    let has_exited = |member: &usize| {
+    let one =
+        |phrase, member: &MemberIndex| Struck { phrase, members: [*member].into(), links: &[] };
+    let has_exited = |member: &MemberIndex| {
         history.exits.iter().any(|it| (it.at, it.member) == (incident.at, *member))
     };
-    let is_damaged = |member: &usize| {
+    let is_damaged = |member: &MemberIndex| {
         incident.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
     };
     let graded = incident.marks.iter().filter_map(|mark| {
@@ -145,7 +147,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
 
 impl Struck<'_> {
     fn describe(&self, history: &History) -> String {
-        let is_in_all = |member: &usize| {
+        let is_in_all = |member: &MemberIndex| {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))
         };
         let has_clients = self.links.iter().any(|(from, to)| from.is_none() || to.is_none());

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::samples::{History, ms, stale_read};
-use crate::{Body, Call, CheckReport, FaultKind, Mark, OpId, Restored, Severity};
+use crate::{Body, Call, CheckReport, FaultKind, Mark, MemberIndex, OpId, Restored, Severity};
 
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
     let (checker, rule) = signature.split_once('/').unwrap();
@@ -12,7 +12,7 @@ fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
         severity: Severity::Safety,
         explanation: "the details".to_owned(),
         operations: operations.to_vec(),
-        members: vec![0],
+        members: vec![MemberIndex(0)],
         at: ms(at),
     }
 }
@@ -39,7 +39,7 @@ fn after_wiping(members: &[usize]) -> RunRecord {
     let before = [2, 3, 4].map(|revision| write(&mut history, revision as u64 * 100, revision));
     history.stops(1_000, &[0, 1, 2], "kill all");
     for member in members {
-        let marks = vec![Mark::Wiped(*member), Mark::Started(*member)];
+        let marks = vec![Mark::Wiped(MemberIndex(*member)), Mark::Started(MemberIndex(*member))];
         history.marked(1_100, &[*member], "start wipe", marks);
     }
     let after = write(&mut history, 2_000, 2);
@@ -82,8 +82,13 @@ fn a_restore_loses_the_writes_after_its_snapshot() {
         history.wrote(put, at + 10, to);
         put
     });
-    history.marked(1_000, &[0], "restore n1", vec![Mark::Wiped(0), Mark::Restored(0)]);
-    let entered = vec![(0, ms(1_000))];
+    history.marked(
+        1_000,
+        &[0],
+        "restore n1",
+        vec![Mark::Wiped(MemberIndex(0)), Mark::Restored(MemberIndex(0))],
+    );
+    let entered = vec![(MemberIndex(0), ms(1_000))];
     history.run.history.restored.push(Restored { saved, entered, ..Restored::default() });
     let fell = finding("restores/revision-decreased", 2_110, &[puts[3], puts[5]]);
     assert_eq!(
@@ -114,7 +119,7 @@ fn the_primary_finding_does_not_depend_on_which_symptom_came_first() {
 #[test]
 fn members_that_contradict_only_each_other_have_diverged() {
     let fork = |rule: &str, members: &[usize]| Finding {
-        members: members.to_vec(),
+        members: crate::samples::indices(members),
         ..finding(rule, 100, &[])
     };
     for rule in FORKS {
@@ -152,7 +157,12 @@ fn only_earlier_faults_are_named() {
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(1_000, (0, FaultKind::Pause), &[1], "pause n2");
     history.stops(2_000, &[0, 2], "kill n1 n3");
-    history.marked(3_000, &[0], "start n1 wipe", vec![Mark::Wiped(0), Mark::Started(0)]);
+    history.marked(
+        3_000,
+        &[0],
+        "start n1 wipe",
+        vec![Mark::Wiped(MemberIndex(0)), Mark::Started(MemberIndex(0))],
+    );
     history.begins(4_000, (1, FaultKind::Hang), &[1], "disk n2 hang");
     let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
     assert_eq!(
@@ -169,13 +179,13 @@ fn only_earlier_faults_are_named() {
 
 #[test]
 fn every_template_makes_one_sentence_with_or_without_evidence() {
-    for (place, (name, _)) in catalog::all().iter().enumerate() {
+    for (index, (name, _)) in catalog::all().iter().enumerate() {
         let name = if name.contains('/') { (*name).to_owned() } else { format!("{name}/{name}") };
         for operations in [&[][..], &[OpId(2), OpId(4)]] {
             let finding = finding(&name, 6_004, operations);
             assert_eq!(
                 precedence(&finding.checker, &finding.rule),
-                Some(place),
+                Some(index),
                 "{name} is hidden"
             );
             let text = sentence(&ranked(stale_read(), vec![finding]));

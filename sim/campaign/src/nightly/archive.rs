@@ -247,7 +247,7 @@ fn require_copies(folder: &Path, files: &Files) -> Result<(), Usage> {
     let lost = lost.filter_map(|(number, file)| {
         Some(format!("  {} {}\n", shown(&file_of(folder, *number)), file.as_ref().err()?))
     });
-    let (lost, place): (String, _) = (lost.collect(), shown(folder));
+    let (lost, location): (String, _) = (lost.collect(), shown(folder));
     let (what, way_out) = if !lost.is_empty() {
         let way_out = "replace each of these files with the night.json of that night's report, or\n  \
                        remove them, to go on without those nights and their failures";
@@ -260,15 +260,16 @@ fn require_copies(folder: &Path, files: &Files) -> Result<(), Usage> {
         return Ok(());
     };
     Err(Usage(format!(
-        "the archive in {place} is damaged:\n{what}\nNothing was run or changed. What you can do:\n  \
+        "the archive in {location} is damaged:\n{what}\nNothing was run or changed. \
+         What you can do:\n  \
          put back an earlier copy of the folder, such as last night's cache, or\n  {way_out}"
     )))
 }
 
 /// Moves files to a new folder in the archive, and returns its path.
 fn move_aside(folder: &Path, files: &[PathBuf]) -> io::Result<String> {
-    let mut places = (1..).map(|number| folder.join(format!("damaged-{number}")));
-    let aside = places.find(|place| !place.exists()).expect("numbers do not end");
+    let mut locations = (1..).map(|number| folder.join(format!("damaged-{number}")));
+    let aside = locations.find(|location| !location.exists()).expect("numbers do not end");
     fs::create_dir(&aside)?;
     for file in files {
         fs::rename(file, aside.join(file.file_name().unwrap_or_default()))?;
@@ -289,8 +290,8 @@ mod tests {
 
     #[test]
     fn old_runs_are_forgotten_with_their_branches_and_nights_are_not() {
-        let place = std::env::temp_dir().join(format!("detsim-forget-{}", std::process::id()));
-        let archive = Archive::open(&place).unwrap();
+        let location = std::env::temp_dir().join(format!("detsim-forget-{}", std::process::id()));
+        let archive = Archive::open(&location).unwrap();
         let runs =
             [("a", 6, 0), ("a", 7, 0), ("b", 7, 0), ("a", 6, 301)].map(|(name, seed, branch)| {
                 let outline = Outline { branch, ..Outline::of(&RunRecord::of(name, seed)) };
@@ -301,8 +302,8 @@ mod tests {
             archive.keep(&Night { number, ..Night::default() }, &runs, oldest_seed).unwrap();
             assert_eq!(archive.database.open_tree("seeds").unwrap().len(), left);
         }
-        assert_eq!(Archive::read(&place).unwrap().len(), 2);
+        assert_eq!(Archive::read(&location).unwrap().len(), 2);
         drop(archive);
-        fs::remove_dir_all(place).unwrap();
+        fs::remove_dir_all(location).unwrap();
     }
 }

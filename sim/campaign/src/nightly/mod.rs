@@ -96,10 +96,10 @@ struct Shard {
 pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     let known = Acknowledgements::read(command.memory.acknowledged.as_deref())?;
-    let (place, shard) = (&command.memory.archive, command.suite.shard);
-    let archive = shard.is_none().then(|| Archive::open(place)).transpose()?;
+    let (location, shard) = (&command.memory.archive, command.suite.shard);
+    let archive = shard.is_none().then(|| Archive::open(location)).transpose()?;
     let earlier =
-        archive.as_ref().map_or_else(|| Archive::read(place), |it| Ok(it.nights.clone()))?;
+        archive.as_ref().map_or_else(|| Archive::read(location), |it| Ok(it.nights.clone()))?;
     let mut night = next_night(&earlier);
     let first = night.first_seed;
     let seeds =

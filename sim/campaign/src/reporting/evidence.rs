@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use detsim_process::copy_folder;
-use detsim_record::{Directory, RunRecord, file_stem, members_folder};
+use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_folder};
 use detsim_reports::outline::Outline;
 use detsim_reports::{page, summary};
 
@@ -35,7 +35,7 @@ pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<
 /// Writes the logs alone into `folder`: the real servers' own files, or else the record's lines.
 pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
     let members = record.history.members.iter().zip(&record.evidence.logs);
-    for (member, (name, log)) in members.enumerate() {
+    for (member, (name, log)) in MemberIndex::enumerate(members) {
         let name = format!("{}.log", file_stem(name, member));
         let own = record.evidence.directory.as_ref().map(|it| it.path().join(&name));
         let text = own.and_then(|own| std::fs::read(own).ok());
@@ -52,11 +52,11 @@ pub fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
         return Ok(());
     }
     let mut folder = Folder::open(None, "replay")?;
-    let (name, place) = (folder.name(record), shown(folder.path()));
+    let (name, location) = (folder.name(record), shown(folder.path()));
     let kept = folder.keep(&name, record, &mut outline);
-    kept.map_err(|error| Usage(format!("cannot write reports to {place}: {error}")))?;
-    eprintln!("{place}/{name}.html");
-    summary::evidence(&outline, &place).iter().for_each(|line| eprintln!("{line}"));
+    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
+    eprintln!("{location}/{name}.html");
+    summary::evidence(&outline, &location).iter().for_each(|line| eprintln!("{line}"));
     Ok(())
 }
 

@@ -53,9 +53,9 @@ pub struct Folder {
 impl Folder {
     /// Creates the command's next numbered folder, or opens the named one, which must be empty.
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
-        let place = named.map_or_else(|| usual(command), Path::to_owned);
+        let location = named.map_or_else(|| usual(command), Path::to_owned);
         let fail = |error: io::Error| {
-            let why = format!("cannot write reports to {}: {error}", shown(&place));
+            let why = format!("cannot write reports to {}: {error}", shown(&location));
             Usage(if named.is_none() {
                 format!("{why}; `--out` names another folder")
             } else {
@@ -63,7 +63,7 @@ impl Folder {
             })
         };
         let Some(directory) = named else {
-            let directory = numbered(&place).map_err(fail)?;
+            let directory = numbered(&location).map_err(fail)?;
             return Folder::of(directory, Origin::Numbered);
         };
         let origin = if directory.exists() { Origin::Found } else { Origin::Named };
@@ -78,11 +78,11 @@ impl Folder {
 
     /// Reopens the named folder, or the command's newest.
     pub fn resume(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
-        let place = usual(command);
-        let newest = || Some(place.join(newest(&place)?.to_string()));
+        let location = usual(command);
+        let newest = || Some(location.join(newest(&location)?.to_string()));
         match named.map(Path::to_owned).or_else(newest) {
             Some(directory) => Folder::of(directory, Origin::Found),
-            None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&place)))),
+            None => Err(Usage(format!("--resume: nothing to resume in {}", shown(&location)))),
         }
     }
 
@@ -230,17 +230,17 @@ fn project(here: &Path) -> Option<&Path> {
 }
 
 /// The highest number among a command's folders.
-fn newest(place: &Path) -> Option<u64> {
-    let entries = fs::read_dir(place).ok()?.flatten();
+fn newest(location: &Path) -> Option<u64> {
+    let entries = fs::read_dir(location).ok()?.flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).max()
 }
 
 /// Creates the next numbered folder. Concurrent commands each get their own.
-fn numbered(place: &Path) -> io::Result<PathBuf> {
-    fs::create_dir_all(place)?;
-    let mut number = newest(place).map_or(1, |newest| newest + 1);
+fn numbered(location: &Path) -> io::Result<PathBuf> {
+    fs::create_dir_all(location)?;
+    let mut number = newest(location).map_or(1, |newest| newest + 1);
     loop {
-        let directory = place.join(number.to_string());
+        let directory = location.join(number.to_string());
         match fs::create_dir(&directory) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
             made => return made.map(|()| directory),
@@ -338,24 +338,24 @@ mod tests {
 
     #[test]
     fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
-        let place = scratch("numbers");
-        let open = || Folder::of(numbered(&place).unwrap(), Origin::Numbered).unwrap();
+        let location = scratch("numbers");
+        let open = || Folder::of(numbered(&location).unwrap(), Origin::Numbered).unwrap();
         let (one, other) = (open(), open());
         one.put("index.html", "one").unwrap();
         other.put("a/b-1.plan", "other").unwrap();
-        assert_eq!(fs::read_to_string(place.join("1/index.html")).unwrap(), "one");
-        assert_eq!(fs::read_to_string(place.join("latest/a/b-1.plan")).unwrap(), "other");
+        assert_eq!(fs::read_to_string(location.join("1/index.html")).unwrap(), "one");
+        assert_eq!(fs::read_to_string(location.join("latest/a/b-1.plan")).unwrap(), "other");
         let empty = open();
-        assert_eq!(newest(&place), Some(3));
+        assert_eq!(newest(&location), Some(3));
         drop(empty);
-        assert_eq!(newest(&place), Some(2));
-        fs::remove_dir_all(place).unwrap();
+        assert_eq!(newest(&location), Some(2));
+        fs::remove_dir_all(location).unwrap();
     }
 
     #[test]
     fn a_named_folder_must_be_empty_and_unlocked() {
-        let place = scratch("named");
-        let out = place.join("out");
+        let location = scratch("named");
+        let out = location.join("out");
         let refusal = || Folder::open(Some(&out), "run").unwrap_err().0;
         let folder = Folder::open(Some(&out), "run").unwrap();
         assert!(refusal().ends_with("is being written by another command"));
@@ -363,21 +363,21 @@ mod tests {
         drop(folder);
         assert!(refusal().ends_with("remove them, or name another folder"), "{}", refusal());
         assert!(Folder::resume(Some(&out), "run").is_ok());
-        fs::remove_dir_all(place).unwrap();
+        fs::remove_dir_all(location).unwrap();
     }
 
     #[test]
     fn writes_are_atomic_and_preserve_the_file_mode() {
         use std::os::unix::fs::PermissionsExt;
-        let place = scratch("whole");
-        let file = place.join("script");
+        let location = scratch("whole");
+        let file = location.join("script");
         write(&file, "one").unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o750)).unwrap();
         write(&file, "two").unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "two");
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o750);
         assert!(write(&file.join("below"), "three").is_err());
-        assert_eq!(fs::read_dir(&place).unwrap().count(), 1);
-        fs::remove_dir_all(place).unwrap();
+        assert_eq!(fs::read_dir(&location).unwrap().count(), 1);
+        fs::remove_dir_all(location).unwrap();
     }
 }

@@ -28,7 +28,7 @@ pub struct SuiteArgs {
     /// own. Default: `swarm`, a scenario that is generated from the seed.
     pub scenarios: Vec<String>,
     #[command(flatten)]
-    pub place: WorldArgs,
+    pub world: WorldArgs,
     /// Run one shard of the seeds, for one of several machines: `3/8`. `auto` reads it from a Slurm
     /// array, `auto/8` also from an indexed Kubernetes job. `detsim merge` joins the shards.
     #[arg(long, value_name = "I/N")]
@@ -73,7 +73,7 @@ impl Suite {
         scenarios.iter_mut().for_each(|it| it.name = tidy_path(&it.name));
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
-        let choice = Choice::new(&options.place)?;
+        let choice = Choice::new(&options.world)?;
         let capabilities = choice.capabilities().map_err(|error| Usage(error.to_string()))?;
         let suite = Suite { generates, scenarios, choice, capabilities, skipped: Mutex::default() };
         if options.branches > 0 && !(generates && suite.is_simulated()) {

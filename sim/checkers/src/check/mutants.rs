@@ -25,7 +25,7 @@ fn healthy(kind: &str) -> History {
     for operation in &mut history.operations {
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = 1;
-            reply.header.member_id = operation.member as u64 + 1;
+            reply.header.member_id = operation.member.number() as u64;
             reply.header.raft_term = 2;
         }
     }
@@ -53,12 +53,12 @@ fn shown(operation: &mut Operation) -> Option<&mut KeyValue> {
 fn check(kind: &str, checker: Check, rules: &[&str], spoil: impl Fn(&mut History, usize) -> bool) {
     let healthy = healthy(kind);
     let mut draw: Stream = Streams::new(1).stream(kind);
-    let mut places: Vec<usize> = (0..healthy.operations.len()).collect();
-    draw.shuffle(&mut places);
+    let mut indices: Vec<usize> = (0..healthy.operations.len()).collect();
+    draw.shuffle(&mut indices);
     let mut spoiled = 0;
-    for place in places {
+    for index in indices {
         let mut history = healthy.clone();
-        if !spoil(&mut history, place) {
+        if !spoil(&mut history, index) {
             continue;
         }
         let report = checker(&history);

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{CheckReport, Finding, Obligations, OpId, Operation, Severity, Time};
+use detsim_record::{
+    CheckReport, Finding, MemberIndex, Obligations, OpId, Operation, Severity, Time,
+};
 
 use super::Checker;
 use super::exemptions::Exemption;
@@ -19,7 +21,7 @@ pub(super) struct Report {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Evidence {
     pub operations: Vec<OpId>,
-    pub members: Vec<usize>,
+    pub members: Vec<MemberIndex>,
     pub at: Time,
 }
 
@@ -44,7 +46,7 @@ impl Evidence {
     }
 
     /// White-box evidence: members and a time, with no operation.
-    pub fn internal(members: Vec<usize>, at: Time) -> Evidence {
+    pub fn internal(members: Vec<MemberIndex>, at: Time) -> Evidence {
         Evidence { operations: Vec::new(), members, at }
     }
 }

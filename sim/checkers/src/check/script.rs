@@ -2,8 +2,9 @@
 
 use detsim_record::{
     Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultKind, Header, History,
-    Incident, Internals, KeyValue, Mark, MemberName, MembershipChange, OpId, Operation, Outcome,
-    Put, Range, RangeReply, Reply, Restored, Time, WatchMessage, Watched,
+    Incident, Internals, KeyValue, Mark, MemberIndex, MemberName, MembershipChange, OpId,
+    Operation, Outcome, PerMember, Put, Range, RangeReply, Reply, Restored, Time, WatchMessage,
+    Watched,
 };
 
 /// A history with its log.
@@ -33,7 +34,7 @@ impl Script {
         self.history.operations.push(Operation {
             id,
             client: ClientId(id.0),
-            member,
+            member: MemberIndex(member),
             invoked: us(at),
             call,
             completed: Time::NEVER,
@@ -58,7 +59,7 @@ impl Script {
 
     /// An operation is answered.
     pub fn answer(&mut self, op: OpId, at: u64, revision: i64, body: Body) {
-        let member_id = self.history.operations[op.0 as usize].member as u64 + 1;
+        let member_id = self.history.operations[op.0 as usize].member.number() as u64;
         let header = Header { cluster_id: 1, member_id, revision, raft_term: 2 };
         self.end(op, at, Outcome::Ok(Reply { header, body }));
     }
@@ -120,7 +121,7 @@ impl Script {
 
     /// All members are restored from a snapshot.
     pub fn restore(&mut self, at: u64, saved: OpId, bumped: i64) {
-        let entered = (0..self.history.members.len()).map(|member| (member, us(at))).collect();
+        let entered = self.history.members.indices().map(|member| (member, us(at))).collect();
         self.history.restored = vec![Restored { saved, bumped, founders: 1, entered }];
     }
 
@@ -146,20 +147,20 @@ impl Script {
 
     /// Records an incident on a member.
     pub fn incident(&mut self, at: u64, member: usize, marks: &[Mark]) {
-        let incident = Incident::plain(us(at), vec![member], "for a reader");
+        let incident = Incident::plain(us(at), vec![MemberIndex(member)], "for a reader");
         self.history.incidents.push(Incident { marks: marks.to_vec(), ..incident });
     }
 }
 
 /// The start of a fault on a member.
 pub(super) fn begins(id: u32, kind: FaultKind, member: usize) -> Mark {
-    let (members, links, rate_ppm) = (vec![member], Vec::new(), None);
+    let (members, links, rate_ppm) = (vec![MemberIndex(member)], Vec::new(), None);
     Mark::Begins(Fault { id, kind, members, links, rate_ppm })
 }
 
 /// The start of a fault that makes a member's clocks run fast by `ppm`.
 pub(super) fn drifts(id: u32, member: usize, ppm: i32) -> Mark {
-    let (kind, members, links) = (FaultKind::Clock, vec![member], Vec::new());
+    let (kind, members, links) = (FaultKind::Clock, vec![MemberIndex(member)], Vec::new());
     Mark::Begins(Fault { id, kind, members, links, rate_ppm: Some(ppm) })
 }
 

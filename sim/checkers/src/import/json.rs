@@ -17,7 +17,7 @@ pub(super) struct Record {
 
 impl Record {
     /// The record's location, for messages.
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         self.nth.map_or_else(|| format!("line {}", self.line), |nth| format!("operation {nth}"))
     }
 

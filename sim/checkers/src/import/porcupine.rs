@@ -34,15 +34,15 @@ pub(super) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// Reads a record at `place`.
+    /// Reads a record at `location`.
     pub fn of(
         record: &'a Value,
-        place: &str,
+        location: &str,
         unsupported: &mut Unsupported<'_>,
     ) -> Result<Envelope<'a>, String> {
         // `Metadata` is only for Porcupine's visualization.
         let known = ["ClientId", "Client", "Input", "Call", "Output", "Return", "Metadata"];
-        other_fields(record, &known).for_each(|name| unsupported.field(name, place));
+        other_fields(record, &known).for_each(|name| unsupported.field(name, location));
         let required = |name| field(record, name).ok_or_else(|| format!("missing field `{name}`"));
         let (input, called) = (required("Input")?, required("Call")?);
         let called = called
@@ -68,12 +68,12 @@ pub(super) fn import(
     let mut unsupported = Unsupported::new(assumptions);
     let mut requests = Vec::with_capacity(records.len());
     for record in records {
-        let place = record.place();
-        let envelope = Envelope::of(&record.value, &place, &mut unsupported);
+        let location = record.location();
+        let envelope = Envelope::of(&record.value, &location, &mut unsupported);
         let envelope = envelope.map_err(|what| record.wrong(path, what))?;
-        match Request::of(envelope, &place, &mut unsupported) {
+        match Request::of(envelope, &location, &mut unsupported) {
             Ok(request) => requests.push(request),
-            Err(what) => unsupported.note(what, &place),
+            Err(what) => unsupported.note(what, &location),
         }
     }
     // Go writes `"Ok":false` for every operation that does not use the field.
@@ -81,7 +81,7 @@ pub(super) fn import(
         let with = |ok| requests.iter().find(|it| it.kind == kind && it.is_ok() == Some(ok));
         if let (Some(_), Some(request)) = (with(true), with(false)) {
             let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
-            unsupported.note(what.to_owned(), &request.place);
+            unsupported.note(what.to_owned(), &request.location);
         }
     }
     if let Some(undecided) = unsupported.result(FORMAT) {
@@ -119,7 +119,7 @@ fn zero_value(requests: &[Request<'_>]) -> &'static str {
 /// | `{"Op":false,"Value":5}`, its write | nothing, or the value |
 struct Request<'a> {
     envelope: Envelope<'a>,
-    place: String,
+    location: String,
     kind: Kind,
 }
 
@@ -158,7 +158,7 @@ impl<'a> Request<'a> {
     /// Classifies an operation; an error says what is not understood.
     fn of(
         envelope: Envelope<'a>,
-        place: &str,
+        location: &str,
         unsupported: &mut Unsupported<'_>,
     ) -> Result<Request<'a>, String> {
         let op = field(envelope.input, "Op").ok_or("an `Input` with neither `Op` nor `Type`")?;
@@ -170,11 +170,11 @@ impl<'a> Request<'a> {
             Kind::Delete => &["Op", "Key"],
             _ => &["Op", "Key", "Value"],
         };
-        let request = Request { envelope, place: place.to_owned(), kind };
+        let request = Request { envelope, location: location.to_owned(), kind };
         let answer = request.envelope.returned.map_or(&Value::Null, |_| request.envelope.output);
         let others = other_fields(request.envelope.input, known);
         let others = others.chain(other_fields(answer, &["Value", "Ok"]));
-        others.for_each(|name| unsupported.field(name, place));
+        others.for_each(|name| unsupported.field(name, location));
         let (written, result) = (request.value("Value"), request.result());
         let is_acknowledgement = |result: &Value| {
             is_default(result) || result == true || text(result).eq_ignore_ascii_case("ok")
@@ -251,7 +251,7 @@ impl<'a> Request<'a> {
         Operation {
             process: client,
             text,
-            place: self.place.clone(),
+            location: self.location.clone(),
             invoked: times.0,
             returned: times.1,
             times,

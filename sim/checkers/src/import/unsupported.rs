@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{Assumptions, Imported};
 
-/// Each kind of content that is not understood, with its first place and its number of repeats.
+/// Each kind of content that is not understood, with its first location and its number of repeats.
 pub(super) struct Unsupported<'a> {
     assumptions: &'a Assumptions,
     found: BTreeMap<String, (String, usize)>,
@@ -16,19 +16,19 @@ impl<'a> Unsupported<'a> {
         Unsupported { assumptions, found: BTreeMap::new() }
     }
 
-    /// Notes content at a place such as `line 12`.
-    pub fn note(&mut self, what: String, place: &str) {
+    /// Notes content at a location such as `line 12`.
+    pub fn note(&mut self, what: String, location: &str) {
         let entry = self.found.entry(what).and_modify(|(_, repeats)| *repeats += 1);
-        entry.or_insert_with(|| (place.to_owned(), 0));
+        entry.or_insert_with(|| (location.to_owned(), 0));
     }
 
     /// Notes an unknown field that is set, unless the user vouches for it.
-    pub fn field(&mut self, name: &str, place: &str) {
+    pub fn field(&mut self, name: &str, location: &str) {
         let is_it = |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
         if !self.assumptions.ignored_fields.iter().any(is_it) {
             let remedy =
                 format!("if it changes no operation's meaning, pass --ignore-field {name}");
-            self.note(format!("the field `{name}`; {remedy}"), place);
+            self.note(format!("the field `{name}`; {remedy}"), location);
         }
     }
 
@@ -36,9 +36,9 @@ impl<'a> Unsupported<'a> {
     pub fn result(&self, format: &'static str) -> Option<Imported> {
         /// Further kinds add nothing to the reason.
         const SHOWN_MAX: usize = 10;
-        let line = |(what, (place, repeats)): (&String, &(String, usize))| match repeats {
-            0 => format!("{place}: {what}"),
-            _ => format!("{place} and {repeats} more: {what}"),
+        let line = |(what, (location, repeats)): (&String, &(String, usize))| match repeats {
+            0 => format!("{location}: {what}"),
+            _ => format!("{location} and {repeats} more: {what}"),
         };
         let lines: Vec<String> = self.found.iter().take(SHOWN_MAX).map(line).collect();
         (!lines.is_empty()).then(|| Imported::not_understood(format, lines))

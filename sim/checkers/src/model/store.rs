@@ -29,7 +29,7 @@ pub(super) struct Store {
     /// The keys that currently exist.
     live: BTreeMap<Blob, KeyNumber>,
     /// Each key's indexes into `changes`, ascending, by key number.
-    places: Vec<Vec<u32>>,
+    positions: Vec<Vec<u32>>,
 }
 
 /// A handle to a key, which avoids repeated lookups.
@@ -59,8 +59,8 @@ impl Store {
 
     /// A key as its last change left it.
     pub fn last(&self, key: KeyNumber) -> &KeyValue {
-        let place = self.places[key.0 as usize].last().expect("a key has changes");
-        &self.changes[*place as usize].kv
+        let position = self.positions[key.0 as usize].last().expect("a key has changes");
+        &self.changes[*position as usize].kv
     }
 
     /// The key as it was after `revision`.
@@ -69,9 +69,9 @@ impl Store {
     }
 
     fn newest(&self, key: KeyNumber, revision: i64) -> Option<&KeyValue> {
-        let places = &self.places[key.0 as usize];
-        let after = places.partition_point(|&at| self.revisions[at as usize] <= revision);
-        let change = &self.changes[places[after.checked_sub(1)?] as usize];
+        let positions = &self.positions[key.0 as usize];
+        let after = positions.partition_point(|&at| self.revisions[at as usize] <= revision);
+        let change = &self.changes[positions[after.checked_sub(1)?] as usize];
         (!change.is_delete).then_some(&change.kv)
     }
 
@@ -141,10 +141,10 @@ impl Store {
 
     /// Makes an absent key live, numbering it if it is new.
     fn enter(&mut self, key: &Blob) -> KeyNumber {
-        let next = KeyNumber(u32::try_from(self.places.len()).expect("fewer than 2^32 keys"));
+        let next = KeyNumber(u32::try_from(self.positions.len()).expect("fewer than 2^32 keys"));
         let number = *self.keys.entry(key.clone()).or_insert(next);
         if number == next {
-            self.places.push(Vec::new());
+            self.positions.push(Vec::new());
         }
         self.live.insert(key.clone(), number);
         number
@@ -158,8 +158,9 @@ impl Store {
     }
 
     fn change(&mut self, key: KeyNumber, change: Change) {
-        let place = u32::try_from(self.changes.len()).expect("a run has fewer than 2^32 changes");
-        self.places[key.0 as usize].push(place);
+        let position =
+            u32::try_from(self.changes.len()).expect("a run has fewer than 2^32 changes");
+        self.positions[key.0 as usize].push(position);
         self.revisions.push(change.kv.mod_revision);
         self.changes.push(change);
     }
@@ -171,21 +172,21 @@ impl Store {
         self.revisions.pop();
         let key = change.kv.key;
         let number = self.keys[&key];
-        let places = &mut self.places[number.0 as usize];
-        places.pop();
-        let before = places.last().copied();
+        let positions = &mut self.positions[number.0 as usize];
+        positions.pop();
+        let before = positions.last().copied();
         if before.is_none() {
             // This key has the highest number, since changes are undone in reverse order.
-            self.places.pop();
+            self.positions.pop();
             self.keys.remove(&key);
         }
-        let before = before.filter(|&place| !self.changes[place as usize].is_delete);
+        let before = before.filter(|&position| !self.changes[position as usize].is_delete);
         let lease = match before {
-            Some(place) => {
+            Some(position) => {
                 if change.is_delete {
                     self.live.insert(key.clone(), number);
                 }
-                self.changes[place as usize].kv.lease
+                self.changes[position as usize].kv.lease
             }
             None => {
                 self.live.remove(&key);

@@ -35,11 +35,11 @@ impl Calls {
         let (previous, next) = (count - 1, 1 % count);
         nodes.push(Node { previous, next, item: u32::MAX, is_return: true, at: u64::MAX });
         let mut ends = vec![(0, 0); events.len() / 2];
-        for (place, &(at, is_return, item)) in (0..).zip(&events) {
-            let next = (place + 2) % count;
-            nodes.push(Node { previous: place, next, item, is_return, at });
+        for (index, &(at, is_return, item)) in (0..).zip(&events) {
+            let next = (index + 2) % count;
+            nodes.push(Node { previous: index, next, item, is_return, at });
             let (call, return_) = &mut ends[item as usize];
-            *(if is_return { return_ } else { call }) = place + 1;
+            *(if is_return { return_ } else { call }) = index + 1;
         }
         Calls { nodes, ends }
     }

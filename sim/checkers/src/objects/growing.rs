@@ -78,14 +78,14 @@ fn objects<'a>(
     flaws: &mut Vec<Violation>,
 ) -> BTreeMap<&'a str, Object<'a>> {
     let mut objects: BTreeMap<&str, Object<'_>> = BTreeMap::new();
-    for (place, (operation, growths)) in operations.iter().zip(growths).enumerate() {
+    for (index, (operation, growths)) in operations.iter().zip(growths).enumerate() {
         let mut own: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for growth in growths.iter().filter(|_| operation.end != End::Failed) {
             match growth {
                 Growth::Add(key, element) => {
                     own.entry(key).or_default().push(element);
                     let object = objects.entry(key).or_default();
-                    object.added.entry(element).or_default().push(place);
+                    object.added.entry(element).or_default().push(index);
                 }
                 Growth::Read(..) if operation.end == End::Unknown => {}
                 Growth::Read(key, found) => {
@@ -95,17 +95,17 @@ fn objects<'a>(
                     }
                     let own = own.get(key.as_str()).map_or(&[][..], Vec::as_slice);
                     let reads = &mut objects.entry(key).or_default().reads;
-                    let earlier = reads.last().filter(|last| last.operation == place);
+                    let earlier = reads.last().filter(|last| last.operation == index);
                     let before = found.strip_suffix(own);
                     match (before, earlier) {
                         (Some(before), Some(earlier)) if earlier.found == before => {}
                         (Some(before), None) => {
                             found.truncate(before.len());
-                            reads.push(Read { operation: place, found });
+                            reads.push(Read { operation: index, found });
                         }
                         _ => {
                             let fact = "does not fit what it read and added before";
-                            flaws.push(internal(operations, place, key, fact));
+                            flaws.push(internal(operations, index, key, fact));
                         }
                     }
                 }
@@ -180,14 +180,14 @@ impl Judge<'_> {
         let mut versions = vec![Version::default()];
         // How long the list is in each version.
         let mut lengths = vec![0];
-        for (place, element) in found.iter().enumerate() {
+        for (index, element) in found.iter().enumerate() {
             let maker = self.object.added[element][0];
             if versions.last().is_some_and(|last| last.writers == [maker]) {
                 lengths.pop();
             } else {
                 versions.push(Version { writers: vec![maker], readers: Vec::new() });
             }
-            lengths.push(place + 1);
+            lengths.push(index + 1);
         }
         let unread = self.unread(found);
         for (version, span) in versions[1..].iter().zip(lengths.windows(2)) {

@@ -51,7 +51,7 @@ pub struct Operation {
     /// A description in the source format's terms: `read 9`.
     pub text: String,
     /// The location in the source file: `line 12`.
-    pub place: String,
+    pub location: String,
     /// The earliest time at which the operation can take effect.
     pub invoked: u64,
     /// The latest time at which it can take effect; `u64::MAX` if unknown.
@@ -68,8 +68,8 @@ impl Operation {
         /// The most characters to print; the read of a set may be long.
         const SHOWN_MAX: usize = 100;
         match self.text.char_indices().nth(SHOWN_MAX) {
-            Some((end, _)) => format!("`{}…` ({})", &self.text[..end], self.place),
-            None => format!("`{}` ({})", self.text, self.place),
+            Some((end, _)) => format!("`{}…` ({})", &self.text[..end], self.location),
+            None => format!("`{}` ({})", self.text, self.location),
         }
     }
 }

@@ -59,7 +59,7 @@ impl Order {
         let object = self.objects;
         self.objects += 1;
         let mut last: Option<u32> = None;
-        for (place, version) in versions.iter().enumerate() {
+        for (index, version) in versions.iter().enumerate() {
             let made = self.mark(Node::Made(object));
             for &maker in &version.writers {
                 self.after[maker].push(made);
@@ -69,7 +69,7 @@ impl Order {
             }
             let found = self.mark(Node::Found(object));
             self.after[made as usize].push(found);
-            let next = versions.get(place + 1).map_or(&[][..], |next| &next.writers);
+            let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
             for &finder in &version.readers {
                 self.after[made as usize].push(finder as u32);
                 // The sole writer of the next version may also have read this one.
@@ -193,10 +193,10 @@ impl Order {
     }
 
     fn explain(&self, operations: &[Operation], path: &[u32], closed: Closed) -> Violation {
-        let (mut places, kinds) = self.steps(path);
-        let name = |place: &usize| operations[*place].name();
+        let (mut indices, kinds) = self.steps(path);
+        let name = |index: &usize| operations[*index].name();
         let mut text = "what was seen puts ".to_owned();
-        for (nth, pair) in places.windows(2).enumerate() {
+        for (nth, pair) in indices.windows(2).enumerate() {
             let and = if nth == 0 { "" } else { ", and " };
             text += &format!("{and}{} before {}", name(&pair[0]), name(&pair[1]));
         }
@@ -210,11 +210,11 @@ impl Order {
         };
         let rule = match closed {
             Closed::ByOrder => {
-                places.pop();
+                indices.pop();
                 rules[0]
             }
             Closed::ByTime => {
-                let (first, last) = (places.first().map(name), places.last().map(name));
+                let (first, last) = (indices.first().map(name), indices.last().map(name));
                 text += &format!(
                     ", but {} had returned before {} was invoked",
                     last.unwrap_or_default(),
@@ -223,7 +223,7 @@ impl Order {
                 rules[1]
             }
         };
-        Violation { rule, operations: places, text }
+        Violation { rule, operations: indices, text }
     }
 }
 

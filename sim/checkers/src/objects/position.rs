@@ -158,8 +158,8 @@ impl<'a> Position<'a> {
             self.calls.lift(item);
         }
         let mut missed = None;
-        for place in 0..self.steps(what).len() {
-            let step = self.steps(what)[place];
+        for index in 0..self.steps(what).len() {
+            let step = self.steps(what)[index];
             let (held, after) = (self.cells[step.cell], self.after(&step));
             if held != after {
                 self.set(step.cell, after);

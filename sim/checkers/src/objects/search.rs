@@ -284,15 +284,15 @@ impl<'a> Search<'a> {
         }
         let here = self.at.path.len();
         let horizon = here.saturating_sub(BEFORE);
-        let place = self.choices.partition_point(|choice| choice.placed < horizon);
-        let (placed, first) = match self.choices.get(place) {
+        let index = self.choices.partition_point(|choice| choice.placed < horizon);
+        let (placed, first) = match self.choices.get(index) {
             Some(choice) => (choice.placed, choice.first),
             None => (here, self.untried.len()),
         };
         let way: Vec<Candidate> = self.at.path[placed..].iter().map(|placed| placed.what).collect();
         for helper in helpers {
             let detour = Some(way.iter().copied().chain([helper]).collect());
-            self.choices.insert(place, Choice { placed, first, detour });
+            self.choices.insert(index, Choice { placed, first, detour });
         }
     }
 

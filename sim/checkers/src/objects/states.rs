@@ -170,7 +170,7 @@ impl<'a> Draft<'a> {
             texts: Vec::new(),
             flaws: Vec::new(),
         };
-        for (place, (operation, touches)) in operations.iter().zip(touches).enumerate() {
+        for (index, (operation, touches)) in operations.iter().zip(touches).enumerate() {
             if operation.end == End::Failed {
                 continue;
             }
@@ -178,7 +178,7 @@ impl<'a> Draft<'a> {
             for touch in touches {
                 if let Err(text) = draft.touch(&mut steps, touch, operation.end) {
                     let text = format!("{}: {text}", operation.name());
-                    draft.flaws.push(Violation { rule: "internal", operations: vec![place], text });
+                    draft.flaws.push(Violation { rule: "internal", operations: vec![index], text });
                 }
                 if has_versions {
                     draft.count(&mut steps, touch);
@@ -189,7 +189,7 @@ impl<'a> Draft<'a> {
             });
             steps.sort_unstable();
             if !steps.is_empty() {
-                draft.steps.push((place, steps));
+                draft.steps.push((index, steps));
             }
         }
         draft
@@ -209,11 +209,11 @@ impl<'a> Draft<'a> {
         end: End,
     ) -> Result<(), String> {
         let cell = self.cell(&touch.key, Kind::Value);
-        let place = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
+        let index = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
             steps.push(Step { cell, meets: Precondition::Any, does: CellEffect::Nothing });
             steps.len() - 1
         });
-        let step = &mut steps[place];
+        let step = &mut steps[index];
         let text = |text: &str| Content::Text(text.to_owned());
         match &touch.access {
             Access::Read(_) if end == End::Unknown => {}
@@ -397,13 +397,13 @@ fn no_writer(
 /// Turns the obstacle that stopped the longest partial order into a violation.
 fn violation(machine: &Machine, operations: &[Operation], obstacle: &Obstacle) -> Violation {
     let blocked = machine.required[obstacle.item].operation;
-    let place = match obstacle.after {
+    let location = match obstacle.after {
         Some(last) => format!("after {}", operations[last].name()),
         None => "before anything was written".to_owned(),
     };
     let text = format!(
         "no order of the operations explains {}: the longest one places {} of {}, and there it \
-         comes {place}",
+         comes {location}",
         operations[blocked].name(),
         obstacle.placed,
         machine.required.len(),

@@ -48,10 +48,10 @@ impl Values {
             appended: BTreeMap::new(),
             is_text,
         };
-        for place in 0..values.observed.len() {
-            let reach = match &values.observed[place] {
+        for index in 0..values.observed.len() {
+            let reach = match &values.observed[index] {
                 (cell, Content::Text(text)) if is_text => values.beginning_with(*cell, text),
-                _ => (place as u32 + 1, place as u32 + 2),
+                _ => (index as u32 + 1, index as u32 + 2),
             };
             values.reach.push(reach);
         }
@@ -82,7 +82,7 @@ impl Values {
         let found =
             self.observed.binary_search_by(|(of, observed)| (*of, observed).cmp(&(cell, content)));
         match (found, content) {
-            (Ok(place), _) => Value(place as u32 + 1),
+            (Ok(index), _) => Value(index as u32 + 1),
             (Err(_), Content::Text(text)) if self.is_text => self.on_the_way(cell, text),
             _ => UNOBSERVED,
         }

@@ -40,7 +40,7 @@ pub struct Bench {
     #[arg(long, short)]
     jobs: Option<usize>,
     #[command(flatten)]
-    place: WorldArgs,
+    world: WorldArgs,
     /// The folder for the pages: an empty one. Default: a new one under `reports/out/bench` in the
     /// project, and `detsim-out/bench` elsewhere.
     #[arg(long, value_name = "DIR")]
@@ -87,7 +87,7 @@ pub fn bench(command: &Bench) -> Result<u8, Usage> {
 }
 
 fn scenarios(command: &Bench) -> Result<u8, Usage> {
-    let choice = Choice::new(&command.place)?;
+    let choice = Choice::new(&command.world)?;
     let mut scenarios = Library::find().select(&command.scenarios)?;
     for Loaded { script, .. } in &mut scenarios {
         // An exceeded budget would end the run, and the measurement with it.

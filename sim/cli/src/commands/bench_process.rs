@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detcd_os::usage::{cpu_time, resident_bytes, thread_cpu_time};
-use detsim_record::MemberName;
+use detsim_record::{MemberIndex, MemberName, PerMember};
 use detsim_reports::servers::{self as report, Report, Round};
 
 use detsim::world::{Hosts, Launch, World};
@@ -104,31 +104,31 @@ impl Cluster {
     fn start(program: &Path, members: u8) -> Result<Cluster, String> {
         let to_text = |error: detsim::world::WorldError| error.to_string();
         let mut world = ProcessWorld::new(&[program], &[]).map_err(to_text)?;
-        for place in 1..=members {
-            world.add_member(&MemberName(format!("n{place}"))).map_err(to_text)?;
+        for number in 1..=members {
+            world.add_member(&MemberName(format!("n{number}"))).map_err(to_text)?;
         }
-        let places = 0..usize::from(members);
-        let all = places.clone().map(|at| format!("n{}={}", at + 1, world.peer_url(at)));
+        let indices = MemberIndex::below(usize::from(members));
+        let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
         let all = all.collect::<Vec<_>>().join(",");
         let launch = Launch { flags: vec![("initial-cluster".to_owned(), all)], wipe: false };
-        for place in places.clone() {
-            world.start(place, &launch).map_err(to_text)?;
+        for member in indices.clone() {
+            world.start(member, &launch).map_err(to_text)?;
         }
         let limit = world.now().after(STARTS_WITHIN);
-        while places.clone().any(|place| world.status(place).leader.is_none()) {
+        while indices.clone().any(|member| world.status(member).leader.is_none()) {
             if world.now() > limit {
                 return Err(format!("{}: the cluster has no leader", program.display()));
             }
             let soon = world.now().after(Duration::from_millis(50));
             world.advance(soon);
         }
-        let address = |place| world.client_url(place).trim_start_matches("http://").to_owned();
-        let addresses = places.map(address).collect();
+        let address = |member| world.client_url(member).trim_start_matches("http://").to_owned();
+        let addresses = indices.map(address).collect();
         Ok(Cluster { world, addresses })
     }
 
     fn processes(&self) -> impl Iterator<Item = u32> {
-        (0..self.addresses.len()).filter_map(|place| self.world.process_id(place))
+        self.addresses.indices().filter_map(|member| self.world.process_id(member))
     }
 
     /// The total CPU time of all members so far.
@@ -140,9 +140,9 @@ impl Cluster {
     fn measure(&mut self, load: Load, connections: usize) -> std::io::Result<Round> {
         let addresses = match load.ask {
             RequestKind::GetAtLeader => {
-                let leader = self.world.status(0).leader;
-                let place = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
-                &self.addresses[place..=place]
+                let leader = self.world.status(MemberIndex(0)).leader;
+                let leader = leader.ok_or_else(|| std::io::Error::other("there is no leader"))?;
+                std::slice::from_ref(&self.addresses[leader])
             }
             _ => &self.addresses,
         };
@@ -170,12 +170,12 @@ pub fn servers(command: &Servers) -> Result<u8, Usage> {
     for (name, program) in &mut servers {
         *name = version(program).map_err(|error| Usage(format!("--server: {error}")))?;
     }
-    for place in 1..servers.len() {
-        let (before, rest) = servers.split_at_mut(place);
+    for index in 1..servers.len() {
+        let (before, rest) = servers.split_at_mut(index);
         let (name, _) = &mut rest[0];
         // Distinguish two builds of the same server by position.
         if before.iter().any(|(known, _)| known == name) {
-            *name = format!("{name} ({})", place + 1);
+            *name = format!("{name} ({})", index + 1);
         }
     }
     let folder = Folder::open(command.out.as_deref(), "bench")?;
@@ -205,7 +205,7 @@ fn in_turn(
     };
     let mut loads: Vec<_> = command.loads().into_iter().map(unmeasured).collect();
     for number in 1..=command.rounds {
-        for (place, (name, program)) in servers.iter().enumerate() {
+        for (index, (name, program)) in servers.iter().enumerate() {
             eprintln!("members: {members}, round {number} of {}: {name}", command.rounds);
             let failed = |error: String| Usage(format!("{name}, members: {members}: {error}"));
             let mut cluster = Cluster::start(program, members).map_err(failed)?;
@@ -214,7 +214,7 @@ fn in_turn(
                 eprintln!("  load {nth} of {all}, clients: {}: {}", load.clients, measured.name);
                 let round = cluster.measure(*load, command.connections.into());
                 let round = round.map_err(|error| failed(format!("{}: {error}", measured.name)))?;
-                measured.rounds[place].push(round);
+                measured.rounds[index].push(round);
             }
         }
     }

@@ -52,7 +52,7 @@ pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
 /// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
     let (loaded, seed) = detsim_campaign::one(&command.run, command.seed)?;
-    let choice = Choice::new(&command.place)?;
+    let choice = Choice::new(&command.world)?;
     let job = Job { scenario: &loaded, seed };
     let (mut record, _) = campaign::run_one(&job, &choice, Keep::Nothing);
     if let Some(budget) = command.certainty {

@@ -46,7 +46,7 @@ pub struct RunArgs {
     #[arg(long, short)]
     jobs: Option<usize>,
     #[command(flatten)]
-    place: WorldArgs,
+    world: WorldArgs,
     /// Run every seed twice in fresh processes and compare the traces.
     #[arg(long)]
     check_determinism: bool,
@@ -78,7 +78,7 @@ pub struct RunArgs {
 /// Runs the selected scenarios.
 pub fn run(command: Run) -> Result<u8, Usage> {
     let Run { scenarios: wanted, how } = command;
-    let choice = Choice::new(&how.place)?;
+    let choice = Choice::new(&how.world)?;
     let mut scenarios = Library::find().select(&wanted)?;
     let named = scenarios.len();
     if wanted.is_empty() {

@@ -76,7 +76,7 @@ pub struct Size {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     #[command(flatten)]
-    place: WorldArgs,
+    world: WorldArgs,
 }
 
 fn span(text: &str) -> Result<Value, String> {
@@ -252,7 +252,7 @@ impl Plan<'_> {
 pub fn size(command: &Size) -> Result<u8, Usage> {
     let plan = Plan::of(command)?;
     let settings = plan.settings()?;
-    let choice = Choice::new(&command.place)?;
+    let choice = Choice::new(&command.world)?;
     let folder = Folder::open(command.out.as_deref(), "size")?;
     let interrupt = Interrupt::catch()?;
     let (faults, scripts): (Vec<Fault>, Vec<String>) = plan.faults().into_iter().unzip();

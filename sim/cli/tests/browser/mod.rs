@@ -12,7 +12,7 @@ use std::time::Duration;
 use detsim_reports::servers::{Load, Report, Round};
 
 use super::histories::unpack;
-use super::{Place, text};
+use super::{Workdir, text};
 
 const WIDTHS: [u32; 2] = [1_400, 400];
 
@@ -40,7 +40,7 @@ const ELLE: &str = "{:process 0 :type :invoke :f :txn :value [[:append 1 1]]}\n\
 /// Pages, and the browser that will load them.
 struct Browser {
     program: OsString,
-    place: Place,
+    workdir: Workdir,
     pages: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl Browser {
             let _ = writeln!(std::io::stderr(), "skipped {test}: DETSIM_CHROMIUM names no browser");
             return None;
         };
-        let place = Place::new(test);
+        let workdir = Workdir::new(test);
         for (name, content) in [
             ("restore.scenario", RESTORE),
             ("wipe.scenario", WIPE),
@@ -59,16 +59,16 @@ impl Browser {
             ("jepsen.edn", JEPSEN),
             ("elle.edn", ELLE),
         ] {
-            std::fs::write(place.0.join(name), content).unwrap();
+            std::fs::write(workdir.0.join(name), content).unwrap();
         }
-        Some(Browser { program, place, pages: Vec::new() })
+        Some(Browser { program, workdir, pages: Vec::new() })
     }
 
     /// Runs `detsim` with the arguments in `line`, and returns the first page that it wrote: its
     /// index, if it has one.
     fn page_of(&self, name: &str, line: &str) -> String {
-        let out = self.place.0.join(format!("out-{name}"));
-        let output = self.place.detsim(&[]).args(line.split(' ')).arg("--out").arg(&out).output();
+        let out = self.workdir.0.join(format!("out-{name}"));
+        let output = self.workdir.detsim(&[]).args(line.split(' ')).arg("--out").arg(&out).output();
         let printed = text(&output.unwrap().stderr);
         let files = std::fs::read_dir(&out).into_iter().flatten().map(|it| it.unwrap().path());
         let pages = files.filter(|path| path.extension().is_some_and(|it| it == "html"));
@@ -79,14 +79,14 @@ impl Browser {
 
     fn add(&mut self, name: &str, page: &str) {
         let probe = format!("<script>{}</script><title>", include_str!("probe.js"));
-        let file = self.place.0.join(format!("{name}.html"));
+        let file = self.workdir.0.join(format!("{name}.html"));
         std::fs::write(file, page.replacen("<title>", &probe, 1)).unwrap();
         self.pages.push(name.to_owned());
     }
 
     /// The defects of all pages: `run at 400 px: overlap: "a" and "b"`.
     fn defects(&self) -> Vec<String> {
-        let frames = self.place.0.join("frames.html");
+        let frames = self.workdir.0.join("frames.html");
         let script = include_str!("frames.js");
         let script = format!("const pages = {:?}, widths = {WIDTHS:?};\n{script}", self.pages);
         std::fs::write(&frames, format!("<body><script>{script}</script>")).unwrap();
@@ -95,7 +95,7 @@ impl Browser {
             .args(["--disable-background-networking", "--disable-component-update"])
             .args(["--disable-sync", "--disable-quic", "--host-resolver-rules=MAP * ~NOTFOUND"])
             .args(["--window-size=1500,1000", "--virtual-time-budget=600000", "--dump-dom"])
-            .arg(format!("--user-data-dir={}", self.place.0.join("profile").display()))
+            .arg(format!("--user-data-dir={}", self.workdir.0.join("profile").display()))
             .arg(format!("file://{}", frames.display()))
             .output()
             .expect("DETSIM_CHROMIUM names a program");
@@ -129,11 +129,11 @@ fn servers() -> String {
 #[test]
 fn every_kind_of_page_is_legible_and_works() {
     let Some(mut browser) = Browser::new("pages") else { return };
-    unpack(&browser.place, "porcupine");
-    unpack(&browser.place, "robustness-3.6");
+    unpack(&browser.workdir, "porcupine");
+    unpack(&browser.workdir, "robustness-3.6");
     let snapshot = "/../../tests/fixtures/database/3.6/snapshot.db";
     let snapshot = format!("{}{snapshot}", env!("CARGO_MANIFEST_DIR"));
-    std::fs::copy(snapshot, browser.place.0.join("snapshot.db")).unwrap();
+    std::fs::copy(snapshot, browser.workdir.0.join("snapshot.db")).unwrap();
     let quiet = "a-scenario-with-a-rather-long-name.scenario";
     for (name, line) in [
         ("run", &*format!("explain {quiet} --seed 1")),

@@ -1,26 +1,26 @@
 //! What a newcomer tries with the binary alone: showing, running and shrinking a shipped accident,
 //! and measuring a cluster.
 
-use super::{Place, text};
+use super::{Workdir, text};
 
 const COLLISION: &str = "bootstrap/token-collision-peer-hidden";
 
 #[test]
 fn a_scenario_that_expects_a_finding_says_it_and_writes_one_page() {
-    let place = Place::new("demonstration");
+    let workdir = Workdir::new("demonstration");
     // The user's own scenarios do not hide the shipped ones.
-    std::fs::create_dir(place.0.join("scenarios")).unwrap();
-    let output = place.run(&["run", COLLISION, "--seeds", "1..2", "--out", "it"]);
+    std::fs::create_dir(workdir.0.join("scenarios")).unwrap();
+    let output = workdir.run(&["run", COLLISION, "--seeds", "1..2", "--out", "it"]);
     let printed = text(&output.stdout);
     assert!(output.status.success() && printed.contains(", as it expects\n"), "{printed}");
     let page = format!("it/{COLLISION}-1.html");
-    assert!(printed.contains(&page) && place.0.join(page).is_file(), "{printed}");
+    assert!(printed.contains(&page) && workdir.0.join(page).is_file(), "{printed}");
 }
 
 #[test]
 fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
-    let place = Place::new("showcase");
-    let folder = place.0.join("scenarios");
+    let workdir = Workdir::new("showcase");
+    let folder = workdir.0.join("scenarios");
     std::fs::create_dir(&folder).unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.join(name), text).unwrap();
     for number in 0..40 {
@@ -31,23 +31,23 @@ fn a_long_run_ends_with_the_showcase_and_says_what_it_skipped() {
     write("a.scenario", &format!("# Showcase: 2.\n{wipe}"));
     write("b.scenario", &format!("# Showcase: 1.\n{wipe}"));
     write("c.scenario", wipe);
-    let printed = text(&place.run(&["--seed", "1"]).stdout);
+    let printed = text(&workdir.run(&["--seed", "1"]).stdout);
     let found: Vec<_> = printed.lines().filter_map(|line| line.split_once(" found ")).collect();
     assert_eq!(found.iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["b", "a"], "{printed}");
     assert!(printed.ends_with(" replay a --seed 1\n"), "{printed}");
     assert_eq!(printed.matches("cannot run real processes").count(), 1, "{printed}");
     assert!(printed.contains("skipped 40 scenarios"), "{printed}");
-    assert!(place.0.join("detsim-out/run/1/c-1.html").is_file());
+    assert!(workdir.0.join("detsim-out/run/1/c-1.html").is_file());
 }
 
 #[test]
 fn the_token_collision_survives_shrinking() {
-    let place = Place::new("collision");
-    let shown = text(&place.run(&["show", COLLISION]).stdout);
+    let workdir = Workdir::new("collision");
+    let shown = text(&workdir.run(&["show", COLLISION]).stdout);
     let hidden: Vec<&str> = shown.lines().filter(|line| !line.contains(" finding ")).collect();
-    std::fs::create_dir(place.0.join("deep")).unwrap();
-    std::fs::write(place.0.join("deep/hidden.scenario"), hidden.join("\n")).unwrap();
-    let output = place.run(&["shrink", "deep/hidden.scenario", "--seed", "1", "--pin", "put c"]);
+    std::fs::create_dir(workdir.0.join("deep")).unwrap();
+    std::fs::write(workdir.0.join("deep/hidden.scenario"), hidden.join("\n")).unwrap();
+    let output = workdir.run(&["shrink", "deep/hidden.scenario", "--seed", "1", "--pin", "put c"]);
     let small = text(&output.stdout);
     assert!(small.ends_with(" replay detsim-out/shrink/1/hidden-1.scenario\n"), "{small}");
     assert!(small.contains("cluster n1 n2 n3 token=test\n"), "{small}");
@@ -59,27 +59,27 @@ fn the_token_collision_survives_shrinking() {
 
 #[test]
 fn a_spent_budget_is_mentioned() {
-    let place = Place::new("spent");
+    let workdir = Workdir::new("spent");
     let script = "cluster n1\nstart all\nput a 1\nput k v\nget k; expect value=w\n";
-    std::fs::write(place.0.join("it"), script).unwrap();
-    let spent = text(&place.run(&["shrink", "it", "--budget", "1ns"]).stdout);
+    std::fs::write(workdir.0.join("it"), script).unwrap();
+    let spent = text(&workdir.run(&["shrink", "it", "--budget", "1ns"]).stdout);
     assert!(spent.contains("The budget of 1ns ran out") && spent.contains("put a"), "{spent}");
-    let small = text(&place.run(&["shrink", "it"]).stdout);
+    let small = text(&workdir.run(&["shrink", "it"]).stdout);
     assert!(!small.contains("ran out") && !small.contains("put a"), "{small}");
     assert!(small.contains("\nput k v"), "{small}");
 }
 
 #[test]
 fn bench_measures_a_cluster_beyond_its_budget() {
-    let place = Place::new("bench");
+    let workdir = Workdir::new("bench");
     let script = "option client-timeout=200ms\ncluster n1 n2 n3\nstart all\nworkload register\n\
                   run 1.5s\nexpect p50 put < 1us\nkill leader\nrun 3s\n";
-    std::fs::write(place.0.join("it"), script).unwrap();
-    let output = place.run(&["bench", "it", "--seeds", "1..1"]);
+    std::fs::write(workdir.0.join("it"), script).unwrap();
+    let output = workdir.run(&["bench", "it", "--seeds", "1..1"]);
     let printed = text(&output.stdout);
     assert!(output.status.success() && printed.contains("\nput "), "{printed}");
     let outage = printed.lines().find_map(|line| line.strip_prefix("longest outage of a run: "));
     let outage = outage.and_then(detsim::language::value::duration).unwrap();
     assert!((800..3_000).contains(&outage.as_millis()), "{printed}");
-    assert_eq!(place.run(&["run", "it", "--seed", "1", "--shrink", "0s"]).status.code(), Some(7));
+    assert_eq!(workdir.run(&["run", "it", "--seed", "1", "--shrink", "0s"]).status.code(), Some(7));
 }

@@ -5,79 +5,79 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use detsim_record::RunRecord;
+use detsim_record::{MemberIndex, RunRecord};
 use detsim_reports::story::{MemberTimelines, State};
 
-use super::{Place, text};
+use super::{Workdir, text};
 
 /// A member loses its disk, and the value with it.
 const LOST: &str = "cluster n1 heartbeat-interval=50 election-timeout=500\nstart all\n\
                     expect all ready\nput k only-before-the-wipe\nkill n1\nstart n1 wipe\n\
                     expect all ready\nget k\ncheck all\n";
 
-fn place(name: &str) -> Place {
-    let place = Place::new(name);
-    std::fs::write(place.0.join("lost.scenario"), LOST).unwrap();
-    place
+fn workdir(name: &str) -> Workdir {
+    let workdir = Workdir::new(name);
+    std::fs::write(workdir.0.join("lost.scenario"), LOST).unwrap();
+    workdir
 }
 
-fn read(place: &Place, file: &str) -> String {
-    text(&std::fs::read(place.0.join(file)).unwrap_or_else(|error| panic!("{file}: {error}")))
+fn read(workdir: &Workdir, file: &str) -> String {
+    text(&std::fs::read(workdir.0.join(file)).unwrap_or_else(|error| panic!("{file}: {error}")))
 }
 
 /// Both processes of the member are in its log, and the page shows and links it.
-fn check_logs(place: &Place, stem: &str) {
-    let log = read(place, &format!("{stem}.members/n1.log"));
+fn check_logs(workdir: &Workdir, stem: &str) {
+    let log = read(workdir, &format!("{stem}.members/n1.log"));
     assert_eq!(log.matches("\"starting an etcd server\"").count(), 2, "{log}");
     assert_eq!(log.matches(" became leader at term 2").count(), 2, "{log}");
-    let page = read(place, &format!("{stem}.html"));
+    let page = read(workdir, &format!("{stem}.html"));
     assert!(page.contains("n1 became leader at term 2") && page.contains(".members/n1.log\""));
 }
 
 #[test]
 fn simulated_members_keep_their_logs_beside_every_page() {
-    let place = place("simulated-logs");
-    place.run(&["run", "lost.scenario", "--seed", "1", "--out", "out", "--shrink", "0s"]);
-    check_logs(&place, "out/lost-1");
-    place.run(&["explain", "out/lost-1.json", "-o", "recorded.html"]);
-    check_logs(&place, "recorded");
-    place.run(&["explain", "out/lost-1.plan", "-o", "again.html"]);
-    assert_eq!(read(&place, "again.members/n1.log"), read(&place, "out/lost-1.members/n1.log"));
+    let workdir = workdir("simulated-logs");
+    workdir.run(&["run", "lost.scenario", "--seed", "1", "--out", "out", "--shrink", "0s"]);
+    check_logs(&workdir, "out/lost-1");
+    workdir.run(&["explain", "out/lost-1.json", "-o", "recorded.html"]);
+    check_logs(&workdir, "recorded");
+    workdir.run(&["explain", "out/lost-1.plan", "-o", "again.html"]);
+    assert_eq!(read(&workdir, "again.members/n1.log"), read(&workdir, "out/lost-1.members/n1.log"));
 }
 
 fn check_real(name: &str, program: &Path) {
-    let place = place(&format!("{name}-logs"));
-    std::fs::create_dir(place.0.join("tmp")).unwrap();
+    let workdir = workdir(&format!("{name}-logs"));
+    std::fs::create_dir(workdir.0.join("tmp")).unwrap();
     let server = format!("{name}={}", program.display());
-    let mut run = place.detsim(&["run", "lost.scenario", "--seed", "1", "--out", "out"]);
-    run.args(["--world", "process", "--server", &server]).env("TMPDIR", place.0.join("tmp"));
+    let mut run = workdir.detsim(&["run", "lost.scenario", "--seed", "1", "--out", "out"]);
+    run.args(["--world", "process", "--server", &server]).env("TMPDIR", workdir.0.join("tmp"));
     let printed = text(&run.output().unwrap().stdout);
-    check_logs(&place, "out/lost-1");
-    assert_eq!(std::fs::read_dir(place.0.join("tmp")).unwrap().count(), 0);
+    check_logs(&workdir, "out/lost-1");
+    assert_eq!(std::fs::read_dir(workdir.0.join("tmp")).unwrap().count(), 0);
 
-    let record = RunRecord::from_json(&read(&place, "out/lost-1.json")).unwrap();
+    let record = RunRecord::from_json(&read(&workdir, "out/lost-1.json")).unwrap();
     let [version] = &record.evidence.servers[..] else { panic!("{:?}", record.evidence.servers) };
     let said = text(&Command::new(program).arg("--version").output().unwrap().stdout);
     assert!(said.contains(version.strip_prefix(&format!("{name} ")).unwrap()), "{version}");
     assert!(printed.contains(version) && printed.contains("out/lost-1.members"), "{printed}");
-    assert!(read(&place, "out/lost-1.html").contains(version));
+    assert!(read(&workdir, "out/lost-1.html").contains(version));
     // The logs' times are the run's: the member led when it answered.
     let lives = MemberTimelines::of(&record);
     for operation in &record.history.operations {
-        assert_eq!(lives.at(0, operation.completed.0).unwrap().state, State::Leader);
+        assert_eq!(lives.at(MemberIndex(0), operation.completed.0).unwrap().state, State::Leader);
     }
 
     let wal = "data/member/wal/0000000000000000-0000000000000000.wal";
     let has_value = |disk: &str| {
-        let file = place.0.join(format!("out/lost-1.members/n1/{disk}/{wal}"));
+        let file = workdir.0.join(format!("out/lost-1.members/n1/{disk}/{wal}"));
         assert!(file.metadata().unwrap().blocks() * 512 < 1 << 20, "{disk} is not sparse");
         text(&std::fs::read(file).unwrap()[..1 << 16]).contains("only-before-the-wipe")
     };
     assert!(has_value("disk-1-before-wipe") && !has_value("disk"));
 
     // A page that is written over this one does not take the data directories with it.
-    place.run(&["explain", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
-    assert!(place.0.join("out/lost-1.members-2/n1.log").exists());
+    workdir.run(&["explain", "lost.scenario", "--seed", "1", "-o", "out/lost-1.html"]);
+    assert!(workdir.0.join("out/lost-1.members-2/n1.log").exists());
     assert!(has_value("disk-1-before-wipe"));
 }
 

@@ -11,7 +11,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{Place, text};
+use super::{Workdir, text};
 
 const ANY: &str = "...";
 
@@ -61,7 +61,7 @@ fn lines_match(patterns: &[&str], lines: &[&str]) -> bool {
 
 /// A reader's shell, in a folder of their own.
 struct Shell {
-    place: Place,
+    workdir: Workdir,
     etcd: Option<PathBuf>,
 }
 
@@ -73,7 +73,7 @@ impl Shell {
         let path = [programs.join("examples"), programs].into_iter();
         let path = path.chain(std::env::split_paths(&inherited));
         let mut bash = Command::new("bash");
-        bash.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(&self.place.0);
+        bash.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(&self.workdir.0);
         bash.env("PATH", std::env::join_paths(path).unwrap()).env_remove("GITHUB_ACTIONS");
         bash.envs(self.etcd.iter().map(|etcd| ("ETCD", etcd))).stdin(Stdio::null());
         text(&bash.output().unwrap().stdout)
@@ -112,7 +112,7 @@ fn follow(name: &str, document: &str) -> Vec<String> {
     let fences = fences(document);
     let needs_etcd = fences.iter().any(|fence| fence.info == "console etcd");
     let etcd = needs_etcd.then(|| scripts::peers::etcd(name)).flatten();
-    let shell = Shell { place: Place::new(&name.replace('/', "-")), etcd };
+    let shell = Shell { workdir: Workdir::new(&name.replace('/', "-")), etcd };
     let mut wrong = Vec::new();
     for Fence { line, info, body } in fences {
         let found = match info.split(' ').collect::<Vec<_>>()[..] {
@@ -129,7 +129,7 @@ fn follow(name: &str, document: &str) -> Vec<String> {
                 vec![format!("is not in {file}")]
             }
             [_, file] if file.starts_with("file=") => {
-                let file = shell.place.0.join(&file["file=".len()..]);
+                let file = shell.workdir.0.join(&file["file=".len()..]);
                 std::fs::create_dir_all(file.with_file_name("")).unwrap();
                 std::fs::write(file, body.join("\n") + "\n").unwrap();
                 continue;

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Place, text};
+use super::{Workdir, text};
 
 fn folders(path: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
@@ -12,20 +12,20 @@ fn folders(path: &Path) -> Vec<PathBuf> {
 }
 
 /// Unpacks an archive, and returns the folder of each history in it.
-pub fn unpack(place: &Place, name: &str) -> Vec<PathBuf> {
+pub fn unpack(workdir: &Workdir, name: &str) -> Vec<PathBuf> {
     let ours = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/histories");
     let fixtures = std::env::var_os("DETCD_HISTORY_FIXTURES").map_or_else(ours, PathBuf::from);
     let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg(fixtures.join(format!("{name}.tar.gz"))).current_dir(&place.0);
+    tar.arg("-xzf").arg(fixtures.join(format!("{name}.tar.gz"))).current_dir(&workdir.0);
     assert!(tar.status().unwrap().success());
-    folders(&place.0).iter().flat_map(|run| folders(run)).collect()
+    folders(&workdir.0).iter().flat_map(|run| folders(run)).collect()
 }
 
 /// Checks a history, which must get the verdict in its folder. Returns the output of a violation.
-fn violation(place: &Place, folder: &Path, history: &Path) -> Option<String> {
+fn violation(workdir: &Workdir, folder: &Path, history: &Path) -> Option<String> {
     let theirs = std::fs::read_to_string(folder.join("VERDICT")).unwrap();
     let is_violated = theirs.starts_with("violation");
-    let output = place.detsim(&["check"]).arg(history).output().unwrap();
+    let output = workdir.detsim(&["check"]).arg(history).output().unwrap();
     let said = text(&output.stdout) + &text(&output.stderr);
     assert_eq!(output.status.code(), Some(i32::from(is_violated)), "{theirs}{said}");
     is_violated.then_some(said)
@@ -33,17 +33,17 @@ fn violation(place: &Place, folder: &Path, history: &Path) -> Option<String> {
 
 #[test]
 fn porcupines_operations_get_porcupines_verdicts() {
-    let place = Place::new("porcupine");
-    let all = unpack(&place, "porcupine");
-    let violated = all.iter().filter_map(|it| violation(&place, it, &it.join("history.json")));
+    let workdir = Workdir::new("porcupine");
+    let all = unpack(&workdir, "porcupine");
+    let violated = all.iter().filter_map(|it| violation(&workdir, it, &it.join("history.json")));
     assert_eq!((all.len(), violated.count()), (12, 6));
 }
 
 fn reports_get_the_verdicts_of_the_suite(minor: &str) {
-    let place = Place::new(minor);
+    let workdir = Workdir::new(minor);
     let (mut passed, mut rules) = (0, Vec::new());
-    for report in unpack(&place, &format!("robustness-{minor}")) {
-        let Some(said) = violation(&place, &report, &report) else {
+    for report in unpack(&workdir, &format!("robustness-{minor}")) {
+        let Some(said) = violation(&workdir, &report, &report) else {
             passed += 1;
             continue;
         };
@@ -61,7 +61,7 @@ fn reports_get_the_verdicts_of_the_suite(minor: &str) {
     rules.sort();
     rules.dedup();
     assert!(passed >= 2 && rules.len() == 10, "{passed} passed, and {rules:?} are violated");
-    let one_client = place.run(&["check", "etcd/recorded/client-4/operations.json"]);
+    let one_client = workdir.run(&["check", "etcd/recorded/client-4/operations.json"]);
     assert_eq!(one_client.status.code(), Some(6), "{}", text(&one_client.stdout));
 }
 
@@ -77,14 +77,14 @@ fn robustness_reports_of_3_7_get_the_verdicts_of_the_suite() {
 
 #[test]
 fn the_output_says_what_a_verdict_depends_on() {
-    let place = Place::new("conventions");
+    let workdir = Workdir::new("conventions");
     let check = |first: &str, read: &str, flags: &[&str]| {
         let history = format!(
             "{{:process 0, :type :invoke, {first}}} {{:process 0, :type :ok, {first}}}\n\
              {{:process 0, :type :invoke, :f :read}} {{:process 0, :type :ok, :f :read, {read}}}"
         );
-        std::fs::write(place.0.join("history.edn"), history).unwrap();
-        let output = place.run(&[&["check", "history.edn"], flags].concat());
+        std::fs::write(workdir.0.join("history.edn"), history).unwrap();
+        let output = workdir.run(&[&["check", "history.edn"], flags].concat());
         (output.status.code().unwrap(), text(&output.stdout))
     };
     let (write, swap) = (":f :write, :value 1", ":f :cas, :value [0 1]");
@@ -101,10 +101,10 @@ fn the_output_says_what_a_verdict_depends_on() {
 }
 
 /// Checks a history that is not linearizable. Returns the data of its page, and the page up to it.
-fn page(place: &Place, history: &Path) -> (serde_json::Value, String) {
-    let printed = text(&place.detsim(&["check"]).arg(history).output().unwrap().stdout);
+fn page(workdir: &Workdir, history: &Path) -> (serde_json::Value, String) {
+    let printed = text(&workdir.detsim(&["check"]).arg(history).output().unwrap().stdout);
     let file = printed.lines().find(|line| line.ends_with(".html")).expect("it names a page");
-    let page = std::fs::read_to_string(place.0.join(file)).unwrap();
+    let page = std::fs::read_to_string(workdir.0.join(file)).unwrap();
     let (markup, rest) = page.split_once("id=\"run\">").unwrap();
     for invented in ["seed", "is down", "simulated", "What happened", "<h2>Plan", ">#"] {
         assert!(!markup.contains(invented), "{}: {invented}", history.display());
@@ -129,16 +129,16 @@ fn order(data: &serde_json::Value) -> (Vec<usize>, usize) {
 
 #[test]
 fn the_order_on_a_page_respects_real_time_and_reaches_the_blocked_operation() {
-    let place = Place::new("orders");
-    unpack(&place, "porcupine");
-    unpack(&place, "robustness-3.6");
+    let workdir = Workdir::new("orders");
+    unpack(&workdir, "porcupine");
+    unpack(&workdir, "robustness-3.6");
     for history in [
         "memory/register-cached-lines/history.json",
         "memory/store-cached-array/history.json",
         "etcd/old-read-value-1",
         "kubernetes/write-revision-1",
     ] {
-        let (data, markup) = page(&place, Path::new(history));
+        let (data, markup) = page(&workdir, Path::new(history));
         assert!(markup.contains("<rect class=\"blocked\""), "{history}");
         let (placed, blocked) = order(&data);
         let time = |of: &str, op: usize| data["ops"][of][op].as_u64().unwrap_or(u64::MAX);
@@ -157,7 +157,7 @@ fn the_order_on_a_page_respects_real_time_and_reaches_the_blocked_operation() {
 
 #[test]
 fn the_longest_order_of_registers_lists_and_sets_ends_at_the_stale_read() {
-    let place = Place::new("stale");
+    let workdir = Workdir::new("stale");
     let register = [":f :write :value 1", ":f :write :value 2", ":f :write :value 3"];
     let list = [1, 2, 3].map(|it| format!(":f :txn :value [[:append 7 {it}]]"));
     let set = [":f :add :value 1", ":f :add :value 2", ":f :add :value 3"];
@@ -170,8 +170,8 @@ fn the_longest_order_of_registers_lists_and_sets_ends_at_the_stale_read() {
         let event = |kind, it: &str| format!("{{:process 0 :type :{kind} {it}}}\n");
         let operations = writes.into_iter().chain([stale]);
         let history: String = operations.map(|it| event("invoke", it) + &event("ok", it)).collect();
-        std::fs::write(place.0.join("history.edn"), history).unwrap();
-        let (data, markup) = page(&place, Path::new("history.edn"));
+        std::fs::write(workdir.0.join("history.edn"), history).unwrap();
+        let (data, markup) = page(&workdir, Path::new("history.edn"));
         assert_eq!(order(&data), (vec![0, 1, 2], 3), "{stale}");
         assert_eq!(data["members"], serde_json::json!([]));
         assert!(data["has_keys"] == false && data["is_timed"] == false);

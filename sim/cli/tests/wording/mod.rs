@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Place, text};
+use super::{Workdir, text};
 
 /// The most lines of a replay without `--verbose`.
 const SCREEN_LINES: usize = 28;
@@ -36,8 +36,8 @@ fn flaw(line: &str) -> Option<&'static str> {
 }
 
 /// Runs a command, and returns what it printed once that is known to be readable.
-fn read(place: &Place, arguments: &[&str]) -> String {
-    let output = place.run(arguments);
+fn read(workdir: &Workdir, arguments: &[&str]) -> String {
+    let output = workdir.run(arguments);
     let said = text(&output.stdout) + &text(&output.stderr);
     for line in said.lines() {
         assert_eq!(flaw(line), None, "{arguments:?}: {line}");
@@ -80,40 +80,40 @@ fn the_guard_knows_each_kind_of_flaw() {
 
 #[test]
 fn every_demonstrated_failure_is_told_in_a_sentence_on_one_screen() {
-    let (place, scenarios) = (Place::new("wording"), failing());
+    let (workdir, scenarios) = (Workdir::new("wording"), failing());
     assert!(scenarios.len() >= 5, "there are {}", scenarios.len());
     for (name, script) in scenarios {
-        std::fs::write(place.0.join(&name), script).unwrap();
-        let brief = read(&place, &["replay", &name, "--seed", "1"]);
+        std::fs::write(workdir.0.join(&name), script).unwrap();
+        let brief = read(&workdir, &["replay", &name, "--seed", "1"]);
         let sentence = brief.lines().nth(1).unwrap();
         assert!(sentence.ends_with('.') && !sentence.contains("op "), "{brief}");
         assert!(brief.lines().count() <= SCREEN_LINES, "{brief}");
         assert!(
-            read(&place, &["replay", &name, "--seed", "1", "--verbose"]).contains("\nchecked ")
+            read(&workdir, &["replay", &name, "--seed", "1", "--verbose"]).contains("\nchecked ")
         );
     }
 }
 
 #[test]
 fn a_failure_has_one_name_and_one_sentence_everywhere() {
-    let place = Place::new("one-name");
+    let workdir = Workdir::new("one-name");
     let is_it = |it: &(String, String)| it.0 == "token-collision-peer-hidden.scenario";
-    std::fs::write(place.0.join("x.scenario"), failing().into_iter().find(is_it).unwrap().1)
+    std::fs::write(workdir.0.join("x.scenario"), failing().into_iter().find(is_it).unwrap().1)
         .unwrap();
-    let file = |name: &str| std::fs::read_to_string(place.0.join(name)).unwrap();
+    let file = |name: &str| std::fs::read_to_string(workdir.0.join(name)).unwrap();
     let name = "linearizability/lost-write";
     let sentence = "8 acknowledged writes were lost: the revision fell from 9 to 2 after the disks \
                     of n1 and n2 were wiped.";
     let run = ["run", "x.scenario", "--seed=1", "--shrink=0s", "--out=out", "--junit=junit.xml"];
     let replay = ["replay", "x.scenario", "--seed=1"];
-    let json = text(&place.run(&[&replay[..], &["--json"]].concat()).stdout);
-    for said in [read(&place, &run), read(&place, &replay), json, file("junit.xml")] {
+    let json = text(&workdir.run(&[&replay[..], &["--json"]].concat()).stdout);
+    for said in [read(&workdir, &run), read(&workdir, &replay), json, file("junit.xml")] {
         assert!(said.contains(sentence), "{said}");
         let first = said.find(name).unwrap_or_else(|| panic!("{said}"));
         assert!(said.find("replicas/").is_none_or(|other| first < other), "{said}");
     }
     assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
-    assert!(read(&place, &["query", "wipe", "out"]).starts_with(name));
-    let diff = read(&place, &["diff", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
+    assert!(read(&workdir, &["query", "wipe", "out"]).starts_with(name));
+    let diff = read(&workdir, &["diff", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
     assert!(diff.contains("the world: kill"), "{diff}");
 }

@@ -61,8 +61,8 @@ impl Script {
     #[must_use]
     pub fn with(&self, statement: Statement, is_below: impl Fn(&Line) -> bool) -> Script {
         let mut script = self.clone();
-        let place = script.lines.iter().take_while(|line| !is_below(line)).count();
-        script.lines.insert(place, Line { statement: Some(statement), ..Line::default() });
+        let index = script.lines.iter().take_while(|line| !is_below(line)).count();
+        script.lines.insert(index, Line { statement: Some(statement), ..Line::default() });
         script
     }
 

@@ -599,8 +599,8 @@ fn write_joined(
     word: &str,
     items: &[impl fmt::Display],
 ) -> fmt::Result {
-    for (place, item) in items.iter().enumerate() {
-        f.write_str(if place == 0 { word } else { " and " })?;
+    for (index, item) in items.iter().enumerate() {
+        f.write_str(if index == 0 { word } else { " and " })?;
         write!(f, "{item}")?;
     }
     Ok(())

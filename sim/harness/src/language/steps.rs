@@ -60,7 +60,7 @@ impl Script {
 
 impl Step<'_> {
     /// `line 7`, or `line 7, round 2 of 3`; `None` if the line was not read from a file.
-    pub fn place(&self) -> Option<String> {
+    pub fn location(&self) -> Option<String> {
         let round = self.round.map(|(round, rounds)| format!(", round {round} of {rounds}"));
         (self.number > 0).then(|| format!("line {}{}", self.number, round.unwrap_or_default()))
     }

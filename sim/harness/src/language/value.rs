@@ -253,20 +253,20 @@ fn digits(text: &str) -> Option<u64> {
     plain.then(|| text.parse().ok()).flatten()
 }
 
-/// A number with at most `places` decimals, in units of the last place.
-fn decimal(text: &str, places: u32) -> Option<u64> {
+/// A number with at most `decimals` decimals, in units of the last place.
+fn decimal(text: &str, decimals: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
-    if part.len() > places as usize || (text.contains('.') && part.is_empty()) {
+    if part.len() > decimals as usize || (text.contains('.') && part.is_empty()) {
         return None;
     }
-    let padded = format!("{part:0<width$}", width = places as usize);
-    let part = if places == 0 { 0 } else { digits(&padded)? };
-    digits(whole)?.checked_mul(10_u64.pow(places))?.checked_add(part)
+    let padded = format!("{part:0<width$}", width = decimals as usize);
+    let part = if decimals == 0 { 0 } else { digits(&padded)? };
+    digits(whole)?.checked_mul(10_u64.pow(decimals))?.checked_add(part)
 }
 
-fn undecimal(units: u64, places: u32) -> String {
-    let scale = 10_u64.pow(places);
-    let text = format!("{}.{:0width$}", units / scale, units % scale, width = places as usize);
+fn undecimal(units: u64, decimals: u32) -> String {
+    let scale = 10_u64.pow(decimals);
+    let text = format!("{}.{:0width$}", units / scale, units % scale, width = decimals as usize);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 

@@ -4,7 +4,10 @@
 
 use std::time::Duration;
 
-use detsim_record::{Blob, Body, Call, Outcome, Put, QuietPeriod, Range, Reply, Severity, Time};
+use detsim_record::{
+    Blob, Body, Call, MemberIndex, Outcome, PerMember, Put, QuietPeriod, Range, Reply, Severity,
+    Time,
+};
 
 use super::member::Role;
 use super::runner::{Runner, Stop};
@@ -47,7 +50,7 @@ impl Runner<'_> {
         }
         // Members that were removed in the meantime need not recover.
         let members = &self.members;
-        self.history.survivors.retain(|place| members[*place].role == Role::Voter);
+        self.history.survivors.retain(|member| members[*member].role == Role::Voter);
         self.run_past_deadline(&clusters)?;
         self.settle()?;
         let until = self.world.now().after(self.time_limit(within));
@@ -67,19 +70,21 @@ impl Runner<'_> {
 
     /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
     /// that lost its quorum to a restore is excluded.
-    fn clusters(&self) -> Vec<Vec<usize>> {
-        let all = || 0..self.members.len();
+    fn clusters(&self) -> Vec<Vec<MemberIndex>> {
+        let all = || self.members.indices();
         if self.history.restored.is_empty() {
             return vec![all().collect()];
         }
-        let of = |era| all().filter(move |place| self.members[*place].era == era);
+        let of = |era| all().filter(move |member| self.members[*member].era == era);
         let goes_on = |era: &usize| {
-            let voters = of(*era).filter(|place| self.members[*place].role == Role::Voter).count();
+            let voters =
+                of(*era).filter(|member| self.members[*member].role == Role::Voter).count();
             let lost = self.taken.iter().filter(|from| *from == era).count();
             voters > lost
         };
         let eras = 0..=self.history.restored.len();
-        let clusters: Vec<Vec<usize>> = eras.filter(goes_on).map(|era| of(era).collect()).collect();
+        let clusters: Vec<Vec<MemberIndex>> =
+            eras.filter(goes_on).map(|era| of(era).collect()).collect();
         // If none has a quorum, let the wait for a leader fail and explain why.
         if clusters.is_empty() { vec![all().collect()] } else { clusters }
     }
@@ -89,14 +94,14 @@ impl Runner<'_> {
         &mut self,
         missing: &str,
         within: Duration,
-        survivors: Result<Vec<usize>, String>,
+        survivors: Result<Vec<MemberIndex>, String>,
     ) -> Stop {
         let what =
             format!("no recovery within {}: {missing}: {}", show_duration(within), self.state());
         match survivors {
             Ok(survivors) => {
                 let names: Vec<&str> =
-                    survivors.iter().map(|place| self.members[*place].name.as_str()).collect();
+                    survivors.iter().map(|member| self.members[*member].name.as_str()).collect();
                 let proof = format!("; {} are intact, can talk and are a quorum", names.join(", "));
                 self.report_finding(Severity::Liveness, ("converge", "stuck"), what + &proof)
             }
@@ -113,7 +118,7 @@ impl Runner<'_> {
 
     /// Runs the workloads past the recovery deadline, so that checkers can verify that later
     /// requests are answered. Only in simulated worlds, where this costs no real time.
-    fn run_past_deadline(&mut self, clusters: &[Vec<usize>]) -> Result<(), Stop> {
+    fn run_past_deadline(&mut self, clusters: &[Vec<MemberIndex>]) -> Result<(), Stop> {
         let (Some(healed), Some(_)) = (self.history.healed, self.world.simulation()) else {
             return Ok(());
         };
@@ -141,8 +146,8 @@ impl Runner<'_> {
             let ended = self.ask(leader, Call::MemberList { linearizable: true }, left)?;
             if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
                 self.learn_members(leader, members);
-                for place in 0..self.members.len() {
-                    self.restart_after_fault(place)?;
+                for member in self.members.indices() {
+                    self.restart_after_fault(member)?;
                 }
             } else {
                 self.pass(Duration::from_millis(50))?;
@@ -152,16 +157,17 @@ impl Runner<'_> {
     }
 
     /// The voters that must serve, or the reason why the cluster need not recover.
-    fn survivors(&self, cluster: &[usize]) -> Result<Vec<usize>, String> {
+    fn survivors(&self, cluster: &[MemberIndex]) -> Result<Vec<MemberIndex>, String> {
         if !self.is_config_known || self.is_config_doubtful {
             return Err("the cluster's configuration is not known for certain".to_owned());
         }
-        let is_voter = |place: &usize| self.members[*place].role == Role::Voter;
-        let voters: Vec<usize> = cluster.iter().copied().filter(is_voter).collect();
+        let is_voter = |member: &MemberIndex| self.members[*member].role == Role::Voter;
+        let voters: Vec<MemberIndex> = cluster.iter().copied().filter(is_voter).collect();
         let (health, now) = (Health::of(&self.history, None, &[]), self.world.now());
-        let fine =
-            |place: &usize| health.is_unimpaired(*place, now) && self.members[*place].is_intact;
-        let fine: Vec<usize> = voters.iter().copied().filter(fine).collect();
+        let fine = |member: &MemberIndex| {
+            health.is_unimpaired(*member, now) && self.members[*member].is_intact
+        };
+        let fine: Vec<MemberIndex> = voters.iter().copied().filter(fine).collect();
         let talking = largest_connected(&fine, |one, other| health.are_connected(one, other, now));
         if talking.len() > voters.len() / 2 {
             return Ok(talking);
@@ -176,7 +182,7 @@ impl Runner<'_> {
 
     /// Does one write, then a linearizable read through every healthy voter. Returns what failed,
     /// if anything.
-    fn probe(&mut self, cluster: &[usize], until: Time) -> Result<Option<String>, Stop> {
+    fn probe(&mut self, cluster: &[MemberIndex], until: Time) -> Result<Option<String>, Stop> {
         let value = Blob::text(&format!("at {}", self.world.now().0));
         loop {
             let Some(leader) = self.leader_among(cluster) else {
@@ -201,20 +207,20 @@ impl Runner<'_> {
             }
             self.pass(Duration::from_millis(50))?;
         }
-        for &place in cluster {
-            let member = &self.members[place];
-            if member.role != Role::Voter || !self.is_healthy(place) {
+        for &index in cluster {
+            let member = &self.members[index];
+            if member.role != Role::Voter || !self.is_healthy(index) {
                 continue;
             }
-            while self.members[place].role == Role::Voter {
+            while self.members[index].role == Role::Voter {
                 let range = Range { key: Blob::text(PROBE), ..Range::default() };
                 let left = until.since(self.world.now()).max(Duration::from_millis(1));
-                let ended = self.ask(place, Call::Range(range), left)?;
+                let ended = self.ask(index, Call::Range(range), left)?;
                 if matches!(ended.outcome, Outcome::Ok(_)) {
                     break;
                 }
                 if self.world.now() >= until {
-                    let name = &self.members[place].name;
+                    let name = &self.members[index].name;
                     return Ok(Some(format!("no linearizable read succeeds through {name}")));
                 }
                 self.pass(Duration::from_millis(50))?;
@@ -225,29 +231,29 @@ impl Runner<'_> {
 
     /// Asks every running member of a cluster for the hash of its keys at the revision that all
     /// have reached, for the checkers to compare.
-    fn hashes(&mut self, cluster: &[usize]) -> Result<(), Stop> {
-        let runs = |place: &usize| {
-            let member = &self.members[*place];
-            self.is_healthy(*place) && member.is_in_configuration()
+    fn hashes(&mut self, cluster: &[MemberIndex]) -> Result<(), Stop> {
+        let runs = |index: &MemberIndex| {
+            let member = &self.members[*index];
+            self.is_healthy(*index) && member.is_in_configuration()
         };
-        let running: Vec<usize> = cluster.iter().copied().filter(runs).collect();
+        let running: Vec<MemberIndex> = cluster.iter().copied().filter(runs).collect();
         let Some(&first) = running.first() else { return Ok(()) };
         let revision = self.world.status(first).revision;
-        for place in running {
-            self.ask(place, Call::HashKv { revision }, self.options.client_timeout())?;
+        for index in running {
+            self.ask(index, Call::HashKv { revision }, self.options.client_timeout())?;
         }
         Ok(())
     }
 
     /// Whether all running members of a cluster have applied the same entries.
-    fn is_level(&mut self, cluster: &[usize]) -> bool {
+    fn is_level(&mut self, cluster: &[MemberIndex]) -> bool {
         let mut applied = None;
-        for &place in cluster {
-            let member = &self.members[place];
-            if !self.is_awake(place) || !member.is_in_configuration() {
+        for &index in cluster {
+            let member = &self.members[index];
+            if !self.is_awake(index) || !member.is_in_configuration() {
                 continue;
             }
-            let status = self.world.status(place);
+            let status = self.world.status(index);
             let here = (status.applied, status.revision);
             if *applied.get_or_insert(here) != here {
                 return false;
@@ -258,7 +264,10 @@ impl Runner<'_> {
 }
 
 /// The largest fully connected subset, built greedily from each member.
-fn largest_connected(among: &[usize], are_connected: impl Fn(usize, usize) -> bool) -> Vec<usize> {
+fn largest_connected(
+    among: &[MemberIndex],
+    are_connected: impl Fn(MemberIndex, MemberIndex) -> bool,
+) -> Vec<MemberIndex> {
     let mut largest = Vec::new();
     for &first in among {
         let mut set = vec![first];

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, ExitCause, ProcessExit, Severity};
+use detsim_record::{Call, ExitCause, MemberIndex, PerMember, ProcessExit, Severity};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::Role;
@@ -19,35 +19,35 @@ const RUST_PANIC: i32 = 101;
 
 impl Runner<'_> {
     /// Handles the exit of a member's process, other than by a kill.
-    pub(super) fn exited(&mut self, place: usize, exit: &Exit) -> Result<(), Stop> {
-        self.active_faults.ended(place);
-        let member = &mut self.members[place];
+    pub(super) fn exited(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
+        self.active_faults.ended(index);
+        let member = &mut self.members[index];
         // A member that failed to join has written nothing yet.
         member.is_blank |= exits::is_join_error(&exit.reason);
         let was_asked = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
         if !was_asked || exit.code == RUST_PANIC {
-            self.record_exit(place, exit);
+            self.record_exit(index, exit);
         }
-        self.incident(vec![place], what.trim_end().to_owned());
-        if let (true, Some(launch)) = (was_asked, self.members[place].restart.take()) {
+        self.incident(vec![index], what.trim_end().to_owned());
+        if let (true, Some(launch)) = (was_asked, self.members[index].restart.take()) {
             let wipe = launch.wipe;
-            self.start_process(place, launch)?;
-            self.note_start(place, wipe);
+            self.start_process(index, launch)?;
+            self.note_start(index, wipe);
         }
         Ok(())
     }
 
     /// Records an unrequested exit or a panic, with the causes that `check::exits` judges.
-    fn record_exit(&mut self, place: usize, exit: &Exit) {
-        let pending = self.pending_disk_errors(place);
-        self.active_faults.failed(place, &pending);
+    fn record_exit(&mut self, index: MemberIndex, exit: &Exit) {
+        let pending = self.pending_disk_errors(index);
+        self.active_faults.failed(index, &pending);
         // Use the log: a removed member that was not ready yet exits with another reason.
-        let is_removed = self.world.log_contains(place, REMOVED);
+        let is_removed = self.world.log_contains(index, REMOVED);
         // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
-        let is_mistaken = is_removed && !self.members[place].is_leaving && self.was_removed(place);
-        let member = &mut self.members[place];
+        let is_mistaken = is_removed && !self.members[index].is_leaving && self.was_removed(index);
+        let member = &mut self.members[index];
         if is_removed && member.is_leaving {
             // A removal with an unknown outcome may take effect after the member list was read.
             member.role = Role::Removed;
@@ -74,7 +74,7 @@ impl Runner<'_> {
         self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));
         let exit = ProcessExit {
             at: self.world.now(),
-            member: place,
+            member: index,
             code: exit.code,
             reason: exit.reason.clone(),
             panicked: exit.code == RUST_PANIC,
@@ -87,19 +87,19 @@ impl Runner<'_> {
     }
 
     /// Whether the removal of this host's last member id was requested; true if the id is unknown.
-    fn was_removed(&mut self, place: usize) -> bool {
-        let Some(identity) = self.world.status(place).identity else { return true };
+    fn was_removed(&mut self, member: MemberIndex) -> bool {
+        let Some(identity) = self.world.status(member).identity else { return true };
         let mut calls = self.history.operations.iter().map(|operation| &operation.call);
         calls.any(|call| matches!(call, Call::MemberRemove { id } if *id == identity))
     }
 
     /// Waits until those of these members that were asked to stop have stopped. One that is paused,
     /// or whose disk hangs, cannot stop before the script goes on.
-    pub(super) fn await_stopped(&mut self, places: &[usize]) -> Result<(), Stop> {
+    pub(super) fn await_stopped(&mut self, members: &[MemberIndex]) -> Result<(), Stop> {
         let is_held = |it| matches!(it, ActiveFault::Pause | ActiveFault::Hang);
         let stopping = |runner: &Self| {
-            let mut stopping = places.iter().copied().filter(|it| runner.members[*it].is_stopping);
-            stopping.find(|place| !runner.active_faults.has_any(*place, is_held))
+            let mut stopping = members.iter().copied().filter(|it| runner.members[*it].is_stopping);
+            stopping.find(|member| !runner.active_faults.has_any(*member, is_held))
         };
         let until = self.world.now().after(self.time_limit(bounds::STOP));
         self.pass_until(until, &mut |runner| stopping(runner).is_none())?;
@@ -115,10 +115,10 @@ impl Runner<'_> {
     pub(super) fn await_starts(&mut self) -> Result<(), Stop> {
         let within = self.time_limit(STARTUP);
         self.pass_until(self.world.now().after(within), &mut |runner| {
-            (0..runner.members.len()).all(|place| {
-                let is_recent = runner.world.now() < runner.members[place].started.after(within);
-                !runner.is_awake(place) || {
-                    let status = runner.world.status(place);
+            runner.members.indices().all(|member| {
+                let is_recent = runner.world.now() < runner.members[member].started.after(within);
+                !runner.is_awake(member) || {
+                    let status = runner.world.status(member);
                     status.running && (status.ready || !is_recent)
                 }
             })

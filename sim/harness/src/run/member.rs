@@ -1,7 +1,7 @@
 //! The runner's state for a member: how it was started, which faults it suffered, and whether its
 //! disk still holds all synced data.
 
-use detsim_record::{ExitCause, Time};
+use detsim_record::{ExitCause, MemberIndex, PerMember, Time};
 
 use super::faults::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{DiskFault, Trap};
@@ -157,12 +157,12 @@ impl Member {
     }
 
     /// Updates the member for a disk recovery, which cancels injected errors that have not fired.
-    pub fn disk_recovers(&mut self, faults: &ActiveFaults, place: usize) {
-        if faults.has_any(place, ActiveFault::fails_next_write) && self.is_up {
+    pub fn disk_recovers(&mut self, faults: &ActiveFaults, member: MemberIndex) {
+        if faults.has_any(member, ActiveFault::fails_next_write) && self.is_up {
             self.loses_synced_on_power_loss = false;
         }
         // Recovery makes the data of faked syncs durable.
-        if faults.has_any(place, ActiveFault::is_lie) {
+        if faults.has_any(member, ActiveFault::is_lie) {
             self.loses_synced_on_power_loss = false;
         }
     }
@@ -211,16 +211,15 @@ impl Member {
 pub fn launch(
     world: &dyn World,
     members: &[Member],
-    place: usize,
+    index: MemberIndex,
     extra: &[Flag],
     wipe: bool,
 ) -> Launch {
-    let member = &members[place];
+    let member = &members[index];
     let initial: Vec<String> = members
-        .iter()
-        .enumerate()
+        .indexed()
         .filter(|(other, it)| {
-            *other == place || it.is_in_configuration() && it.next_era() == member.next_era()
+            *other == index || it.is_in_configuration() && it.next_era() == member.next_era()
         })
         .map(|(other, _)| listed(world, members, other))
         .collect();
@@ -228,10 +227,10 @@ pub fn launch(
     let mut flags = vec![
         own("name", member.name.clone()),
         own("data-dir", "data".to_owned()),
-        own("listen-peer-urls", world.peer_url(place)),
-        own("initial-advertise-peer-urls", world.peer_url(place)),
-        own("listen-client-urls", world.client_url(place)),
-        own("advertise-client-urls", world.client_url(place)),
+        own("listen-peer-urls", world.peer_url(index)),
+        own("initial-advertise-peer-urls", world.peer_url(index)),
+        own("listen-client-urls", world.client_url(index)),
+        own("advertise-client-urls", world.client_url(index)),
         own("initial-cluster", initial.join(",")),
     ];
     let given = extra.iter().map(|flag| (flag.name.clone(), flag.choices.concat()));
@@ -246,29 +245,29 @@ pub fn launch(
 }
 
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.
-pub fn listed(world: &dyn World, members: &[Member], place: usize) -> String {
-    let urls = advertised(world, members, place);
-    let entries = urls.split(',').map(|url| format!("{}={url}", members[place].name));
+pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+    let urls = advertised(world, members, member);
+    let entries = urls.split(',').map(|url| format!("{}={url}", members[member].name));
     entries.collect::<Vec<String>>().join(",")
 }
 
 /// A member's peer URLs, unless a statement overrides them.
-pub fn advertised(world: &dyn World, members: &[Member], place: usize) -> String {
-    let mut flags = members[place].flags.iter();
+pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+    let mut flags = members[member].flags.iter();
     match flags.find(|(name, _)| name == "initial-advertise-peer-urls") {
-        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[place].name)),
-        None => world.peer_url(place),
+        Some((_, urls)) => expand(world, members, &urls.replace(OWN_NAME, &members[member].name)),
+        None => world.peer_url(member),
     }
 }
 
 /// Replaces `${n1.peer}` and `${n1.client}` with URLs.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     let mut expanded = text.to_owned();
-    for (place, member) in members.iter().enumerate() {
+    for (index, member) in members.indexed() {
         for name in member.names() {
             expanded = expanded
-                .replace(&format!("${{{name}.peer}}"), &world.peer_url(place))
-                .replace(&format!("${{{name}.client}}"), &world.client_url(place));
+                .replace(&format!("${{{name}.peer}}"), &world.peer_url(index))
+                .replace(&format!("${{{name}.client}}"), &world.client_url(index));
         }
     }
     expanded

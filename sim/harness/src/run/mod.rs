@@ -117,15 +117,15 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
         runner.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         runner.plan.reach(step);
         let Err(stop) = runner.execute(step.statement) else { continue };
-        let place = step.place().map(|place| format!("{place}: ")).unwrap_or_default();
-        let locate = |what: String| format!("{place}`{}`: {what}", step.statement);
+        let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
+        let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
         let stop = match stop {
             Stop::Harness(what) => Stop::Harness(locate(what)),
             Stop::Impossible(what) => runner.unmet("possible", locate(what)),
             // The statement's text does not tell one round from another.
             Stop::Failed if step.round.is_some() => {
                 let unmet = runner.findings.last_mut().filter(|it| it.severity == Severity::Unmet);
-                unmet.into_iter().for_each(|it| it.explanation.insert_str(0, &place));
+                unmet.into_iter().for_each(|it| it.explanation.insert_str(0, &location));
                 Stop::Failed
             }
             stop => stop,

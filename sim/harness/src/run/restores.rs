@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, OpId, Outcome, Restored, Severity};
+use detsim_record::{Call, MemberIndex, OpId, Outcome, PerMember, Restored, Severity};
 
 use super::faults::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
@@ -50,29 +50,29 @@ impl Runner<'_> {
     /// Restores data directories from a snapshot. Returns the statement with targets resolved.
     pub(super) fn restore(&mut self, restore: &ast::Restore) -> Result<ast::Restore, Stop> {
         self.omissions.expects();
-        let places = self.idle_hosts(&restore.targets)?;
-        let concrete = ast::Restore { targets: self.named(&places), ..restore.clone() };
+        let members = self.idle_hosts(&restore.targets)?;
+        let concrete = ast::Restore { targets: self.named(&members), ..restore.clone() };
         let from = restore.settings.text("from").unwrap_or_default();
         let saved = self.saved(from)?;
-        for &place in &places {
-            self.begin_member_fault(ActiveFault::Operation, place);
-            self.active_faults.restored(place);
+        for &member in &members {
+            self.begin_member_fault(ActiveFault::Operation, member);
+            self.active_faults.restored(member);
         }
-        self.incident(places.clone(), concrete.to_string());
+        self.incident(members.clone(), concrete.to_string());
         let mut done = Vec::new();
-        for &place in &places {
-            let arguments = self.arguments(place, &places, restore);
-            let result = self.restore_host(place, &arguments)?;
-            done.push((place, arguments, result));
+        for &member in &members {
+            let arguments = self.arguments(member, &members, restore);
+            let result = self.restore_host(member, &arguments)?;
+            done.push((member, arguments, result));
         }
-        for (place, arguments, result) in done {
+        for (member, arguments, result) in done {
             if let Some((answer, found)) = unmet(&restore.expect, &result) {
-                let name = &self.members[place].name;
+                let name = &self.members[member].name;
                 let what = format!("`{concrete}` on {name}: expected {answer}, found {found}");
                 return Err(self.unmet("restore", what));
             }
             if result.is_ok() {
-                self.enter_restored(place, saved, &arguments);
+                self.enter_restored(member, saved, &arguments);
             }
         }
         self.faults.any = true;
@@ -92,12 +92,17 @@ impl Runner<'_> {
     }
 
     /// The restore's arguments for one host.
-    fn arguments(&self, place: usize, all: &[usize], restore: &ast::Restore) -> Restore {
-        let start = launch(&*self.world, &self.members, place, &[], false);
+    fn arguments(
+        &self,
+        member: MemberIndex,
+        all: &[MemberIndex],
+        restore: &ast::Restore,
+    ) -> Restore {
+        let start = launch(&*self.world, &self.members, member, &[], false);
         let of_a_start = |name: &str| OF_A_START.contains(&name) || name == "compat-version";
         let mut flags: Vec<(String, String)> =
             start.flags.into_iter().filter(|(name, _)| of_a_start(name)).collect();
-        let listed = all.iter().map(|&place| listed(&*self.world, &self.members, place));
+        let listed = all.iter().map(|&member| listed(&*self.world, &self.members, member));
         let listed = listed.collect::<Vec<String>>().join(",");
         let mut set = |name: &str, value: String| match flags.iter_mut().find(|it| it.0 == name) {
             Some((_, old)) => *old = value,
@@ -122,23 +127,23 @@ impl Runner<'_> {
     /// Restores one data directory, retrying if the tool is killed.
     fn restore_host(
         &mut self,
-        place: usize,
+        member: MemberIndex,
         arguments: &Restore,
     ) -> Result<Result<(), Exit>, Stop> {
-        let first = self.restore_once(place, arguments)?;
+        let first = self.restore_once(member, arguments)?;
         let pause = match first {
             ToolExit::Done(result) => return Ok(result),
             ToolExit::Killed(pause) => pause,
         };
         self.pass(pause.unwrap_or(OPERATOR_DELAY))?;
         let again = Restore { wipe: false, ..arguments.clone() };
-        if let ToolExit::Done(result) = self.restore_once(place, &again)? {
+        if let ToolExit::Done(result) = self.restore_once(member, &again)? {
             match result {
                 // The first attempt left nothing behind.
                 Ok(()) => return Ok(Ok(())),
                 Err(exit) if NOT_EMPTY.iter().any(|text| exit.reason.contains(text)) => {}
                 Err(exit) => {
-                    let name = &self.members[place].name;
+                    let name = &self.members[member].name;
                     let what = format!(
                         "on {name}, where a restore was killed, another fails with {:?}, and not \
                          because something is there",
@@ -153,15 +158,15 @@ impl Runner<'_> {
             }
         }
         let anew = Restore { wipe: true, ..arguments.clone() };
-        match self.restore_once(place, &anew)? {
+        match self.restore_once(member, &anew)? {
             ToolExit::Done(result) => Ok(result),
             ToolExit::Killed(_) => Err(Stop::Harness("a restore is killed again".to_owned())),
         }
     }
 
-    fn restore_once(&mut self, place: usize, arguments: &Restore) -> Result<ToolExit, Stop> {
-        self.restoring = Some((place, None));
-        self.backups()?.restore(place, arguments)?;
+    fn restore_once(&mut self, member: MemberIndex, arguments: &Restore) -> Result<ToolExit, Stop> {
+        self.restoring = Some((member, None));
+        self.backups()?.restore(member, arguments)?;
         self.tool_ends()
     }
 
@@ -177,36 +182,36 @@ impl Runner<'_> {
     }
 
     /// Records a tool's result.
-    pub(super) fn restored(&mut self, place: usize, result: Result<(), Exit>) {
+    pub(super) fn restored(&mut self, member: MemberIndex, result: Result<(), Exit>) {
         if let Some((of, ending)) = &mut self.restoring
-            && *of == place
+            && *of == member
         {
             *ending = Some(ToolExit::Done(result));
         }
     }
 
     /// Handles a fired trap if it killed a tool. Returns whether it did.
-    pub(super) fn restore_trapped(&mut self, place: usize) -> bool {
-        if self.restoring.as_ref().is_none_or(|(of, _)| *of != place) {
+    pub(super) fn restore_trapped(&mut self, member: MemberIndex) -> bool {
+        if self.restoring.as_ref().is_none_or(|(of, _)| *of != member) {
             return false;
         }
-        let (trap, what) = self.take_trap(place);
-        self.active_faults.tool_killed(place);
-        self.restoring = Some((place, Some(ToolExit::Killed(trap.and_then(|trap| trap.back)))));
-        let what = format!("{what} {}, where a tool was running", self.members[place].name);
-        self.incident(vec![place], what);
+        let (trap, what) = self.take_trap(member);
+        self.active_faults.tool_killed(member);
+        self.restoring = Some((member, Some(ToolExit::Killed(trap.and_then(|trap| trap.back)))));
+        let what = format!("{what} {}, where a tool was running", self.members[member].name);
+        self.incident(vec![member], what);
         true
     }
 
     /// Moves a member to the cluster that this restore creates.
-    fn enter_restored(&mut self, place: usize, saved: OpId, arguments: &Restore) {
+    fn enter_restored(&mut self, index: MemberIndex, saved: OpId, arguments: &Restore) {
         let initial_cluster = arguments.flag("initial-cluster").unwrap_or_default().to_owned();
         let founders = initial_cluster.split(',').count() as u64;
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
         let token = arguments.flag("initial-cluster-token").map(str::to_owned);
         let origin = Origin { saved, bumped, token, initial_cluster: initial_cluster.clone() };
-        let is_new_there = |entered: &[(usize, detsim_record::Time)]| {
-            entered.iter().all(|(member, _)| *member != place)
+        let is_new_there = |entered: &[(MemberIndex, detsim_record::Time)]| {
+            entered.iter().all(|(member, _)| *member != index)
         };
         let known = self.origins.iter().rposition(|known| *known == origin);
         let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
@@ -216,12 +221,12 @@ impl Runner<'_> {
             self.history.restored.push(Restored { saved, bumped, founders, entered });
             self.origins.len() - 1
         });
-        if self.members[place].role == Role::Voter && self.members[place].launch.is_some() {
-            self.taken.push(self.members[place].era);
+        if self.members[index].role == Role::Voter && self.members[index].launch.is_some() {
+            self.taken.push(self.members[index].era);
         }
-        self.enter(place, at + 1);
-        self.active_faults.end(Subject::Member(place), ActiveFault::is_damage);
-        let member = &mut self.members[place];
+        self.enter(index, at + 1);
+        self.active_faults.end(Subject::Member(index), ActiveFault::is_damage);
+        let member = &mut self.members[index];
         (member.is_intact, member.loses_synced_on_power_loss, member.is_blank) =
             (true, false, false);
         (member.has_new_identity, member.is_joining, member.is_leaving) = (false, false, false);
@@ -245,26 +250,26 @@ impl Runner<'_> {
     }
 
     /// Moves a member to another of the run's clusters.
-    fn enter(&mut self, place: usize, era: usize) {
+    fn enter(&mut self, member: MemberIndex, era: usize) {
         let now = self.world.now();
-        self.members[place].era = era;
+        self.members[member].era = era;
         let entered = match era.checked_sub(1) {
             Some(at) => &mut self.history.restored[at].entered,
             None => &mut self.history.returned,
         };
-        entered.push((place, now));
+        entered.push((member, now));
         if let Some(simulation) = self.world.simulation_mut() {
-            simulation.enter(place, era);
+            simulation.enter(member, era);
         }
     }
 
     /// Assigns a member that starts on an empty disk to the cluster that its flags join or
     /// bootstrap.
-    pub(super) fn begin_in_era(&mut self, place: usize, launch: &Launch) {
+    pub(super) fn begin_in_era(&mut self, member: MemberIndex, launch: &Launch) {
         let listed = launch.flag("initial-cluster").unwrap_or_default();
         let joins = launch.flag("initial-cluster-state") == Some("existing");
         let era = match joins {
-            true => self.joined_era(place, listed),
+            true => self.joined_era(member, listed),
             false => {
                 let token = launch.flag("initial-cluster-token");
                 let is_it =
@@ -272,21 +277,21 @@ impl Runner<'_> {
                 self.origins.iter().rposition(is_it).map_or(0, |at| at + 1)
             }
         };
-        if era != self.members[place].era {
-            self.enter(place, era);
+        if era != self.members[member].era {
+            self.enter(member, era);
         }
     }
 
     /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.
-    fn joined_era(&self, place: usize, listed: &str) -> usize {
+    fn joined_era(&self, member: MemberIndex, listed: &str) -> usize {
         let urls = listed.split(',').filter_map(|it| Some(it.split_once('=')?.1));
         let mut urls: Vec<&str> = urls.collect();
         urls.sort_unstable();
         let host = |url: &&str| {
-            (0..self.members.len()).find(|it| self.urls(*it, None).contains(&url.to_string()))
+            self.members.indices().find(|it| self.urls(*it, None).contains(&url.to_string()))
         };
-        let mut others = urls.iter().filter_map(host).filter(|other| *other != place);
+        let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
         let answers = others.find(|other| self.is_awake(*other)).map(|other| &self.members[other]);
-        answers.map_or(self.members[place].next_era(), |other| other.era)
+        answers.map_or(self.members[member].next_era(), |other| other.era)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use detsim_record::{Finding, History, MemberName, OpId, Severity, Time};
+use detsim_record::{Finding, History, MemberIndex, MemberName, OpId, Severity, Time};
 
 use super::faults::actions::Faults;
 use super::faults::active_faults::ActiveFaults;
@@ -94,11 +94,11 @@ pub struct Runner<'w> {
     /// Detached operations in flight.
     pub(super) asked: BTreeMap<OpId, PendingRequest>,
     /// Members to restart after a trap, with their restart times.
-    pub(super) returning: Vec<(Time, usize)>,
+    pub(super) returning: Vec<(Time, MemberIndex)>,
     pub(super) timed: Vec<Statement>,
     pub(super) nemeses: Vec<Named>,
     /// The host on which an offline tool runs, and the tool's result.
-    pub(super) restoring: Option<(usize, Option<ToolExit>)>,
+    pub(super) restoring: Option<(MemberIndex, Option<ToolExit>)>,
     /// The origin of each cluster in `History::restored`.
     pub(super) origins: Vec<Origin>,
     /// The cluster to which the script sent its last request.
@@ -189,10 +189,10 @@ impl<'w> Runner<'w> {
             }
             Statement::Member { name, flags } => return self.add_host(name, flags),
             Statement::Let { name, target } => {
-                let place = self.one(target)?;
+                let member = self.one(target)?;
                 self.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
-                self.members[place].aliases.push(name.clone());
-                let target = Target::Name(self.members[place].name.clone());
+                self.members[member].aliases.push(name.clone());
+                let target = Target::Name(self.members[member].name.clone());
                 self.plan.push(Statement::Let { name: name.clone(), target });
                 return Ok(());
             }
@@ -319,14 +319,14 @@ impl<'w> Runner<'w> {
     }
 
     /// The errors that were injected into a member's disk and have not occurred yet.
-    pub(super) fn pending_disk_errors(&self, member: usize) -> Vec<DiskFault> {
+    pub(super) fn pending_disk_errors(&self, member: MemberIndex) -> Vec<DiskFault> {
         self.world.simulation().map_or_else(Vec::new, |it| it.disk(member).pending_errors)
     }
 
     fn add_member(&mut self, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
         let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
-        let place = self.world.add_member(&MemberName(name.to_owned()))?;
-        assert_eq!(place, self.members.len(), "worlds number members in order");
+        let member = self.world.add_member(&MemberName(name.to_owned()))?;
+        assert_eq!(member.0, self.members.len(), "worlds number members in order");
         self.members.push(Member::new(name, flags, role));
         self.history.members.push(MemberName(name.to_owned()));
         Ok(())

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, ClientId, Header, History, OpId, Operation, Outcome, Reply, Time, WatchMessage,
-    Watched,
+    Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
+    WatchMessage, Watched,
 };
 
 use crate::seed::{Stream, Streams};
@@ -132,7 +132,7 @@ impl Traffic {
     /// Invokes a call as the script's client.
     pub fn invoke(
         &mut self,
-        member: usize,
+        member: MemberIndex,
         call: Call,
         timeout: Option<Duration>,
         context: &mut ClientContext<'_>,
@@ -144,7 +144,7 @@ impl Traffic {
     /// Invokes a call as a new, single-use client.
     pub fn invoke_detached(
         &mut self,
-        member: usize,
+        member: MemberIndex,
         call: Call,
         timeout: Option<Duration>,
         context: &mut ClientContext<'_>,
@@ -268,7 +268,7 @@ impl Traffic {
         operations.push(Operation {
             id: OpId(u32::try_from(operations.len()).expect("fewer than four billion")),
             client: self.script,
-            member: 0,
+            member: MemberIndex(0),
             invoked: at,
             call,
             completed: at,
@@ -349,7 +349,7 @@ fn invoke(
     context: &mut ClientContext<'_>,
     owner: Owner,
     client: ClientId,
-    member: usize,
+    member: MemberIndex,
     call: Call,
     timeout: Duration,
 ) -> OpId {
@@ -387,7 +387,7 @@ impl Clients for Session<'_, '_> {
         &mut self.slots[slot].stream
     }
 
-    fn invoke(&mut self, slot: usize, member: usize, call: Call) {
+    fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call) {
         if self.is_settling {
             return;
         }

@@ -34,7 +34,7 @@ const NEEDED: &str = "#";
 const SHARES: [(u32, u32); 6] = [(0, 1), (1, 16), (1, 4), (1, 2), (3, 4), (9, 10)];
 
 /// A word's position: line index and word index.
-pub type Place = (usize, usize);
+pub type Position = (usize, usize);
 
 /// A script's statements, each a line of words, in their canonical form.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,28 +119,30 @@ impl Lines {
     }
 
     /// The words that may be removed: all but statement keywords and `KEPT` settings.
-    pub fn words(&self) -> Vec<Place> {
+    pub fn words(&self) -> Vec<Position> {
         let lines = self.free().into_iter();
-        let places = lines.flat_map(|line| (1..self.lines[line].len()).map(move |at| (line, at)));
+        let positions =
+            lines.flat_map(|line| (1..self.lines[line].len()).map(move |at| (line, at)));
         let is_kept = |word: &str| KEPT.iter().any(|kept| word.starts_with(kept));
-        places.filter(|place| !is_kept(self.word(*place))).collect()
+        positions.filter(|position| !is_kept(self.word(*position))).collect()
     }
 
-    fn word(&self, (line, at): Place) -> &str {
+    fn word(&self, (line, at): Position) -> &str {
         &self.lines[line][at]
     }
 
-    fn with_word(&self, (line, at): Place, word: String) -> Lines {
+    fn with_word(&self, (line, at): Position, word: String) -> Lines {
         let mut lines = self.clone();
         lines.lines[line][at] = word;
         lines
     }
 
     /// A copy without the given words. A line reduced to its keyword is removed too.
-    pub fn without_words(&self, places: &[Place]) -> Lines {
-        let places: BTreeSet<&Place> = places.iter().collect();
+    pub fn without_words(&self, positions: &[Position]) -> Lines {
+        let positions: BTreeSet<&Position> = positions.iter().collect();
         let lines = self.lines.iter().enumerate().filter_map(|(at, line)| {
-            let words = line.iter().enumerate().filter(|(word, _)| !places.contains(&(at, *word)));
+            let words =
+                line.iter().enumerate().filter(|(word, _)| !positions.contains(&(at, *word)));
             let left: Vec<String> = words.map(|(_, word)| word.clone()).collect();
             (line.len() == 1 || left.len() > 1).then_some(left)
         });
@@ -178,30 +180,36 @@ impl Lines {
     }
 
     /// The words with a reducible number, except the times of `run` and `at`.
-    pub fn numbers(&self) -> Vec<Place> {
-        let is_time = |place: &Place| place.1 == 1 && self.is_timed(place.0);
-        let all = self.words().into_iter().filter(|place| !is_time(place));
-        all.filter(|place| !smaller(self.word(*place)).is_empty()).collect()
+    pub fn numbers(&self) -> Vec<Position> {
+        let is_time = |position: &Position| position.1 == 1 && self.is_timed(position.0);
+        let all = self.words().into_iter().filter(|position| !is_time(position));
+        all.filter(|position| !smaller(self.word(*position)).is_empty()).collect()
     }
 
     fn is_timed(&self, line: usize) -> bool {
         matches!(self.lines[line][0].as_str(), "run" | "at")
     }
 
-    /// Candidates with a smaller number at `place`, most aggressive first.
-    pub fn with_smaller(&self, place: Place) -> Vec<Lines> {
-        smaller(self.word(place)).into_iter().map(|word| self.with_word(place, word)).collect()
+    /// Candidates with a smaller number at `position`, most aggressive first.
+    pub fn with_smaller(&self, position: Position) -> Vec<Lines> {
+        smaller(self.word(position))
+            .into_iter()
+            .map(|word| self.with_word(position, word))
+            .collect()
     }
 
     /// The words with a duration that could be rounded.
-    pub fn uneven(&self) -> Vec<Place> {
+    pub fn uneven(&self) -> Vec<Position> {
         let words = self.words().into_iter();
-        words.filter(|place| !rounder(self.word(*place)).is_empty()).collect()
+        words.filter(|position| !rounder(self.word(*position)).is_empty()).collect()
     }
 
-    /// Candidates with a rounded duration at `place`, fewest digits first.
-    pub fn with_rounder(&self, place: Place) -> Vec<Lines> {
-        rounder(self.word(place)).into_iter().map(|word| self.with_word(place, word)).collect()
+    /// Candidates with a rounded duration at `position`, fewest digits first.
+    pub fn with_rounder(&self, position: Position) -> Vec<Lines> {
+        rounder(self.word(position))
+            .into_iter()
+            .map(|word| self.with_word(position, word))
+            .collect()
     }
 
     /// Every `run` with its `at` lines.
@@ -425,7 +433,8 @@ mod tests {
         assert_eq!(smaller("all"), [""; 0]);
         assert_eq!(rounder("1.234567s"), ["2s", "1.3s", "1.24s"]);
         assert_eq!(rounder("2s"), [""; 0]);
-        let kept: Vec<Place> = lines(PLAN).words().into_iter().filter(|(at, _)| *at == 0).collect();
+        let kept: Vec<Position> =
+            lines(PLAN).words().into_iter().filter(|(at, _)| *at == 0).collect();
         assert_eq!(kept, []);
     }
 }

@@ -5,7 +5,8 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Call, FaultKind, Incident, Mark, Operation, Outcome, RunRecord, Time, lasting_faults,
+    Call, FaultKind, Incident, Mark, MemberIndex, Operation, Outcome, RunRecord, Time,
+    lasting_faults,
 };
 
 use crate::language::Script;
@@ -50,7 +51,7 @@ impl Loss {
     }
 
     /// What is left at a time of the last write that was acknowledged before it.
-    fn at(at: Time, losses: &[(Time, usize)], record: &RunRecord, plan: &Script) -> Loss {
+    fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
         let operations = record.history.operations.iter();
         let writes = operations.filter(|it| has_succeeded(it) && !it.call.is_read());
         let Some(write) = writes.filter(|it| it.completed <= at).max_by_key(|it| it.completed)
@@ -62,9 +63,9 @@ impl Loss {
             copies.remove(member);
         }
         let voters = voters(at, record, plan);
-        let is_intact = |member: usize, until: Time| {
+        let is_intact = |member: MemberIndex, until: Time| {
             let is_lost =
-                |(it, whose): &(Time, usize)| *whose == member && at < *it && *it <= until;
+                |(it, whose): &(Time, MemberIndex)| *whose == member && at < *it && *it <= until;
             copies.contains(&member) && !losses.iter().any(is_lost)
         };
         if copies.is_empty() {
@@ -83,11 +84,11 @@ impl Loss {
 
 /// When which member lost data. One that is added anew before its wipe has nothing to remember, and
 /// a restore begins another cluster.
-fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, usize)> {
+fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, MemberIndex)> {
     let never_syncs = plan.to_string().contains("unsafe-no-fsync=true");
     let mut losses = Vec::new();
     for incident in &record.history.incidents {
-        let mut lose = |member: &usize| losses.push((incident.at, *member));
+        let mut lose = |member: &MemberIndex| losses.push((incident.at, *member));
         for mark in &incident.marks {
             match mark {
                 Mark::Wiped(member) if is_added_anew(*member, incident, record) => {}
@@ -104,7 +105,7 @@ fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, usize)> {
 }
 
 /// Whether a member was added between this one's previous start and its wipe.
-fn is_added_anew(member: usize, wipe: &Incident, record: &RunRecord) -> bool {
+fn is_added_anew(member: MemberIndex, wipe: &Incident, record: &RunRecord) -> bool {
     let mut earlier = record.history.incidents.iter().filter(|it| it.at < wipe.at);
     let started = earlier.rfind(|it| it.marks.contains(&Mark::Started(member)));
     let since = started.map_or(Time::ZERO, |it| it.at);
@@ -117,11 +118,11 @@ fn is_added_anew(member: usize, wipe: &Incident, record: &RunRecord) -> bool {
 
 /// The members that a write reached, as far as the history tells: those that ran, and were neither
 /// paused nor cut off from the member that acknowledged it.
-fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<usize> {
+fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
     let mut members = running(record, write.completed);
     for it in lasting_faults(&record.history.incidents) {
         let is_active = it.from <= write.invoked && write.completed <= it.to;
-        let is_out = |member: &usize| match it.fault.kind {
+        let is_out = |member: &MemberIndex| match it.fault.kind {
             FaultKind::Cut => it.fault.links.contains(&(Some(write.member), Some(*member))),
             FaultKind::Pause | FaultKind::Hang => it.fault.members.contains(member),
             _ => false,
@@ -132,7 +133,7 @@ fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<usize> {
 }
 
 /// The members whose processes run just before a time.
-pub fn running(record: &RunRecord, at: Time) -> BTreeSet<usize> {
+pub fn running(record: &RunRecord, at: Time) -> BTreeSet<MemberIndex> {
     let mut members = BTreeSet::new();
     let earlier = record.history.incidents.iter().filter(|incident| incident.at < at);
     for mark in earlier.flat_map(|incident| &incident.marks) {
@@ -166,7 +167,7 @@ fn voters(at: Time, record: &RunRecord, plan: &Script) -> usize {
 
 /// When which member showed that a quorum accepts it: it became ready, or served a request that
 /// needs one.
-fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, usize)> {
+fn in_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
     let served = record.history.operations.iter().filter(|it| match &it.call {
         Call::Range(range) => has_succeeded(it) && !range.serializable,
         Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) => has_succeeded(it),

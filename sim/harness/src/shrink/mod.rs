@@ -280,8 +280,8 @@ impl Shrinker<'_> {
 
     /// Ends each `run` sooner.
     fn end_sooner(&mut self) {
-        for place in 0..self.lines.phases().len() {
-            while let Some(phase) = self.lines.phases().get(place) {
+        for index in 0..self.lines.phases().len() {
+            while let Some(phase) = self.lines.phases().get(index) {
                 if self.attempt(self.lines.with_sooner_end(phase), u64::MAX).is_none() {
                     break;
                 }
@@ -291,10 +291,10 @@ impl Shrinker<'_> {
 
     /// Shortens the gaps between actions.
     fn shorten_pauses(&mut self) {
-        for place in 0..self.lines.phases().len() {
-            let Some(phase) = self.lines.phases().get(place).cloned() else { return };
+        for index in 0..self.lines.phases().len() {
+            let Some(phase) = self.lines.phases().get(index).cloned() else { return };
             for pause in phase.pauses() {
-                let Some(phase) = self.lines.phases().get(place).cloned() else { return };
+                let Some(phase) = self.lines.phases().get(index).cloned() else { return };
                 self.attempt(self.lines.with_shorter_pause(&phase, pause), u64::MAX);
             }
         }
@@ -302,8 +302,8 @@ impl Shrinker<'_> {
 
     /// Makes numbers smaller.
     fn lessen(&mut self) {
-        for place in 0..self.lines.numbers().len() {
-            let Some(number) = self.lines.numbers().get(place).copied() else { return };
+        for index in 0..self.lines.numbers().len() {
+            let Some(number) = self.lines.numbers().get(index).copied() else { return };
             self.attempt(self.lines.with_smaller(number), u64::MAX);
         }
     }
@@ -334,8 +334,8 @@ impl Shrinker<'_> {
 
     /// Rounds random times to readable values.
     fn round(&mut self) {
-        for place in self.lines.uneven() {
-            self.attempt(self.lines.with_rounder(place), u64::MAX);
+        for position in self.lines.uneven() {
+            self.attempt(self.lines.with_rounder(position), u64::MAX);
         }
     }
 }

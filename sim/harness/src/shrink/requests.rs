@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Call, DeleteRange, Operator, Put, Range, RunRecord, SortOrder, Target as Compared, Time,
-    TxnOp,
+    Blob, Call, DeleteRange, Operator, PerMember, Put, Range, RunRecord, SortOrder,
+    Target as Compared, Time, TxnOp,
 };
 
 use crate::language::ast::Action;
@@ -20,7 +20,7 @@ pub fn statements(record: &RunRecord, began: Time, lasts: Duration) -> Vec<State
         .iter()
         .filter(|it| it.invoked >= began && it.invoked < began.after(lasts));
     let written = during.filter_map(|operation| {
-        let via = &history.members.get(operation.member)?.0;
+        let via = &history.members.at(operation.member)?.0;
         let asked = Operation {
             request: request(&operation.call)?,
             via: Some(Target::Name(via.clone())),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Call, FaultKind, LinkEnd, Mark, Outcome, RunRecord, Time, Verdict, lasting_faults,
+    Call, FaultKind, LinkEnd, Mark, Outcome, PerMember, RunRecord, Time, Verdict, lasting_faults,
 };
 
 use super::loss::running;
@@ -184,7 +184,7 @@ impl Strain {
         let name =
             |end: LinkEnd| end.map_or("clients", |member| history.members[member].0.as_str());
         let up = running(record, at);
-        let down = (0..history.members.len()).filter(|member| !up.contains(member));
+        let down = history.members.indices().filter(|member| !up.contains(member));
         let mut faults: BTreeSet<_> = down.map(|it| (None, name(Some(it)).to_owned())).collect();
         for it in lasting_faults(&history.incidents).iter().filter(|it| it.from < at && at <= it.to)
         {

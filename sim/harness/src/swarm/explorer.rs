@@ -107,11 +107,11 @@ impl Kind {
 
     fn observe(&mut self, branch: &RunRecord) {
         self.cpu_ns += branch.cpu_ns;
-        let Some(place) = self.origins.iter().position(|it| it.seed == branch.seed) else { return };
+        let Some(index) = self.origins.iter().position(|it| it.seed == branch.seed) else { return };
         match branch.verdict {
-            Verdict::Passed => self.origins[place].cpu_ns = branch.cpu_ns,
+            Verdict::Passed => self.origins[index].cpu_ns = branch.cpu_ns,
             // More branches would mostly repeat the failure.
-            _ => _ = self.origins.remove(place),
+            _ => _ = self.origins.remove(index),
         }
     }
 }
@@ -205,7 +205,7 @@ fn end_of_faults(script: &Script) -> Time {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{MemberName, Ready};
+    use detsim_record::{MemberIndex, MemberName, Ready};
 
     use super::*;
     use crate::swarm::FAULTS;
@@ -215,10 +215,15 @@ mod tests {
         let mut run = RunRecord { cpu_ns, simulated_ns: 2_000_000_000, ..RunRecord::of("", seed) };
         run.verdict = Verdict::Passed;
         run.history.members.push(MemberName("n1".to_owned()));
-        run.internals.ready.push(Ready { at: Time(1), member: 0 });
+        run.internals.ready.push(Ready { at: Time(1), member: MemberIndex(0) });
         for (nth, name) in (1..).zip(names) {
             let (at, name) = (Time(nth * 100_000_000), (*name).to_owned());
-            run.internals.transitions.push(DiskTransition { at, member: 0, name, operations: 3 });
+            run.internals.transitions.push(DiskTransition {
+                at,
+                member: MemberIndex(0),
+                name,
+                operations: 3,
+            });
         }
         run
     }

@@ -147,8 +147,8 @@ pub fn draw(seed: u64, faults: Duration) -> Drawn {
     Drawn { script, features }
 }
 
-fn names(places: RangeInclusive<usize>) -> Vec<String> {
-    places.map(|place| format!("n{place}")).collect()
+fn names(numbers: RangeInclusive<usize>) -> Vec<String> {
+    numbers.map(|number| format!("n{number}")).collect()
 }
 
 fn options(streams: &Streams, timing: &Timing) -> Settings {

@@ -129,9 +129,9 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
 /// A nonempty subset: one random word, and each other with probability one half.
 fn some(words: &[&str], stream: &mut Stream) -> Value {
     let sure = stream.below(words.len() as u64) as usize;
-    let drawn = words.iter().enumerate().filter(|(place, _)| {
+    let drawn = words.iter().enumerate().filter(|(index, _)| {
         let is_on = stream.below(2) == 0;
-        is_on || *place == sure
+        is_on || *index == sure
     });
     Value::Words(drawn.map(|(_, word)| (*word).to_owned()).collect())
 }

@@ -99,7 +99,7 @@ fn is_nested(txn: &Txn) -> bool {
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
 
-/// An outcome's place in `ENDINGS`. An unanswered read is a definite failure, but counts as lost.
+/// An outcome's index in `ENDINGS`. An unanswered read is a definite failure, but counts as lost.
 fn ending(operation: &Operation) -> usize {
     match &operation.outcome {
         Some(Outcome::Ok(_)) => 0,
@@ -117,8 +117,8 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
         cells.zip(kinds_of(&operation.call)).for_each(|(cell, is_asked)| *cell |= is_asked);
     }
     let mut cells = Vec::new();
-    for (place, kind) in KINDS.iter().enumerate() {
-        let reached = ENDINGS.iter().zip(&by_ending).filter(|(_, row)| row[place]);
+    for (index, kind) in KINDS.iter().enumerate() {
+        let reached = ENDINGS.iter().zip(&by_ending).filter(|(_, row)| row[index]);
         cells.extend(reached.map(|(ending, _)| format!("{kind}: {ending}")));
     }
     cells

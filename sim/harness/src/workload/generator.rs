@@ -20,8 +20,8 @@ pub(super) struct ValueGenerator {
 impl ValueGenerator {
     /// The generator for a slot of the workload with this prefix.
     pub fn new(prefix: &str, slot: usize) -> ValueGenerator {
-        let place = prefix.bytes().fold(0, |place, byte| (place * 31 + i64::from(byte)) % 9_000);
-        let next_lease = (place + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
+        let hash = prefix.bytes().fold(0, |hash, byte| (hash * 31 + i64::from(byte)) % 9_000);
+        let next_lease = (hash + 1) * LEASES_PER_PREFIX + slot as i64 * LEASES_PER_SLOT + 1;
         ValueGenerator { name: format!("{prefix}c{slot}"), values: 0, next_lease }
     }
 

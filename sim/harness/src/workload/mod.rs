@@ -24,7 +24,7 @@ mod watch;
 
 use std::time::Duration;
 
-use detsim_record::{Call, Operation, Outcome, Time, WatchMessage};
+use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
 
 use crate::language::value::{Entry, Settings};
 use crate::model::Refusal;
@@ -65,13 +65,13 @@ pub trait Clients {
     /// The number of members. Requests may go to any index below it.
     fn members(&self) -> usize;
     /// The member that a number stands for, counting round the members.
-    fn member(&self, number: usize) -> usize {
-        number % self.members()
+    fn member(&self, number: usize) -> MemberIndex {
+        MemberIndex(number % self.members())
     }
     /// A slot's random stream.
     fn stream(&mut self, slot: usize) -> &mut Stream;
     /// Sends a request to a member. The slot is busy until `Workload::completed`.
-    fn invoke(&mut self, slot: usize, member: usize, call: Call);
+    fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call);
     /// Closes the slot's watch; `Workload::completed` follows.
     fn close(&mut self, slot: usize);
     /// Schedules `Workload::woken` for the slot. A slot has one timer; setting it again moves it.
@@ -108,10 +108,10 @@ pub fn build(kind: &str, settings: &Settings) -> Option<Box<dyn Workload>> {
 }
 
 /// The member for a slot's next request: fixed for even slots, random for odd ones.
-fn whom(slot: usize, clients: &mut dyn Clients) -> usize {
+fn whom(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
     let members = clients.members();
     let drawn = clients.stream(slot).below(members as u64) as usize;
-    if slot.is_multiple_of(2) { slot / 2 % members } else { drawn }
+    clients.member(if slot.is_multiple_of(2) { slot / 2 } else { drawn })
 }
 
 /// Whether an error follows from the request and the state, so that another member would soon

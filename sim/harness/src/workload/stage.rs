@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, ClientId, Event, Header, History, OpId, Operation, Outcome, Reply, Time, Watch,
-    WatchMessage, Watched,
+    Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Operation, Outcome, Reply,
+    Time, Watch, WatchMessage, Watched,
 };
 
 use super::{Clients, Workload, build};
@@ -120,7 +120,7 @@ impl Stage {
         self.history.ended = self.now;
     }
 
-    fn place(&mut self, after: Duration, due: Due) {
+    fn schedule(&mut self, after: Duration, due: Due) {
         self.placed += 1;
         self.due.insert((self.now.after(after), self.placed), due);
     }
@@ -147,7 +147,7 @@ impl Stage {
             Due::Break(op) => {
                 if self.open.remove(&op).is_some() {
                     let outcome = Outcome::Fail("connection reset".to_owned());
-                    self.place(WATCH_DELAY, Due::Complete(op, outcome));
+                    self.schedule(WATCH_DELAY, Due::Complete(op, outcome));
                 }
             }
         }
@@ -178,7 +178,7 @@ impl Stage {
         if let Call::Watch(watch) = call {
             if is_in_trouble {
                 let broken_after = self.weather.duration(Duration::ZERO, TIMEOUT);
-                self.place(broken_after, Due::Break(op));
+                self.schedule(broken_after, Due::Break(op));
             }
             return self.open_watch(op, &watch);
         }
@@ -186,7 +186,7 @@ impl Stage {
         if !is_in_trouble || fate == 0 {
             let outcome = self.apply(&call);
             if !is_in_trouble {
-                return self.place(after, Due::Complete(op, outcome));
+                return self.schedule(after, Due::Complete(op, outcome));
             }
         }
         let outcome = match fate {
@@ -194,7 +194,7 @@ impl Stage {
             _ if call.is_read() => Outcome::Fail("timed out".to_owned()),
             _ => Outcome::Unknown("timed out".to_owned()),
         };
-        self.place(TIMEOUT, Due::Complete(op, outcome));
+        self.schedule(TIMEOUT, Due::Complete(op, outcome));
     }
 
     fn apply(&mut self, call: &Call) -> Outcome {
@@ -242,11 +242,11 @@ impl Stage {
         let is_compacted =
             watch.start_revision > 0 && watch.start_revision < self.model.compact_revision();
         let ends = created.canceled || is_compacted || self.is_settling;
-        self.place(WATCH_DELAY, Due::Deliver(op, created));
+        self.schedule(WATCH_DELAY, Due::Deliver(op, created));
         if is_compacted {
             let compact_revision = self.model.compact_revision();
             let end = WatchMessage { canceled: true, compact_revision, ..WatchMessage::default() };
-            self.place(WATCH_DELAY, Due::Deliver(op, end));
+            self.schedule(WATCH_DELAY, Due::Deliver(op, end));
         }
         if ends {
             return self.end_watch(op);
@@ -254,14 +254,14 @@ impl Stage {
         let next = if watch.start_revision == 0 { revision + 1 } else { watch.start_revision };
         self.open.insert(op, Open { watch: watch.clone(), next });
         if watch.request_progress_ms > 0 {
-            self.place(Duration::from_millis(watch.request_progress_ms), Due::Progress(op));
+            self.schedule(Duration::from_millis(watch.request_progress_ms), Due::Progress(op));
         }
     }
 
     fn end_watch(&mut self, op: OpId) {
         let header = Header { revision: self.model.revision(), ..Header::default() };
         let outcome = Outcome::Ok(Reply { header, body: Body::WatchClosed });
-        self.place(WATCH_DELAY, Due::Complete(op, outcome));
+        self.schedule(WATCH_DELAY, Due::Complete(op, outcome));
     }
 
     fn progress(&mut self, op: OpId) {
@@ -270,9 +270,9 @@ impl Stage {
         let revision = self.model.revision();
         if open.next == revision + 1 {
             let message = WatchMessage { revision, progress: true, ..WatchMessage::default() };
-            self.place(WATCH_DELAY, Due::Deliver(op, message));
+            self.schedule(WATCH_DELAY, Due::Deliver(op, message));
         }
-        self.place(again, Due::Progress(op));
+        self.schedule(again, Due::Progress(op));
     }
 
     fn deliver(&mut self) {
@@ -304,7 +304,7 @@ impl Stage {
             }
         }
         for (op, message) in messages {
-            self.place(WATCH_DELAY, Due::Deliver(op, message));
+            self.schedule(WATCH_DELAY, Due::Deliver(op, message));
         }
     }
 }
@@ -322,11 +322,11 @@ impl Clients for Stage {
         &mut self.streams[slot]
     }
 
-    fn invoke(&mut self, slot: usize, member: usize, call: Call) {
+    fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call) {
         if self.is_settling {
             return;
         }
-        assert!(member < MEMBERS, "only members are asked");
+        assert!(member.0 < MEMBERS, "only members are asked");
         assert!(
             self.owners.values().all(|busy| *busy != slot),
             "a slot does one operation at a time"
@@ -343,7 +343,7 @@ impl Clients for Stage {
             outcome: None,
         });
         let after = self.on_the_way();
-        self.place(after, Due::Arrive(id));
+        self.schedule(after, Due::Arrive(id));
     }
 
     fn close(&mut self, slot: usize) {
@@ -360,7 +360,7 @@ impl Clients for Stage {
         if let Some(old) = self.timers[slot].take() {
             self.due.remove(&old);
         }
-        self.place(at.since(self.now), Due::Ring(slot));
+        self.schedule(at.since(self.now), Due::Ring(slot));
         self.timers[slot] = Some((at.max(self.now), self.placed));
     }
 }

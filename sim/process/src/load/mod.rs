@@ -107,11 +107,11 @@ impl Clients {
         let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
         let callers = addresses.iter().cycle().take(connections).map(|it| Caller::connect(it));
-        let mut places = (0..connections).cycle();
+        let mut indices = (0..connections).cycle();
         let mut clients = Clients {
             load,
             callers: callers.collect::<io::Result<_>>()?,
-            idle: places.by_ref().take(load.clients).collect(),
+            idle: indices.by_ref().take(load.clients).collect(),
             waiting: BTreeMap::new(),
             answered: VecDeque::new(),
             events: BTreeMap::new(),
@@ -119,8 +119,8 @@ impl Clients {
         let (key, range_end) = ("key".into(), "kez".into());
         let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
         let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        for place in places.take(watchers) {
-            clients.callers[place].call("/etcdserverpb.Watch/Watch", &framed(&create));
+        for index in indices.take(watchers) {
+            clients.callers[index].call("/etcdserverpb.Watch/Watch", &framed(&create));
         }
         while clients.events.len() < watchers {
             clients.exchange(None)?;
@@ -142,7 +142,7 @@ impl Clients {
             }
             while now - began < time
                 && calls < calls_max
-                && let Some(place) = self.idle.front().copied()
+                && let Some(index) = self.idle.front().copied()
             {
                 let due = match pace {
                     Pace::Closed => now,
@@ -154,7 +154,7 @@ impl Clients {
                 }
                 self.idle.pop_front();
                 let (method, message) = ask.request(calls, keys);
-                self.waiting.insert((place, self.callers[place].call(method, &message)), due);
+                self.waiting.insert((index, self.callers[index].call(method, &message)), due);
                 calls += 1;
             }
             if next.is_none() && self.idle.len() == clients {
@@ -163,10 +163,10 @@ impl Clients {
             self.exchange(next)?;
             let (now, seen) = (Instant::now(), self.events.values().copied().min());
             while seen.is_none_or(|seen| latencies.len() < seen)
-                && let Some((place, due)) = self.answered.pop_front()
+                && let Some((index, due)) = self.answered.pop_front()
             {
                 latencies.push((now - due).as_nanos() as u64);
-                self.idle.push_back(place);
+                self.idle.push_back(index);
             }
         }
     }
@@ -174,19 +174,19 @@ impl Clients {
     /// Flushes pending calls and handles the next input, waiting no later than `until`.
     fn exchange(&mut self, until: Option<Instant>) -> io::Result<()> {
         self.callers.iter_mut().try_for_each(Caller::flush)?;
-        for place in wait(&self.callers, until)? {
-            for event in self.callers[place].receive()? {
+        for index in wait(&self.callers, until)? {
+            for event in self.callers[index].receive()? {
                 match event {
                     ChannelEvent::Message { stream, .. }
-                        if self.waiting.contains_key(&(place, stream)) => {}
+                        if self.waiting.contains_key(&(index, stream)) => {}
                     ChannelEvent::Message { stream, message, .. } => {
                         let events = pb::WatchResponse::decode(message)?.events.len();
-                        *self.events.entry((place, stream)).or_default() += events;
+                        *self.events.entry((index, stream)).or_default() += events;
                     }
                     ChannelEvent::Ended { stream, .. } => {
-                        let due = self.waiting.remove(&(place, stream));
+                        let due = self.waiting.remove(&(index, stream));
                         let due = due.ok_or_else(|| io::Error::other("a watch has ended"))?;
-                        self.answered.push_back((place, due));
+                        self.answered.push_back((index, due));
                     }
                     ChannelEvent::Ready | ChannelEvent::GoAway => {}
                 }
@@ -207,5 +207,5 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
         return Err(io::Error::other("the server does not answer"));
     }
     let sockets = sockets.iter().enumerate();
-    Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(place, _)| place).collect())
+    Ok(sockets.filter(|(_, it)| !it.revents().is_empty()).map(|(index, _)| index).collect())
 }

@@ -4,15 +4,15 @@ use std::io::{Read, Write};
 
 use super::*;
 
-const CLIENTS_TO: Link = (End::Clients, End::Member(1));
-const TO_CLIENTS: Link = (End::Member(1), End::Clients);
+const CLIENTS_TO: Link = (End::Clients, End::Member(MemberIndex(1)));
+const TO_CLIENTS: Link = (End::Member(MemberIndex(1)), End::Clients);
 
 /// A relay, and the client's and the member's end of a connection through it.
 fn connected() -> (Relays, TcpStream, TcpStream) {
     let member = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut relays = Relays::default();
     let upstream = member.local_addr().unwrap().to_string();
-    relays.add(1, Dialers::Clients, "127.0.0.1:0", &upstream).unwrap();
+    relays.add(MemberIndex(1), Dialers::Clients, "127.0.0.1:0", &upstream).unwrap();
     let mut here = TcpStream::connect(relays.listening[0]).unwrap();
     let (mut there, _) = member.accept().unwrap();
     here.write_all(b"a").unwrap();
@@ -35,14 +35,14 @@ fn a_dialing_member_is_identified_by_its_process() {
     let member = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut relays = Relays::default();
     let upstream = member.local_addr().unwrap().to_string();
-    relays.add(1, Dialers::Peers, "127.0.0.1:0", &upstream).unwrap();
-    relays.process(0, Some(std::process::id()));
+    relays.add(MemberIndex(1), Dialers::Peers, "127.0.0.1:0", &upstream).unwrap();
+    relays.process(MemberIndex(0), Some(std::process::id()));
     let mut here = TcpStream::connect(relays.listening[0]).unwrap();
     let (mut there, _) = member.accept().unwrap();
-    relays.reset((End::Member(0), End::Member(2)));
+    relays.reset((End::Member(MemberIndex(0)), End::Member(MemberIndex(2))));
     here.write_all(b"a").unwrap();
     assert_eq!(&read(&mut there), b"a");
-    relays.reset((End::Member(0), End::Member(1)));
+    relays.reset((End::Member(MemberIndex(0)), End::Member(MemberIndex(1))));
     assert_eq!(there.read(&mut [0]).unwrap_or(0), 0);
 }
 

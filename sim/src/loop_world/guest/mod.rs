@@ -19,6 +19,7 @@ use detcd::time::{Monotonic, Now, Wall};
 use detcd_wire::node::{Node, UNREADABLE};
 use detsim_kernel::effects::FaultEffect;
 use detsim_kernel::{Event, HostId};
+use detsim_record::MemberIndex;
 
 use self::sockets::Sockets;
 pub use self::sockets::{CLIENT_PORT, PEER_PORT};
@@ -53,7 +54,7 @@ pub enum End {
 /// A `detcd` process.
 pub struct Detcd {
     /// The member's index.
-    index: usize,
+    index: MemberIndex,
     node: Node,
     sockets: Sockets,
     typed: TypedClients,
@@ -76,7 +77,7 @@ pub fn now(kernel: &Kernel, host: HostId) -> Now {
 
 impl Detcd {
     /// A process that has read its flags. It opens its data directory with its first event.
-    pub fn new(index: usize, config: Config) -> Detcd {
+    pub fn new(index: MemberIndex, config: Config) -> Detcd {
         Detcd {
             index,
             sockets: Sockets::default(),

@@ -10,7 +10,7 @@ use std::sync::Once;
 
 thread_local! {
     static EXPECTED: Cell<bool> = const { Cell::new(false) };
-    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+    static LOCATION: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Parts of the paths of the code that runs within a guard and is not the server's.
@@ -29,7 +29,7 @@ pub fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     let result = panic::catch_unwind(AssertUnwindSafe(code));
     EXPECTED.set(false);
     result.map_err(|payload| {
-        let is_ours = PLACE.with_borrow(|place| OURS.iter().any(|it| place.contains(it)));
+        let is_ours = LOCATION.with_borrow(|location| OURS.iter().any(|it| location.contains(it)));
         let description = describe(payload);
         assert!(!is_ours, "the simulation {description}");
         description
@@ -40,7 +40,7 @@ fn install() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
         if EXPECTED.get() {
-            PLACE.set(info.location().map(ToString::to_string).unwrap_or_default());
+            LOCATION.set(info.location().map(ToString::to_string).unwrap_or_default());
         } else {
             before(info);
         }
@@ -56,8 +56,8 @@ fn describe(payload: Box<dyn Any + Send>) -> String {
             Err(_) => "a panic without a message".to_owned(),
         },
     };
-    let place = PLACE.take();
-    format!("panicked at {place}: {message}")
+    let location = LOCATION.take();
+    format!("panicked at {location}: {message}")
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::schema::DatabaseImage;
 use detcd::time::Now;
 use detcd_wire::node::Node;
-use detsim_record::{DiskTransition, FileStats, Time};
+use detsim_record::{DiskTransition, FileStats, MemberIndex, Time};
 
 use super::super::observer::Transitions;
 use super::super::{Shared, host_of};
@@ -47,7 +47,7 @@ enum State {
 #[derive(Debug, Default)]
 pub(super) struct Workers {
     /// The member's index.
-    index: usize,
+    index: MemberIndex,
     log: Option<LogStore>,
     database: Option<DatabaseWorker>,
     /// By `Lane`, with the virtual time at which the job began.
@@ -66,7 +66,7 @@ pub fn path(dir: &str) -> String {
 }
 
 impl Workers {
-    pub fn new(index: usize) -> Workers {
+    pub fn new(index: MemberIndex) -> Workers {
         Workers { index, ..Workers::default() }
     }
 

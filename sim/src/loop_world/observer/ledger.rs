@@ -12,7 +12,7 @@ use detcd::member::RaftView;
 use detcd::member::io::Role;
 use detcd::message::SnapshotMark;
 use detcd::storage::log::{LogImage, LogNumber, LogWrite, Staged};
-use detsim_record::{RaftEvent, RaftFact, Time};
+use detsim_record::{MemberIndex, PerMember, RaftEvent, RaftFact, Time};
 
 use super::outline::{Outline, WatchedLog, Written};
 use super::{Log, Seen};
@@ -45,7 +45,7 @@ struct Watched {
 #[derive(Debug, Default)]
 pub struct Ledger {
     facts: Vec<RaftFact>,
-    places: Vec<Watched>,
+    members: Vec<Watched>,
     /// The highest commit index of any member, by cluster.
     commits: BTreeMap<Log, u64>,
 }
@@ -67,28 +67,25 @@ impl Ledger {
         });
     }
 
-    fn at(&mut self, place: usize) -> &mut Watched {
-        if self.places.len() <= place {
-            self.places.resize_with(place + 1, Watched::default);
-        }
-        &mut self.places[place]
+    fn at(&mut self, member: MemberIndex) -> &mut Watched {
+        member.entry_in(&mut self.members)
     }
 
     /// Forgets a host's state, because its disk now holds a different log.
-    pub fn forget(&mut self, place: usize) {
-        *self.at(place) = Watched::default();
+    pub fn forget(&mut self, member: MemberIndex) {
+        *self.at(member) = Watched::default();
     }
 
     /// Notes what a starting process found on disk: its log and, if it has a database, the
     /// consistent index and any corruption.
     pub fn started(
         &mut self,
-        place: usize,
+        member: MemberIndex,
         image: Option<&LogImage>,
         database: Option<(u64, Vec<String>)>,
     ) {
-        let before = image.and_then(|image| self.up_to(place, &image.snapshot));
-        let old = std::mem::take(self.at(place));
+        let before = image.and_then(|image| self.up_to(member, &image.snapshot));
+        let old = std::mem::take(self.at(member));
         let log = WatchedLog::found(image, before);
         let mut watched = Watched { cluster: old.cluster, ..Watched::default() };
         if let Some(image) = image {
@@ -109,51 +106,51 @@ impl Ledger {
                 RaftEvent::Found { snapshot, last, consistent, promised, damage }
             }));
         }
-        *self.at(place) = Watched { log, ..watched };
+        *self.at(member) = Watched { log, ..watched };
     }
 
     /// Notes that a host's database is durable up to a consistent index.
-    pub fn database_durable(&mut self, place: usize, consistent: u64) {
-        let watched = self.at(place);
+    pub fn database_durable(&mut self, member: MemberIndex, consistent: u64) {
+        let watched = self.at(member);
         watched.vouched = watched.vouched.max(consistent);
     }
 
     /// Notes that a host's disk loses durable data, now or later.
-    pub fn damaged(&mut self, place: usize) {
-        self.at(place).is_damaged = true;
+    pub fn damaged(&mut self, member: MemberIndex) {
+        self.at(member).is_damaged = true;
     }
 
     /// Notes a staged log write.
-    pub fn staged(&mut self, place: usize, staged: &Staged) {
+    pub fn staged(&mut self, member: MemberIndex, staged: &Staged) {
         let before = match staged.write() {
-            LogWrite::Snapshot(mark) => self.up_to(place, mark),
+            LogWrite::Snapshot(mark) => self.up_to(member, mark),
             LogWrite::Create { metadata, .. } => {
-                self.at(place).metadata.clone_from(metadata);
+                self.at(member).metadata.clone_from(metadata);
                 None
             }
             LogWrite::Save { .. } => None,
         };
-        self.at(place).log.stage(staged, before);
+        self.at(member).log.stage(staged, before);
     }
 
     /// The log outline up to a snapshot, taken from this member or another in its cluster. By
     /// raft's log matching property, logs that share an entry share all earlier entries.
-    fn up_to(&mut self, place: usize, mark: &SnapshotMark) -> Option<Outline> {
-        let cluster = self.at(place).cluster;
-        let own = self.places[place..].iter().take(1);
-        let others = self.places.iter().filter(|watched| watched.cluster == cluster);
+    fn up_to(&mut self, member: MemberIndex, mark: &SnapshotMark) -> Option<Outline> {
+        let cluster = self.at(member).cluster;
+        let own = std::iter::once(&self.members[member]);
+        let others = self.members.iter().filter(|watched| watched.cluster == cluster);
         let mut logs = own.chain(others).map(|watched| watched.log.staged());
         logs.find(|log| log.holds(mark)).map(|log| log.up_to(mark))
     }
 
     /// Notes that a host's log writes up to `number` are durable.
-    pub fn durable(&mut self, place: usize, number: LogNumber) {
-        self.at(place).log.durable_up_to(number);
+    pub fn durable(&mut self, member: MemberIndex, number: LogNumber) {
+        self.at(member).log.durable_up_to(number);
     }
 
     /// A host's durable term and vote.
-    pub fn durable_vote(&self, place: usize) -> Option<(u64, u64)> {
-        Some(self.places.get(place)?.log.durable_vote())
+    pub fn durable_vote(&self, member: MemberIndex) -> Option<(u64, u64)> {
+        Some(self.members.at(member)?.log.durable_vote())
     }
 
     /// A member applied an entry.

@@ -23,7 +23,8 @@ use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detsim_record::{
     Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
-    MembershipChange, OpId, RaftRole, RaftState, Ready, Repair, Sample, Time, VoteSent,
+    MemberIndex, MembershipChange, OpId, PerMember, RaftRole, RaftState, Ready, Repair, Sample,
+    Time, VoteSent,
 };
 
 use self::ledger::Ledger;
@@ -37,7 +38,7 @@ pub struct Seen {
     /// The virtual time.
     pub at: u64,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// How many times its process was started before.
     pub incarnation: u32,
     /// Which of the run's clusters it belongs to.
@@ -71,7 +72,7 @@ pub struct Observer {
     /// Per log and index, the state digest of the first member that applied the entry.
     digests: BTreeMap<Log, Vec<Option<u64>>>,
     /// Processes whose state has diverged, by member index and incarnation.
-    differing: BTreeSet<(usize, u32)>,
+    differing: BTreeSet<(MemberIndex, u32)>,
     /// A process has diverged since the last `has_new_divergence`.
     is_regression: bool,
     /// Logs, disks, configurations and reads.
@@ -81,8 +82,8 @@ pub struct Observer {
 impl Observer {
     /// Takes everything recorded so far.
     pub fn take_recorded(&mut self, now: u64) -> Internals {
-        for place in 0..self.grown.len() {
-            self.flush_deferred(place, now);
+        for member in self.grown.indices() {
+            self.flush_deferred(member, now);
         }
         let identities = self.internals.identities.clone();
         self.internals.facts = self.ledger.take_recorded();
@@ -90,8 +91,8 @@ impl Observer {
     }
 
     /// Notes that a member forces a new cluster from its entries up to index `kept`.
-    pub fn forced(&mut self, now: u64, place: usize, kept: u64) {
-        let Some(last) = self.internals.raft.iter().rfind(|it| it.member == place) else { return };
+    pub fn forced(&mut self, now: u64, member: MemberIndex, kept: u64) {
+        let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
         let mut committed = self.internals.committed.iter();
         if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
             self.internals.discarded.get_or_insert(Time(now));
@@ -164,15 +165,14 @@ impl Observer {
     }
 
     /// Moves a member to another of the run's clusters, and forgets its log.
-    pub fn enter(&mut self, place: usize, era: usize) {
-        self.eras.resize(self.eras.len().max(place + 1), 0);
-        self.eras[place] = era;
-        self.ledger.forget(place);
+    pub fn enter(&mut self, member: MemberIndex, era: usize) {
+        *member.entry_in(&mut self.eras) = era;
+        self.ledger.forget(member);
     }
 
     /// Which of the run's clusters a member belongs to.
-    pub fn era(&self, place: usize) -> usize {
-        self.eras.get(place).copied().unwrap_or(0)
+    pub fn era(&self, member: MemberIndex) -> usize {
+        self.eras.at(member).copied().unwrap_or(0)
     }
 
     /// Records that a member's state includes all entries up to `index`.
@@ -194,11 +194,11 @@ impl Observer {
     /// Notes a divergence if the digest differs from that of the first member to apply the entry.
     fn compare(&mut self, seen: Seen, index: u64, digest: u64) {
         let digests = self.digests.entry(seen.log()).or_default();
-        let place = index as usize;
-        if digests.len() <= place {
-            digests.resize(place + 1, None);
+        let position = index as usize;
+        if digests.len() <= position {
+            digests.resize(position + 1, None);
         }
-        if *digests[place].get_or_insert(digest) != digest {
+        if *digests[position].get_or_insert(digest) != digest {
             self.is_regression |= self.differing.insert((seen.member, seen.incarnation));
         }
     }
@@ -291,8 +291,7 @@ impl Observer {
             last_index: view.last_index,
         };
         if before.is_some_and(|before| only_grows(before, view)) {
-            self.grown.resize(self.grown.len().max(seen.member + 1), None);
-            self.grown[seen.member] = Some(state);
+            *seen.member.entry_in(&mut self.grown) = Some(state);
         } else {
             self.flush_deferred(seen.member, seen.at);
             self.internals.raft.push(state);
@@ -301,13 +300,13 @@ impl Observer {
 
     /// Records the member's state deferred in `grown`, because its process has ended or something
     /// other than log indices has changed.
-    pub fn flush_deferred(&mut self, place: usize, now: u64) {
-        let grown = self.grown.get_mut(place).and_then(Option::take);
+    pub fn flush_deferred(&mut self, member: MemberIndex, now: u64) {
+        let grown = self.grown.at_mut(member).and_then(Option::take);
         self.internals.raft.extend(grown.map(|state| RaftState { at: Time(now), ..state }));
     }
 
     /// Records that a member repaired the torn tail of its log.
-    pub fn repaired(&mut self, at: u64, member: usize) {
+    pub fn repaired(&mut self, at: u64, member: MemberIndex) {
         self.internals.repairs.push(Repair { at: Time(at), member });
     }
 
@@ -317,15 +316,13 @@ impl Observer {
     }
 
     /// Records that a member became ready to serve clients.
-    pub fn ready(&mut self, at: u64, member: usize) {
+    pub fn ready(&mut self, at: u64, member: MemberIndex) {
         self.internals.ready.push(Ready { at: Time(at), member });
     }
 
     /// A member's identity became known.
-    pub fn identified(&mut self, place: usize, identity: MemberId) {
-        let identities = &mut self.internals.identities;
-        identities.resize(identities.len().max(place + 1), 0);
-        identities[place] = identity.0;
+    pub fn identified(&mut self, member: MemberIndex, identity: MemberId) {
+        *member.entry_in(&mut self.internals.identities) = identity.0;
     }
 
     /// Records a member's state in full. Returns its number of keys.

@@ -7,7 +7,7 @@ use detcd::driver::node::Context;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::member::{Member, RaftView};
-use detsim_record::{FileStats, LogStats, OpId, ResourceSample, Time};
+use detsim_record::{FileStats, LogStats, MemberIndex, OpId, ResourceSample, Time};
 use thiserror::Error;
 
 use super::super::{DatabaseKind, Shared, host_of};
@@ -27,7 +27,7 @@ pub struct Overrun(u64);
 #[derive(Debug)]
 pub struct Probe {
     /// The member's index.
-    pub index: usize,
+    pub index: MemberIndex,
     identity: Option<(MemberId, ClusterId)>,
     meter: Meter,
     /// The current step does background work, which has a budget.
@@ -46,7 +46,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    pub fn new(index: usize, config: &Config) -> Probe {
+    pub fn new(index: MemberIndex, config: &Config) -> Probe {
         Probe {
             index,
             identity: None,

@@ -7,14 +7,15 @@ use detcd::storage::database::SnapshotTask;
 use detcd::storage::log::{LogWrite, Staged};
 use detsim_kernel::Time;
 use detsim_kernel::trace::{Trace, TraceHasher};
+use detsim_record::MemberIndex;
 
 /// Traces an input of the member with this index.
-pub fn input(trace: &mut Trace, time: Time, member: usize, input: &Input) {
+pub fn input(trace: &mut Trace, time: Time, member: MemberIndex, input: &Input) {
     trace.record(time, |it| hash_input(input, it), || format!("{member} < {}", input_line(input)));
 }
 
 /// Traces an output of the member with this index.
-pub fn output(trace: &mut Trace, time: Time, member: usize, output: &Output) {
+pub fn output(trace: &mut Trace, time: Time, member: MemberIndex, output: &Output) {
     let line = || format!("{member} > {}", output_line(output));
     trace.record(time, |it| hash_output(output, it), line);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use detsim_record::{Body, Call, OpId, Outcome};
 
-use super::{ask, get, put, run};
+use super::{N1, ask, get, put, run};
 use crate::fault::Fault;
 use crate::fault::{End, LinkQuality, NetworkFault};
 use crate::loop_world::{LoopWorld, Options, Wire};
@@ -20,7 +20,7 @@ fn serving() -> LoopWorld {
 }
 
 fn invoke(world: &mut LoopWorld, op: u32, call: &Call) {
-    world.invoke(OpId(op), 0, call, Duration::from_secs(5));
+    world.invoke(OpId(op), N1, call, Duration::from_secs(5));
 }
 
 fn value(outcome: Outcome) -> usize {
@@ -32,17 +32,17 @@ fn value(outcome: Outcome) -> usize {
 #[test]
 fn requests_answers_and_refusals_survive_their_encoding() {
     let mut world = serving();
-    assert!(matches!(ask(&mut world, 0, 0, &put("k", &"v".repeat(LARGE))), Outcome::Ok(_)));
-    assert_eq!(value(ask(&mut world, 1, 0, &get("k"))), LARGE);
+    assert!(matches!(ask(&mut world, 0, N1, &put("k", &"v".repeat(LARGE))), Outcome::Ok(_)));
+    assert_eq!(value(ask(&mut world, 1, N1, &get("k"))), LARGE);
     let refused = Outcome::Fail("etcdserver: key is not provided".to_owned());
-    assert_eq!(ask(&mut world, 2, 0, &put("", "v")), refused);
+    assert_eq!(ask(&mut world, 2, N1, &put("", "v")), refused);
 }
 
 #[test]
 fn a_response_cut_off_mid_frame_is_lost() {
     let mut world = serving();
-    ask(&mut world, 0, 0, &put("k", &"v".repeat(LARGE)));
-    let (from, to) = (End::Member(0), End::Clients);
+    ask(&mut world, 0, N1, &put("k", &"v".repeat(LARGE)));
+    let (from, to) = (End::Member(N1), End::Clients);
     let quality = LinkQuality { bandwidth: 500_000, ..LinkQuality::LAN };
     let narrow = NetworkFault::Quality { from, to, quality };
     world.inject(Fault::Network(narrow)).expect("there is such a member");
@@ -53,5 +53,5 @@ fn a_response_cut_off_mid_frame_is_lost() {
     let events = run(&mut world, 100);
     assert_eq!(events, [WorldEvent::Completed { op: OpId(1), outcome: lost }]);
     world.inject(Fault::Network(NetworkFault::HealAll)).expect("always possible");
-    assert_eq!(value(ask(&mut world, 2, 0, &get("k"))), LARGE);
+    assert_eq!(value(ask(&mut world, 2, N1, &get("k"))), LARGE);
 }

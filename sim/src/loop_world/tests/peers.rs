@@ -4,7 +4,7 @@ use bytes::Bytes;
 use detcd_wire::node::UNREADABLE;
 use detsim_record::Outcome;
 
-use super::{ask, cut, leader, on_both_wires, put, run};
+use super::{N1, N2, ask, cut, leader, next, on_both_wires, put, run};
 use crate::fault::Fault;
 use crate::fault::{
     CrashTrigger, EffectCounts, End, FaultEffect, LinkQuality, MessageClass, NetworkFault, Side,
@@ -23,12 +23,12 @@ fn count(world: &LoopWorld, (from, to): (End, End), effect: FaultEffect) -> u64 
 fn idle_streams_stay_open_and_silent_ones_time_out() {
     on_both_wires(3, |world| {
         run(world, 30_000);
-        assert!(!world.log_contains(0, LOST));
-        world.inject(Fault::PowerLoss(vec![1])).expect("there is such a member");
+        assert!(!world.log_contains(N1, LOST));
+        world.inject(Fault::PowerLoss(vec![N2])).expect("there is such a member");
         run(world, 3_000);
-        assert!(!world.log_contains(0, LOST), "a power loss is noticed only by silence");
+        assert!(!world.log_contains(N1, LOST), "a power loss is noticed only by silence");
         run(world, 2_100);
-        assert!(world.log_contains(0, LOST));
+        assert!(world.log_contains(N1, LOST));
     });
 }
 
@@ -36,7 +36,7 @@ fn idle_streams_stay_open_and_silent_ones_time_out() {
 fn a_cut_of_a_class_loses_only_that_class() {
     on_both_wires(3, |world| {
         let leader = leader(world);
-        let follower = (leader + 1) % 3;
+        let follower = next(leader);
         let link = (End::Member(leader), End::Member(follower));
         cut(world, link.0, link.1, MessageClass::Appends);
         assert!(matches!(ask(world, 1, leader, &put("k", "v")), Outcome::Ok(_)));
@@ -54,7 +54,7 @@ fn a_cut_of_a_class_loses_only_that_class() {
 fn only_typed_raft_messages_are_duplicated_and_no_proposal_is() {
     on_both_wires(3, |world| {
         let leader = leader(world);
-        let follower = (leader + 1) % 3;
+        let follower = next(leader);
         let (from, to) = (End::Member(follower), End::Member(leader));
         let quality = LinkQuality { duplicate_per_10k: 10_000, ..LinkQuality::LAN };
         world
@@ -81,7 +81,7 @@ fn a_process_is_killed_before_or_after_a_message_of_a_class() {
             assert!(matches!(ask(world, 1, leader, &put("k", "v")), Outcome::Unknown(_)));
             assert_eq!(world.status(leader).exit.map(|exit| exit.code), Some(137));
             run(world, 5_000);
-            assert_eq!(world.status((leader + 1) % 3).revision, revision, "{side:?}");
+            assert_eq!(world.status(next(leader)).revision, revision, "{side:?}");
             world.start(leader, &world.founder(leader, 3)).expect("it does not run");
             assert_eq!(run(world, 3_000), [], "it happens once");
         });
@@ -97,7 +97,7 @@ fn a_member_that_cannot_read_what_a_peer_writes_ends_as_in_a_panic() {
         kernel.write(socket, Bytes::from_static(b"nonsense\r\n\r\n"));
         kernel.close(socket);
         let ended = run(world, 10);
-        let [WorldEvent::Exited { member: 0, exit }] = &ended[..] else { panic!("{ended:?}") };
+        let [WorldEvent::Exited { member: N1, exit }] = &ended[..] else { panic!("{ended:?}") };
         assert!(exit.code == 101 && exit.reason.contains(UNREADABLE), "{exit:?}");
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_record::{Blob, Call, OpId, Outcome, Put, Watch, WatchMessage};
 
-use super::{on_both_wires, run};
+use super::{N1, on_both_wires, run};
 use crate::fault::Fault;
 use crate::fault::{End, NetworkFault};
 use crate::loop_world::{LoopWorld, Options, Wire, guest, host_of};
@@ -18,7 +18,7 @@ fn serving() -> LoopWorld {
 }
 
 fn invoke(world: &mut LoopWorld, op: u32, call: &Call) {
-    world.invoke(OpId(op), 0, call, Duration::from_secs(5));
+    world.invoke(OpId(op), N1, call, Duration::from_secs(5));
 }
 
 fn shared(key: &str) -> Watch {
@@ -95,8 +95,8 @@ fn progress_responses_reach_all_watches_on_a_shared_stream() {
 
 /// How many watchers the member has.
 fn watchers(world: &mut LoopWorld) -> u64 {
-    let now = guest::now(&world.shared.kernel, host_of(0)).monotonic;
-    let member = world.detcd(0).and_then(|it| it.member()).expect("it runs");
+    let now = guest::now(&world.shared.kernel, host_of(N1)).monotonic;
+    let member = world.detcd(N1).and_then(|it| it.member()).expect("it runs");
     member.stats(now).expect("it serves").watchers
 }
 
@@ -112,7 +112,7 @@ fn a_member_detects_a_half_open_watch_stream_when_it_sends() {
     invoke(&mut world, 1, &Call::Watch(shared("a")));
     invoke(&mut world, 2, &Call::Watch(shared("b")));
     run(&mut world, 100);
-    half_open(&mut world, End::Member(0), End::Clients);
+    half_open(&mut world, End::Member(N1), End::Clients);
     let events = run(&mut world, 100);
     let lost = Outcome::Fail("connection lost".to_owned());
     assert_eq!(ended(&events), [(1, &lost), (2, &lost)]);
@@ -130,11 +130,11 @@ fn a_client_detects_a_half_open_watch_stream_when_it_sends() {
         invoke(&mut world, 2, &Call::Watch(asking));
         run(&mut world, 100);
         if is_power_lost {
-            world.inject(Fault::PowerLoss(vec![0])).expect("there is such a member");
-            let launch = world.founder(0, 1);
-            world.start(0, &launch).expect("it does not run");
+            world.inject(Fault::PowerLoss(vec![N1])).expect("there is such a member");
+            let launch = world.founder(N1, 1);
+            world.start(N1, &launch).expect("it does not run");
         } else {
-            half_open(&mut world, End::Clients, End::Member(0));
+            half_open(&mut world, End::Clients, End::Member(N1));
         }
         let events = run(&mut world, 5_000);
         let lost = Outcome::Fail("connection lost".to_owned());
@@ -158,15 +158,15 @@ fn a_refused_watch_ends_alone_and_a_lost_connection_ends_all() {
     assert!(taken(&events).iter().any(cancelled), "{events:?}");
     invoke(&mut world, 3, &Call::Watch(shared("a")));
     run(&mut world, 100);
-    world.inject(Fault::Kill(0)).expect("it runs");
+    world.inject(Fault::Kill(N1)).expect("it runs");
     let events = run(&mut world, 100);
     let lost =
         |(_, outcome): &(u32, &Outcome)| *outcome == &Outcome::Fail("connection lost".into());
     assert_eq!(ended(&events).len(), 2);
     assert!(ended(&events).iter().all(lost), "{events:?}");
     // A new watch does not join the broken stream.
-    let launch = world.founder(0, 1);
-    world.start(0, &launch).expect("it does not run");
+    let launch = world.founder(N1, 1);
+    world.start(N1, &launch).expect("it does not run");
     run(&mut world, 5_000);
     invoke(&mut world, 4, &Call::Watch(shared("a")));
     assert_eq!(taken(&run(&mut world, 100)).len(), 1);
@@ -223,12 +223,12 @@ fn a_stopping_member_waits_for_its_watchers_until_the_request_timeout() {
     on_both_wires(1, |world| {
         invoke(world, 1, &Call::Watch(shared("a")));
         run(world, 100);
-        world.inject(Fault::Stop(0)).expect("it runs");
+        world.inject(Fault::Stop(N1)).expect("it runs");
         assert_eq!(run(world, 6_900), []);
         let events = put(world, 11, "a");
         let refused = Outcome::Fail("connection refused".to_owned());
         assert_eq!(events[0], WorldEvent::Completed { op: OpId(11), outcome: refused });
         run(world, 100);
-        assert_eq!(world.status(0).exit.map(|exit| exit.code), Some(143));
+        assert_eq!(world.status(N1).exit.map(|exit| exit.code), Some(143));
     });
 }

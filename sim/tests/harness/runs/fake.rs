@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Body, Call, Evidence, Header, Internals, KeyValue, MemberEntry, MemberName, OpId,
-    Outcome, RangeReply, Reply, Time, TxnReply,
+    Blob, Body, Call, Evidence, Header, Internals, KeyValue, MemberEntry, MemberIndex, MemberName,
+    OpId, Outcome, PerMember, RangeReply, Reply, Time, TxnReply,
 };
 
 use detsim::capability::Capabilities;
@@ -40,7 +40,7 @@ pub struct FakeWorld {
     trace: Vec<String>,
     latency: Duration,
     /// A member that exits this way when started.
-    pub dies: Option<(usize, Exit)>,
+    pub dies: Option<(MemberIndex, Exit)>,
     /// A removed member exits before the removal's response arrives.
     pub leaves: bool,
     /// The member id that all members report.
@@ -72,24 +72,25 @@ impl FakeWorld {
         self.trace.push(line);
     }
 
-    fn leader(&self) -> Option<usize> {
+    fn leader(&self) -> Option<MemberIndex> {
         if self.is_leaderless {
             return None;
         }
-        let hears_most = |place: &usize| {
-            let cut = |other: usize| {
-                self.cuts.contains(&(End::Member(*place), End::Member(other)))
-                    || self.cuts.contains(&(End::Member(other), End::Member(*place)))
+        let hears_most = |member: &MemberIndex| {
+            let cut = |other: MemberIndex| {
+                self.cuts.contains(&(End::Member(*member), End::Member(other)))
+                    || self.cuts.contains(&(End::Member(other), End::Member(*member)))
             };
-            let heard = (0..self.puppets.len())
-                .filter(|other| self.puppets[*other].running && !cut(*other));
+            let heard =
+                self.puppets.indices().filter(|other| self.puppets[*other].running && !cut(*other));
             heard.count() > self.puppets.len() / 2
         };
-        let fine = |place: &usize| self.puppets[*place].running && !self.puppets[*place].paused;
-        (0..self.puppets.len()).find(|place| fine(place) && hears_most(place))
+        let fine =
+            |member: &MemberIndex| self.puppets[*member].running && !self.puppets[*member].paused;
+        self.puppets.indices().find(|member| fine(member) && hears_most(member))
     }
 
-    fn answer(&mut self, member: usize, call: &Call) -> Outcome {
+    fn answer(&mut self, member: MemberIndex, call: &Call) -> Outcome {
         if !self.puppets[member].running {
             return Outcome::Fail("connection refused".to_owned());
         }
@@ -121,13 +122,13 @@ impl FakeWorld {
                 Body::DeleteRange { deleted: gone.len() as i64, prev_kvs: gone }
             }
             Call::MemberList { .. } | Call::MemberAdd { .. } => {
-                let entry = |(place, name): (usize, &MemberName)| MemberEntry {
-                    id: place as u64 + 100,
+                let entry = |(index, name): (MemberIndex, &MemberName)| MemberEntry {
+                    id: index.0 as u64 + 100,
                     name: name.0.clone(),
-                    peer_urls: vec![self.peer_url(place)],
+                    peer_urls: vec![self.peer_url(index)],
                     ..MemberEntry::default()
                 };
-                let members = self.names.iter().enumerate().map(entry).collect();
+                let members = self.names.indexed().map(entry).collect();
                 Body::Members { added: None, members }
             }
             _ => Body::Compact,
@@ -151,9 +152,9 @@ impl World for FakeWorld {
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
-        let first = self.pending.iter().enumerate().min_by_key(|(place, (at, _))| (*at, *place));
-        let due = first.filter(|(_, (at, _))| *at <= until).map(|(place, _)| place);
-        let Some((at, event)) = due.and_then(|place| self.pending.remove(place)) else {
+        let first = self.pending.iter().enumerate().min_by_key(|(index, (at, _))| (*at, *index));
+        let due = first.filter(|(_, (at, _))| *at <= until).map(|(index, _)| index);
+        let Some((at, event)) = due.and_then(|index| self.pending.remove(index)) else {
             self.now = until;
             return WorldEvent::Reached;
         };
@@ -189,13 +190,13 @@ impl Hosts for FakeWorld {
         self.known.clone()
     }
 
-    fn add_member(&mut self, name: &MemberName) -> Result<usize, WorldError> {
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         self.names.push(name.clone());
         self.puppets.push(Puppet::default());
-        Ok(self.puppets.len() - 1)
+        Ok(MemberIndex(self.puppets.len() - 1))
     }
 
-    fn start(&mut self, member: usize, launch: &Launch) -> Result<(), WorldError> {
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.note(format!("start {member} {launch:?}"));
         let puppet = &mut self.puppets[member];
         assert!(!puppet.running);
@@ -204,7 +205,7 @@ impl Hosts for FakeWorld {
         puppet.term += 1;
         puppet.flags.clone_from(&launch.flags);
         puppet.log = vec![format!("started {}", launch.flags.len())];
-        if let Some((_, exit)) = self.dies.clone().filter(|(place, _)| *place == member) {
+        if let Some((_, exit)) = self.dies.clone().filter(|(dying, _)| *dying == member) {
             let at = self.now.after(Duration::from_millis(5));
             puppet.log.push(exit.reason.clone());
             self.pending.push_back((at, WorldEvent::Exited { member, exit }));
@@ -212,7 +213,7 @@ impl Hosts for FakeWorld {
         Ok(())
     }
 
-    fn status(&mut self, member: usize) -> MemberStatus {
+    fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let leader = self.leader();
         let puppet = &self.puppets[member];
         let ready = puppet.running && !puppet.paused && leader.is_some();
@@ -228,7 +229,7 @@ impl Hosts for FakeWorld {
         }
     }
 
-    fn log_contains(&mut self, member: usize, text: &str) -> bool {
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         self.puppets[member].log.iter().any(|line| line.contains(text))
     }
 
@@ -276,13 +277,14 @@ impl Faults for FakeWorld {
 }
 
 impl Clients for FakeWorld {
-    fn invoke(&mut self, op: OpId, member: usize, call: &Call, timeout: Duration) {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         self.note(format!("invoke {op:?} {member} {call:?}"));
         let outcome = self.answer(member, call);
         if let (true, Call::MemberRemove { id }) = (self.leaves, call) {
             let reason = "the member has been permanently removed from the cluster".to_owned();
             let (member, exit) = ((id - 100) as usize, Exit { code: 0, reason });
-            self.pending.push_back((self.now, WorldEvent::Exited { member, exit }));
+            self.pending
+                .push_back((self.now, WorldEvent::Exited { member: MemberIndex(member), exit }));
         }
         let after = match outcome {
             Outcome::Unknown(_) => timeout,
@@ -311,11 +313,11 @@ impl Simulation for FakeWorld {
 
     fn branch(&mut self, _: u64, _: &[RandomSource]) {}
 
-    fn disk(&self, _: usize) -> DiskState {
+    fn disk(&self, _: MemberIndex) -> DiskState {
         DiskState::default()
     }
 
-    fn enter(&mut self, _: usize, _: usize) {}
+    fn enter(&mut self, _: MemberIndex, _: usize) {}
 
     fn internals(&mut self) -> Internals {
         Internals::default()

@@ -9,7 +9,7 @@ mod plans;
 
 use std::time::Duration;
 
-use detsim_record::{FaultKind, Outcome, RunRecord, Verdict};
+use detsim_record::{FaultKind, MemberIndex, Outcome, RunRecord, Verdict};
 
 use detsim::capability::Capability;
 use detsim::language::{Script, parse};
@@ -133,9 +133,9 @@ fn start_flags_combine_defaults_and_overrides() {
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     let starts: Vec<String> =
         world.trace().into_iter().filter(|line| line.contains("start ")).collect();
-    let has = |place: usize, name: &str, value: &str| {
+    let has = |member: usize, name: &str, value: &str| {
         let flag = format!("(\"{name}\", \"{value}\")");
-        assert!(starts[place].contains(&flag), "{flag} is not in {}", starts[place]);
+        assert!(starts[member].contains(&flag), "{flag} is not in {}", starts[member]);
     };
     has(1, "name", "n1");
     has(1, "initial-cluster", "n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380");
@@ -156,7 +156,7 @@ fn an_exit_is_a_crash_unless_it_matches_an_expectation() {
     let die = |code| Exit { code, reason: "cannot go on".to_owned() };
     let check = |text: &str, exit: Exit| {
         let mut world = FakeWorld::new(1);
-        world.dies = Some((0, exit));
+        world.dies = Some((MemberIndex(0), exit));
         run_in(&format!("cluster n1 n2 n3\nstart all\n{text}"), 1, &mut world)
     };
     let record = check("expect n1 exits code=1 log=\"go on\"\n", die(1));
@@ -182,7 +182,7 @@ fn an_exit_is_a_crash_unless_it_matches_an_expectation() {
 fn a_recovered_full_disk_excuses_only_a_no_space_exit() {
     let check = |reason: &str| {
         let mut world = FakeWorld::new(1);
-        world.dies = Some((0, Exit { code: 1, reason: reason.to_owned() }));
+        world.dies = Some((MemberIndex(0), Exit { code: 1, reason: reason.to_owned() }));
         let text = "cluster n1 n2 n3\nstart all\ndisk n1 full\ndisk n1 recover\nwait 1s\n";
         run_in(text, 1, &mut world).verdict
     };
@@ -217,8 +217,8 @@ fn unknown_outcomes_retire_their_client() {
     let unknown = |it: &detsim_record::Operation| matches!(it.outcome, Some(Outcome::Unknown(_)));
     let chaos = run_in(CHAOS, 5, &mut FakeWorld::new(5));
     assert!(chaos.history.operations.iter().any(unknown));
-    for (place, operation) in chaos.history.operations.iter().enumerate() {
-        let later = &chaos.history.operations[place + 1..];
+    for (index, operation) in chaos.history.operations.iter().enumerate() {
+        let later = &chaos.history.operations[index + 1..];
         if unknown(operation) {
             assert!(
                 later
@@ -237,7 +237,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Liveness);
     assert_eq!(record.signature, "converge/stuck");
-    assert_eq!(record.history.survivors, [0, 1, 2]);
+    assert_eq!(record.history.survivors, [0, 1, 2].map(MemberIndex));
     let mut world = FakeWorld::new(1);
     world.is_leaderless = true;
     let text = "cluster n1 n2 n3\nstart all\ncut n1 | n2 n3\nkill n2\nconverge within=2s\n\
@@ -301,7 +301,7 @@ fn a_new_member_may_exit_as_removed_only_if_it_adopted_a_removed_id() {
     let verdict = |identity| {
         let mut world = FakeWorld::new(1);
         let reason = "the member has been permanently removed from the cluster".to_owned();
-        world.dies = Some((2, Exit { code: 1, reason }));
+        world.dies = Some((MemberIndex(2), Exit { code: 1, reason }));
         world.identity = Some(identity);
         run_in(text, 1, &mut world).verdict
     };
@@ -324,7 +324,7 @@ fn a_removed_member_may_exit_before_the_response_and_the_kill() {
 fn a_known_defect_is_allowed_only_after_its_triggering_fault() {
     let run = |faults: &str| {
         let mut world = FakeWorld::new(1);
-        world.dies = Some((0, Exit { code: 2, reason: "awake".to_owned() }));
+        world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "awake".to_owned() }));
         let finding = "process/unexpected-exit";
         let bypass = Bypass::Allow { finding, after: FaultKind::Pause };
         world.known.push(KnownDefect { bypass, what: "who wakes ends" });
@@ -340,7 +340,7 @@ fn a_known_defect_is_allowed_only_after_its_triggering_fault() {
 fn a_known_exit_reason_does_not_fail_the_run() {
     let run = |reason: &'static str| {
         let mut world = FakeWorld::new(1);
-        world.dies = Some((0, Exit { code: 2, reason: "awake".to_owned() }));
+        world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "awake".to_owned() }));
         let bypass = Bypass::Exit(reason);
         world.known.push(KnownDefect { bypass, what: "who wakes ends" });
         run_in("cluster n1\nstart all\nwait 1s\n", 1, &mut world).verdict
@@ -352,7 +352,7 @@ fn a_known_exit_reason_does_not_fail_the_run() {
 fn an_expected_finding_passes_and_its_absence_fails() {
     let text = "cluster n1\nstart n1\nexpect finding unexpected-exit\nwait 1s\n";
     let mut world = FakeWorld::new(1);
-    world.dies = Some((0, Exit { code: 2, reason: "panic".to_owned() }));
+    world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "panic".to_owned() }));
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     assert_eq!(record.expected.len(), 1);

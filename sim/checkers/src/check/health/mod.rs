@@ -9,7 +9,9 @@ mod windows;
 
 use std::collections::BTreeSet;
 
-use detsim_record::{History, Internals, Mark, Operation, QuietPeriod, RaftRole, Time};
+use detsim_record::{
+    History, Internals, Mark, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
+};
 
 pub(super) use self::service::Span;
 pub(super) use self::windows::{Scope, Window};
@@ -46,7 +48,7 @@ impl<'a> Health<'a> {
     ) -> Health<'a> {
         let mut windows = windows::all(history, internals);
         windows.retain(|window| !withheld.contains(&window.exemption));
-        let disconnections = (0..history.members.len()).map(|member| {
+        let disconnections = history.members.indices().map(|member| {
             let mut own: Vec<Window> =
                 windows.iter().filter(|it| it.disconnects(member)).copied().collect();
             own.sort_by_key(|window| window.until);
@@ -72,13 +74,13 @@ impl<'a> Health<'a> {
     }
 
     /// Whether no fault impairs the member at this time, whatever the effects of earlier ones.
-    pub fn is_unimpaired(&self, member: usize, at: Time) -> bool {
+    pub fn is_unimpaired(&self, member: MemberIndex, at: Time) -> bool {
         let is_own = |it: &&Window| it.scope == Scope::Member(member) && it.impairs();
         !self.windows.iter().filter(is_own).any(|window| window.has_cause_at(at))
     }
 
     /// Whether no link between the two members is cut at this time.
-    pub fn are_connected(&self, one: usize, other: usize, at: Time) -> bool {
+    pub fn are_connected(&self, one: MemberIndex, other: MemberIndex, at: Time) -> bool {
         let link = Scope::link(Some(one), Some(other));
         let is_cut = |it: &&Window| it.scope == link && it.exemption == Exemption::Partition;
         !self.windows.iter().filter(is_cut).any(|window| window.has_cause_at(at))
@@ -96,7 +98,7 @@ impl<'a> Health<'a> {
     }
 
     /// What delayed a member's timers, or its responses on their way to clients, in `from..=to`.
-    pub(super) fn delay(&self, member: usize, from: Time, to: Time) -> Option<Exemption> {
+    pub(super) fn delay(&self, member: MemberIndex, from: Time, to: Time) -> Option<Exemption> {
         use Exemption::{ClockDrift, DegradedLink, Partition, Paused, SlowProcessor};
         let delays = |window: &&Window| match window.exemption {
             Paused | SlowProcessor | ClockDrift => window.scope == Scope::Member(member),
@@ -107,21 +109,21 @@ impl<'a> Health<'a> {
     }
 
     /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`.
-    pub(super) fn bit_rot(&self, member: usize, from: Time, to: Time) -> Option<Exemption> {
+    pub(super) fn bit_rot(&self, member: MemberIndex, from: Time, to: Time) -> Option<Exemption> {
         let mut own = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
         own.find(|window| window.from < to && from <= window.until).map(|window| window.exemption)
     }
 
     /// The first window, from the operation's invocation on, in which its connection was lost.
     pub(super) fn disconnection(&self, operation: &Operation) -> Option<&Window> {
-        let own = self.disconnections.get(operation.member)?;
+        let own = self.disconnections.at(operation.member)?;
         own.get(own.partition_point(|window| window.until < operation.invoked))
     }
 
     /// `DeadConnection`, if the operation's client lost its connection unawares by `until`.
     pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Exemption> {
         let open = operation.invoked..=until.min(operation.completed);
-        let mut own = self.disconnections.get(operation.member)?.iter();
+        let mut own = self.disconnections.at(operation.member)?.iter();
         let dead =
             own.find(|it| it.exemption == Exemption::DeadConnection && open.contains(&it.from));
         dead.map(|window| window.exemption)
@@ -145,7 +147,7 @@ impl<'a> Health<'a> {
     }
 
     /// The quiet period in which the member is a survivor at this time, if any.
-    pub(super) fn quiet_period(&self, member: usize, at: Time) -> Option<&QuietPeriod> {
+    pub(super) fn quiet_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
         let holds = |it: &&QuietPeriod| (it.healed..=it.until).contains(&at);
         self.quiet_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
     }
@@ -174,15 +176,15 @@ impl<'a> Health<'a> {
     }
 
     /// A member's spans from the one that holds `at`; none without internals.
-    pub(super) fn spans_from(&self, member: usize, at: Time) -> &[Span] {
-        let spans = self.spans.get(member).map_or(&[][..], Vec::as_slice);
+    pub(super) fn spans_from(&self, member: MemberIndex, at: Time) -> &[Span] {
+        let spans = self.spans.at(member).map_or(&[][..], Vec::as_slice);
         &spans[spans.partition_point(|span| span.until <= at)..]
     }
 
     /// For each voter of a member that leads just before `at`: since when it has followed that
     /// leader unimpaired, or why it does not. The leader comes first. Empty unless the member leads
     /// and is a voter.
-    pub(super) fn voters(&self, leader: usize, at: Time) -> Vec<Result<Time, Exemption>> {
+    pub(super) fn voters(&self, leader: MemberIndex, at: Time) -> Vec<Result<Time, Exemption>> {
         let Some(internals) = self.internals else { return Vec::new() };
         let states = || internals.raft.iter().rev().filter(|state| state.at < at);
         let led = states().find(|state| state.member == leader);
@@ -217,7 +219,7 @@ impl<'a> Health<'a> {
 /// The quiet periods in the middle of a run, and the one at its end if it ended healed.
 fn quiet_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
     if withheld.contains(&Exemption::Unhealed) {
-        let asked: BTreeSet<usize> = history.operations.iter().map(|it| it.member).collect();
+        let asked: BTreeSet<MemberIndex> = history.operations.iter().map(|it| it.member).collect();
         let survivors = asked.into_iter().collect();
         return vec![QuietPeriod { healed: Time::ZERO, until: history.ended, survivors }];
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Internals, Mark, RaftEvent, RaftFact, RaftRole, RaftState, Time};
+use detsim_record::{Internals, Mark, MemberIndex, RaftEvent, RaftFact, RaftRole, RaftState, Time};
 
 use super::Health;
 use super::windows::{Scope, Window};
@@ -27,9 +27,9 @@ pub struct Span {
 /// An event that may change which members can serve.
 enum Change<'a> {
     Raft(&'a RaftState),
-    Voters(usize, &'a [u64]),
-    Exited(usize),
-    PowerLost(usize),
+    Voters(MemberIndex, &'a [u64]),
+    Exited(MemberIndex),
+    PowerLost(MemberIndex),
     Begins(&'a Window),
     Ends(&'a Window),
 }
@@ -55,7 +55,7 @@ pub(super) fn spans(health: &Health<'_>, internals: &Internals) -> Vec<Vec<Span>
     let mut spans: Vec<Vec<Span>> = vec![Vec::new(); members];
     for (at, change) in changes(health, internals) {
         cluster.change(at, &change);
-        for (member, spans) in spans.iter_mut().enumerate() {
+        for (member, spans) in MemberIndex::enumerate(&mut spans) {
             let term = cluster.term_of(member);
             match spans.last_mut() {
                 Some(last) if last.term == term => continue,
@@ -132,7 +132,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The term of a member's working leader, or why the member need not serve.
-    fn term_of(&self, member: usize) -> Result<u64, Exemption> {
+    fn term_of(&self, member: MemberIndex) -> Result<u64, Exemption> {
         let clients = Scope::link(Some(member), None);
         self.unimpaired(&[Scope::Member(member), clients, Scope::Cluster])?;
         let Some(leader) = self.leader_of(member) else { return self.exempt(Exemption::NoLeader) };
@@ -152,7 +152,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The state of the member's leader, if that still leads in the member's term.
-    fn leader_of(&self, member: usize) -> Option<&'a RaftState> {
+    fn leader_of(&self, member: MemberIndex) -> Option<&'a RaftState> {
         let known = self.raft[member]?;
         self.raft.iter().flatten().copied().find(|state| {
             state.role == RaftRole::Leader

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Call, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, OpId, Outcome,
-    Time, lasting_faults,
+    Call, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, MemberIndex, OpId,
+    Outcome, PerMember, Time, lasting_faults,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, STOP};
@@ -14,7 +14,7 @@ use crate::check::exemptions::Exemption;
 /// What a window covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    Member(usize),
+    Member(MemberIndex),
     /// Both directions; the smaller end comes first.
     Link(LinkEnd, LinkEnd),
     Cluster,
@@ -57,7 +57,7 @@ impl Window {
     }
 
     /// Whether the member's clients lose their connections.
-    pub fn disconnects(&self, member: usize) -> bool {
+    pub fn disconnects(&self, member: MemberIndex) -> bool {
         match self.exemption {
             Exemption::MemberDown => self.scope == Scope::Member(member),
             Exemption::DeadConnection => self.scope == Scope::link(Some(member), None),
@@ -69,7 +69,7 @@ impl Window {
 /// All windows of a run, ordered by their beginnings.
 pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Window> {
     let mut windows = Vec::new();
-    for member in 0..history.members.len() {
+    for member in history.members.indices() {
         downtimes(history, internals, member, &mut windows);
     }
     lasting(history, &mut windows);
@@ -84,7 +84,7 @@ pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Windo
 fn downtimes(
     history: &History,
     internals: Option<&Internals>,
-    member: usize,
+    member: MemberIndex,
     windows: &mut Vec<Window>,
 ) {
     let mut add = |from, until| {

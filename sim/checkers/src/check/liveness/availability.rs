@@ -34,6 +34,8 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use detsim_record::MemberIndex;
+
     use super::*;
     use crate::check::script::{Script, found_one, get};
 
@@ -49,7 +51,7 @@ mod tests {
             reply.header.raft_term += terms;
         }
         if let Some((at, member)) = restart {
-            script.incident(at, member, &[Mark::Started(member)]);
+            script.incident(at, member, &[Mark::Started(MemberIndex(member))]);
         }
         unexplained_failure(&script.history)
     }

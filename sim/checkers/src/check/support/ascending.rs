@@ -17,20 +17,20 @@ impl<T> Ascending<T> {
     /// Returns the value stored for a number, inserting `value` if there is none.
     pub fn first(&mut self, cluster: u64, number: u64, value: T) -> &T {
         let of_cluster = self.0.entry(cluster).or_default();
-        let place = match place(of_cluster, number) {
-            Ok(place) => place,
-            Err(place) => {
-                of_cluster.insert(place, (number, value));
-                place
+        let index = match position(of_cluster, number) {
+            Ok(index) => index,
+            Err(index) => {
+                of_cluster.insert(index, (number, value));
+                index
             }
         };
-        &of_cluster[place].1
+        &of_cluster[index].1
     }
 
     /// The value stored for a number.
     pub fn get(&self, cluster: u64, number: u64) -> Option<&T> {
         let of_cluster = self.0.get(&cluster)?;
-        Some(&of_cluster[place(of_cluster, number).ok()?].1)
+        Some(&of_cluster[position(of_cluster, number).ok()?].1)
     }
 
     /// The number of entries.
@@ -47,7 +47,7 @@ impl<T> Ascending<T> {
 }
 
 /// The position of a number, or its insertion point.
-fn place<T>(numbers: &[(u64, T)], number: u64) -> Result<usize, usize> {
+fn position<T>(numbers: &[(u64, T)], number: u64) -> Result<usize, usize> {
     let (Some((first, _)), Some((last, _))) = (numbers.first(), numbers.last()) else {
         return Err(0);
     };

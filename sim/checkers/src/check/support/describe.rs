@@ -2,13 +2,13 @@
 
 use detsim_record::words;
 use detsim_record::{
-    Blob, Body, Call, Command, History, KeyValue, Operation, Range, RangeReply, Txn, TxnOp,
-    TxnOpReply, UNRECORDED,
+    Blob, Body, Call, Command, History, KeyValue, MemberIndex, Operation, PerMember, Range,
+    RangeReply, Txn, TxnOp, TxnOpReply, UNRECORDED,
 };
 
 /// A member's name in the scenario.
-pub(in crate::check) fn member(history: &History, member: usize) -> String {
-    history.members.get(member).map_or_else(|| format!("#{member}"), |name| name.0.clone())
+pub(in crate::check) fn member(history: &History, member: MemberIndex) -> String {
+    history.members.at(member).map_or_else(|| format!("#{member}"), |name| name.0.clone())
 }
 
 /// Member ids as etcd prints them: `[8211f1d0f64f3269 91bc3c398fb3c146]`.

@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Operation,
-    Outcome, Restored, Sample, Time,
+    Applied, Body, Call, CheckReport, Command, Committed, History, Internals, MemberIndex, OpId,
+    Operation, Outcome, Restored, Sample, Time,
 };
 
 use crate::model::bumped_revision;
@@ -96,8 +96,8 @@ impl<'a> Owners<'a> {
     }
 
     /// The cluster of a member at a time.
-    pub fn member(&self, member: usize, at: Time) -> usize {
-        let last = |entered: &[(usize, Time)]| {
+    pub fn member(&self, member: MemberIndex, at: Time) -> usize {
+        let last = |entered: &[(MemberIndex, Time)]| {
             let times = entered.iter().filter(|(who, when)| *who == member && *when <= at);
             times.map(|(_, when)| *when).max()
         };
@@ -244,7 +244,7 @@ fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History
 
 /// The internals recorded while members belonged to this cluster.
 fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Internals {
-    let is_own = |member: usize, at: Time| owners.member(member, at) == number;
+    let is_own = |member: MemberIndex, at: Time| owners.member(member, at) == number;
     let mut own = internals.clone();
     own.committed.retain(|entry| entry.era == number);
     own.applied.retain(|it| is_own(it.member, it.at));

@@ -73,7 +73,7 @@ impl Done {
     /// Converts to an `Operation` that is displayed as `text`.
     pub fn operation(&self, text: String) -> Operation {
         let Done { process, invoked, returned, times, end, line, .. } = *self;
-        Operation { process, text, place: format!("line {line}"), invoked, returned, times, end }
+        Operation { process, text, location: format!("line {line}"), invoked, returned, times, end }
     }
 
     /// Whether this reads one object and changes nothing.
@@ -127,7 +127,7 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
         let number =
             process.parse().unwrap_or_else(|_| *numbers.entry(process.clone()).or_insert(unused));
         let time = event.time.unwrap_or(at);
-        let place = match (event.kind, open.remove(&process)) {
+        let index = match (event.kind, open.remove(&process)) {
             (Kind::Invoke, Some((before, _))) => {
                 let before = done[before].line;
                 return wrong(format!(
@@ -143,7 +143,7 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
                 let ended = event.f.as_deref().unwrap_or_default();
                 return wrong(format!("process {process} ends `:{ended}` but began `:{began}`"));
             }
-            (_, Some((place, _))) => place,
+            (_, Some((index, _))) => index,
             (_, None) if has_invocations => {
                 return wrong(format!(
                     "process {process} completes an operation it did not invoke"
@@ -155,7 +155,7 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
                 done.len() - 1
             }
         };
-        done[place].complete(event, at, time);
+        done[index].complete(event, at, time);
     }
     done.sort_by_key(|done| done.invoked);
     Ok(done)

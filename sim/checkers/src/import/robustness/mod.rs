@@ -11,8 +11,8 @@ mod watches;
 use std::path::{Path, PathBuf};
 
 use detsim_record::{
-    Call, ClientId, History, MemberName, OpId, Operation, Outcome, Time, UNRECORDED, WatchMessage,
-    Watched,
+    Call, ClientId, History, MemberIndex, MemberName, OpId, Operation, Outcome, PerMember, Time,
+    UNRECORDED, WatchMessage, Watched,
 };
 
 use super::json::{Record, records};
@@ -121,12 +121,13 @@ struct Report<'a> {
 impl Report<'_> {
     /// Adds an operation. An error says what is malformed.
     fn operation(&mut self, path: &Path, record: &Record) -> Result<(), String> {
-        let (place, unsupported) = (place(path, record), &mut self.unsupported);
+        let (full_location, unsupported) = (full_location(path, record), &mut self.unsupported);
         let Envelope { client, input, called, returned, output } =
-            Envelope::of(&record.value, &place, unsupported)?;
-        let request = schema::read(input, &place, unsupported).map_err(|it| it.to_string())?;
+            Envelope::of(&record.value, &full_location, unsupported)?;
+        let request =
+            schema::read(input, &full_location, unsupported).map_err(|it| it.to_string())?;
         let response: schema::Response =
-            schema::read(output, &place, unsupported).map_err(|it| it.to_string())?;
+            schema::read(output, &full_location, unsupported).map_err(|it| it.to_string())?;
         let invoked = u64::try_from(called).map_err(|_| "expected a `Call` of 0 or more")?;
         let converted = requests::call(&request).and_then(|call| match (&call, returned) {
             // A defragmentation changes nothing that clients see.
@@ -134,7 +135,8 @@ impl Report<'_> {
             (_, Some(_)) => requests::outcome(&call, &response).map(|it| Some((call, it))),
             (_, None) => Ok(Some((call, Outcome::Unknown("it did not return".to_owned())))),
         });
-        let Ok(Some((call, outcome))) = converted.map_err(|what| unsupported.note(what, &place))
+        let Ok(Some((call, outcome))) =
+            converted.map_err(|what| unsupported.note(what, &full_location))
         else {
             return Ok(());
         };
@@ -153,20 +155,20 @@ impl Report<'_> {
         Ok(())
     }
 
-    fn member(&mut self, id: String) -> usize {
-        let known = self.members.iter().position(|name| id.is_empty() || name.0 == id);
+    fn member(&mut self, id: String) -> MemberIndex {
+        let known = self.members.index_where(|name| id.is_empty() || name.0 == id);
         known.unwrap_or_else(|| {
             self.members.push(MemberName(id));
-            self.members.len() - 1
+            MemberIndex(self.members.len() - 1)
         })
     }
 
     /// Adds a watch, which is shown from its first response to its last.
     fn watch(&mut self, path: &Path, record: &Record) -> serde_json::Result<()> {
-        let place = place(path, record);
-        let watch = schema::read(&record.value, &place, &mut self.unsupported)?;
+        let full_location = full_location(path, record);
+        let watch = schema::read(&record.value, &full_location, &mut self.unsupported)?;
         match watches::convert(&watch, self.ended) {
-            Err(what) => self.unsupported.note(what, &place),
+            Err(what) => self.unsupported.note(what, &full_location),
             Ok(None) => {}
             Ok(Some((watch, messages))) => {
                 let (invoked, completed) = (messages[0].0, messages[messages.len() - 1].0);
@@ -174,7 +176,7 @@ impl Report<'_> {
                 let operation = Operation {
                     id: OpId(0),
                     client: ClientId(path.parent().and_then(client).unwrap_or(0)),
-                    member: 0,
+                    member: MemberIndex(0),
                     invoked,
                     call: Call::Watch(watch),
                     completed,
@@ -223,13 +225,13 @@ impl Report<'_> {
 }
 
 /// A record's location in a report, for messages.
-fn place(path: &Path, record: &Record) -> String {
-    format!("{}, {}", path.display(), record.place())
+fn full_location(path: &Path, record: &Record) -> String {
+    format!("{}, {}", path.display(), record.location())
 }
 
 /// The same in short, as the name of an operation: `client-3 line 12`, `client-3 watch line 2`.
 fn location(path: &Path, record: &Record) -> String {
     let client = path.parent().and_then(client).map(|number| format!("client-{number} "));
     let file = if path.ends_with(WATCHES) { "watch " } else { "" };
-    format!("{}{file}{}", client.unwrap_or_default(), record.place())
+    format!("{}{file}{}", client.unwrap_or_default(), record.location())
 }

@@ -8,14 +8,14 @@ use serde_json::Value;
 use super::super::json::is_default;
 use super::super::unsupported::Unsupported;
 
-/// Reads a value at `place`, and notes each field that is set and that `T` lacks.
+/// Reads a value at `location`, and notes each field that is set and that `T` lacks.
 pub(super) fn read<T: DeserializeOwned + Serialize>(
     value: &Value,
-    place: &str,
+    location: &str,
     unsupported: &mut Unsupported<'_>,
 ) -> serde_json::Result<T> {
     let known = Option::<T>::deserialize(value)?.map_or_else(|| T::deserialize(&empty()), Ok)?;
-    lost(value, &serde_json::to_value(&known)?, &mut |name| unsupported.field(name, place));
+    lost(value, &serde_json::to_value(&known)?, &mut |name| unsupported.field(name, location));
     Ok(known)
 }
 

@@ -13,21 +13,21 @@ type Step<'a> = &'a dyn Fn(&mut Contents, usize) -> bool;
 
 /// Whether some order of the operations explains them.
 fn has_order(operations: &[Operation], step: Step<'_>, held: &Contents, placed: u32) -> bool {
-    let left = |place: &usize| placed & 1 << place == 0;
+    let left = |index: &usize| placed & 1 << index == 0;
     let all = 0..operations.len();
     let required = all.clone().filter(left).filter(|it| operations[*it].end == End::Done);
     let Some(until) = required.map(|it| operations[it].returned).min() else { return true };
     let mut next = all.filter(left).filter(|it| operations[*it].invoked <= until);
-    next.any(|place| {
+    next.any(|index| {
         let mut held = held.clone();
-        operations[place].end != End::Failed
-            && step(&mut held, place)
-            && has_order(operations, step, &held, placed | 1 << place)
+        operations[index].end != End::Failed
+            && step(&mut held, index)
+            && has_order(operations, step, &held, placed | 1 << index)
     })
 }
 
 fn operations(rng: &mut Stream, count: usize) -> Vec<Operation> {
-    let operation = |place: usize| {
+    let operation = |index: usize| {
         let invoked = rng.below(20);
         let end = match rng.below(8) {
             0 => End::Failed,
@@ -36,9 +36,9 @@ fn operations(rng: &mut Stream, count: usize) -> Vec<Operation> {
         };
         let returned = if end == End::Unknown { u64::MAX } else { invoked + 1 + rng.below(12) };
         Operation {
-            process: place as u32,
-            text: format!("operation {place}"),
-            place: format!("line {place}"),
+            process: index as u32,
+            text: format!("operation {index}"),
+            location: format!("line {index}"),
             invoked,
             returned,
             times: (invoked, returned),
@@ -61,7 +61,7 @@ fn agree(
         let count = rng.within(2..=7) as usize;
         let operations = operations(&mut rng, count);
         let effects = draw(&mut rng, &operations);
-        let in_order = |held: &mut Contents, place| step(&effects, &operations, held, place);
+        let in_order = |held: &mut Contents, index| step(&effects, &operations, held, index);
         let expected = has_order(&operations, &in_order, &Contents::new(), 0);
         let history = History { operations: operations.clone(), effects: effects.clone() };
         let judgement = judge(&history, 1_000_000);
@@ -75,10 +75,10 @@ fn agree(
     assert!(kept > SEEDS / 20 && kept < SEEDS * 19 / 20, "{name}: {kept} of {SEEDS} are good");
 }
 
-fn touch(effects: &Effects, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
+fn touch(effects: &Effects, operations: &[Operation], held: &mut Contents, index: usize) -> bool {
     let Effects::States(initial, touches) = effects else { panic!("they are of registers") };
-    let is_observed = operations[place].end == End::Done;
-    touches[place].iter().all(|touch| {
+    let is_observed = operations[index].end == End::Done;
+    touches[index].iter().all(|touch| {
         let held = held.entry(touch.key.clone()).or_insert_with(|| vec![initial.clone()]);
         let mut value = held.last().expect("there is the first one").clone();
         let fits = match &touch.access {
@@ -179,9 +179,9 @@ fn register_transaction_verdicts_match_brute_force() {
     agree("transactions", draw, touch);
 }
 
-fn grow(effects: &Effects, operations: &[Operation], held: &mut Contents, place: usize) -> bool {
+fn grow(effects: &Effects, operations: &[Operation], held: &mut Contents, index: usize) -> bool {
     let Effects::Growing(shape, growths) = effects else { panic!("they grow") };
-    growths[place].iter().all(|growth| match growth {
+    growths[index].iter().all(|growth| match growth {
         Growth::Add(key, element) => {
             let held = held.entry(key.clone()).or_default();
             if *shape == Shape::Lists || !held.contains(element) {
@@ -195,7 +195,7 @@ fn grow(effects: &Effects, operations: &[Operation], held: &mut Contents, place:
                 held.sort();
                 found.sort();
             }
-            operations[place].end != End::Done || held == found
+            operations[index].end != End::Done || held == found
         }
     })
 }

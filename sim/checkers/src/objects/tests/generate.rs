@@ -88,7 +88,7 @@ impl Register {
         self.operations.push(Operation {
             process,
             text: format!("operation {operation}"),
-            place: format!("line {operation}"),
+            location: format!("line {operation}"),
             invoked: self.now,
             returned: u64::MAX,
             times: (self.now, self.now),
@@ -121,9 +121,9 @@ impl Register {
 /// Makes a read near the end return the value of a much earlier read.
 pub fn read_from_the_past(history: &mut History) {
     let Effects::States(_, touches) = &mut history.effects else { panic!("it is of a register") };
-    let is_read = |place: &usize| {
-        matches!(touches[*place][0].access, Access::Read(_))
-            && history.operations[*place].end == End::Done
+    let is_read = |index: &usize| {
+        matches!(touches[*index][0].access, Access::Read(_))
+            && history.operations[*index].end == End::Done
     };
     let old = (touches.len() / 3..).find(is_read).expect("there are reads");
     let late = (touches.len() * 9 / 10..).find(is_read).expect("there are reads");

@@ -35,7 +35,7 @@ fn the_appends_of_one_transaction_are_read_in_order() {
     let operation = |at: u64| Operation {
         process: 0,
         text: String::new(),
-        place: String::new(),
+        location: String::new(),
         invoked: at,
         returned: at + 1,
         times: (at, at + 1),

@@ -2,8 +2,8 @@
 //! does not say: no member, and no unit of time.
 
 use detsim_record::{
-    Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, OpId, Operation, Outcome,
-    Reply, Severity, Source, Time, UNRECORDED,
+    Body, Call, CheckReport, ClientId, Clock, Finding, Header, History, MemberIndex, OpId,
+    Operation, Outcome, Reply, Severity, Source, Time, UNRECORDED,
 };
 
 use detsim::check::{self, Checker};
@@ -73,7 +73,7 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
     }
     let order = (!report.findings.is_empty()).then(|| objects::longest_order(history)).flatten();
     let source = Source {
-        locations: sorted.iter().map(|(_, operation)| operation.place.clone()).collect(),
+        locations: sorted.iter().map(|(_, operation)| operation.location.clone()).collect(),
         clock,
         order: order.map(|order| order.map(|index| ids[index])),
     };
@@ -104,7 +104,7 @@ fn operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operatio
     Operation {
         id,
         client: ClientId(operation.process),
-        member: 0,
+        member: MemberIndex(0),
         invoked: Time(invoked),
         call: Call::Foreign { what: operation.text.clone() },
         completed: Time(completed),

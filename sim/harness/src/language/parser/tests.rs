@@ -440,7 +440,7 @@ fn repeats_are_indented_and_unrolled() {
     let said: Vec<String> = steps[1..].iter().map(|step| step.statement.to_string()).collect();
     assert_eq!(said, ["put k1 v", "wait 1s", "wait 2s", "put k2 v", "wait 1s", "wait 2s"]);
     assert!(!steps[0].is_pinned && steps[1..].iter().all(|step| step.is_pinned));
-    assert_eq!(steps[4].place().as_deref(), Some("line 3, round 2 of 2"));
+    assert_eq!(steps[4].location().as_deref(), Some("line 3, round 2 of 2"));
 }
 
 #[test]

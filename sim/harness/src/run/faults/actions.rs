@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::Incident;
+use detsim_record::{Incident, MemberIndex};
 
 use super::active_faults::ActiveFault;
 use crate::fault::Fault;
@@ -91,7 +91,7 @@ impl Runner<'_> {
                 _ => None,
             };
             if let Some(moment) = moment {
-                members.iter().for_each(|&place| self.begin_member_fault(moment, place));
+                members.iter().for_each(|&member| self.begin_member_fault(moment, member));
             }
             self.incident(members, done.to_string());
             self.note_fault(done);
@@ -167,44 +167,44 @@ impl Runner<'_> {
         Ok(match action {
             Action::KillAt(targets, trap) => {
                 let (trap, aimed) = (*trap, action.clone());
-                self.each(targets, Source::Fault, |runner, place| {
+                self.each(targets, Source::Fault, |runner, member| {
                     match trap {
                         Some(_) if source == Source::Statement => {
-                            runner.omissions.awaits(place, action);
+                            runner.omissions.awaits(member, action);
                         }
                         Some(_) => {}
-                        None => runner.omissions.stop_awaiting(place),
+                        None => runner.omissions.stop_awaiting(member),
                     }
-                    runner.act_trap(place, trap)
+                    runner.act_trap(member, trap)
                 })?
                 .map(|targets| aimed.aimed_at(targets))
             }
             Action::Disk(targets, fault) => {
                 let fault = fault.clone();
-                self.each(targets, source, move |runner, place| {
-                    if source == Source::Fault && !runner.members[place].is_eligible_for(&fault) {
+                self.each(targets, source, move |runner, member| {
+                    if source == Source::Fault && !runner.members[member].is_eligible_for(&fault) {
                         return Ok(false);
                     }
-                    runner.act_disk(place, &fault)?;
+                    runner.act_disk(member, &fault)?;
                     Ok(true)
                 })?
                 .map(|targets| action.clone().aimed_at(targets))
             }
             Action::Clock(targets, fault) => {
                 let fault = *fault;
-                self.each(targets, Source::Statement, move |runner, place| {
-                    runner.act_clock(place, fault)?;
+                self.each(targets, Source::Statement, move |runner, member| {
+                    runner.act_clock(member, fault)?;
                     Ok(true)
                 })?
                 .map(|targets| action.clone().aimed_at(targets))
             }
             Action::Processor(targets, step) => {
                 let step = *step;
-                self.each(targets, Source::Statement, move |runner, place| {
-                    runner.world.inject(Fault::Processor(place, step))?;
+                self.each(targets, Source::Statement, move |runner, member| {
+                    runner.world.inject(Fault::Processor(member, step))?;
                     match step.is_zero() {
-                        true => runner.end_member_fault(ActiveFault::Processor, place),
-                        false => runner.begin_member_fault(ActiveFault::Processor, place),
+                        true => runner.end_member_fault(ActiveFault::Processor, member),
+                        false => runner.begin_member_fault(ActiveFault::Processor, member),
                     }
                     Ok(true)
                 })?
@@ -215,7 +215,7 @@ impl Runner<'_> {
     }
 
     /// Records what happened.
-    pub(in crate::run) fn incident(&mut self, members: Vec<usize>, what: String) {
+    pub(in crate::run) fn incident(&mut self, members: Vec<MemberIndex>, what: String) {
         let at = self.world.now();
         let marks = self.active_faults.take_marks(self.world);
         self.history.incidents.push(Incident { at, members, what, marks });
@@ -238,13 +238,13 @@ impl Runner<'_> {
         self.history.healed = (self.faults.any && !is_hurt).then(|| self.world.now());
     }
 
-    pub(in crate::run) fn concerned(&self, done: &Action) -> Vec<usize> {
-        let named = |targets: &[Target]| -> Vec<usize> {
-            let places = targets.iter().filter_map(|target| match target {
-                Target::Name(name) => self.place(name).ok(),
+    pub(in crate::run) fn concerned(&self, done: &Action) -> Vec<MemberIndex> {
+        let named = |targets: &[Target]| -> Vec<MemberIndex> {
+            let members = targets.iter().filter_map(|target| match target {
+                Target::Name(name) => self.index_of(name).ok(),
                 _ => None,
             });
-            places.collect()
+            members.collect()
         };
         match done {
             Action::Start(start) | Action::Restart(start) => named(&start.targets),
@@ -266,9 +266,9 @@ impl Runner<'_> {
             | Action::Reset(sides)
             | Action::HalfOpen(sides)
             | Action::Link(sides, _) => {
-                let mut places = named(&sides.from);
-                places.extend(named(&sides.to));
-                places
+                let mut members = named(&sides.from);
+                members.extend(named(&sides.to));
+                members
             }
         }
     }
@@ -278,22 +278,22 @@ impl Runner<'_> {
         &mut self,
         targets: &[Target],
         source: Source,
-        mut what: impl FnMut(&mut Self, usize) -> Result<bool, WorldError>,
+        mut what: impl FnMut(&mut Self, MemberIndex) -> Result<bool, WorldError>,
     ) -> Result<Option<Targets>, Stop> {
         let mut done = Vec::new();
-        for place in self.places(targets)? {
-            if what(self, place)? {
-                done.push(place);
+        for member in self.indices_of(targets)? {
+            if what(self, member)? {
+                done.push(member);
             } else if source == Source::Statement
                 && is_named(targets)
-                && !self.members[place].has_left()
+                && !self.members[member].has_left()
             {
-                let state = match self.members[place].is_up {
-                    true if self.is_paused(place) => "is paused",
+                let state = match self.members[member].is_up {
+                    true if self.is_paused(member) => "is paused",
                     true => "runs",
                     false => "does not run",
                 };
-                let name = &self.members[place].name;
+                let name = &self.members[member].name;
                 let what = format!("it cannot be done: {name} {state}");
                 return Err(Stop::Impossible(what));
             }
@@ -308,47 +308,47 @@ impl Runner<'_> {
     ) -> Result<Option<StartAction>, Stop> {
         let mut drawn = start.clone();
         drawn.flags = self.draw_flags(&start.flags, &drawn.targets);
-        let started = self.each(&start.targets, source, |runner, place| {
-            let member = &runner.members[place];
+        let started = self.each(&start.targets, source, |runner, index| {
+            let member = &runner.members[index];
             let may_start = source == Source::Statement || member.may_start(drawn.wipe);
             let will_be_down = member.is_stopping && member.restart.is_none();
             if (member.is_up && !will_be_down) || !may_start {
                 return Ok(false);
             }
-            runner.launch(place, &drawn)?;
+            runner.launch(index, &drawn)?;
             Ok(true)
         })?;
         Ok(started.map(|targets| StartAction { targets, ..drawn }))
     }
 
     /// Starts a member now or, if it is still stopping, when its process has exited.
-    fn launch(&mut self, place: usize, start: &StartAction) -> Result<(), WorldError> {
+    fn launch(&mut self, member: MemberIndex, start: &StartAction) -> Result<(), WorldError> {
         let extra = &start.flags;
         // A member that a fault took down restarts with its previous flags.
-        let relaunch = self.members[place].is_downed && extra.is_empty() && !start.wipe;
+        let relaunch = self.members[member].is_downed && extra.is_empty() && !start.wipe;
         let launch = match relaunch {
-            true => self.launch_again(place),
-            false => launch(&*self.world, &self.members, place, extra, start.wipe),
+            true => self.launch_again(member),
+            false => launch(&*self.world, &self.members, member, extra, start.wipe),
         };
         let overrides =
-            |flag: &str| extra.iter().any(|extra| extra.name == flag) && !self.was_started(place);
+            |flag: &str| extra.iter().any(|extra| extra.name == flag) && !self.was_started(member);
         if overrides("initial-cluster") || overrides("initial-cluster-token") {
             self.is_config_known = false;
         }
-        if self.members[place].is_stopping {
-            self.members[place].restart = Some(launch);
+        if self.members[member].is_stopping {
+            self.members[member].restart = Some(launch);
             return Ok(());
         }
-        self.start_process(place, launch)
+        self.start_process(member, launch)
     }
 
     /// The member's previous launch. A member that is still joining gets the current member list:
     /// it may have exited before creating its log, and the cluster may have changed since.
-    pub(super) fn launch_again(&self, place: usize) -> Launch {
+    pub(super) fn launch_again(&self, member: MemberIndex) -> Launch {
         const LISTED: &str = "initial-cluster";
-        let mut again = self.members[place].relaunch();
-        if self.members[place].is_joining {
-            let now = launch(&*self.world, &self.members, place, &[], false);
+        let mut again = self.members[member].relaunch();
+        if self.members[member].is_joining {
+            let now = launch(&*self.world, &self.members, member, &[], false);
             let listed = now.flag(LISTED).unwrap_or_default();
             let listen_flags = again.flags.iter_mut().filter(|(name, _)| name == LISTED);
             listen_flags.for_each(|(_, value)| listed.clone_into(value));
@@ -356,43 +356,43 @@ impl Runner<'_> {
         again
     }
 
-    fn was_started(&self, place: usize) -> bool {
-        self.members[place].launch.is_some()
+    fn was_started(&self, member: MemberIndex) -> bool {
+        self.members[member].launch.is_some()
     }
 
     /// Starts a member's process.
     pub(in crate::run) fn start_process(
         &mut self,
-        place: usize,
+        index: MemberIndex,
         launch: Launch,
     ) -> Result<(), WorldError> {
-        if launch.wipe || self.members[place].is_blank {
-            self.begin_in_era(place, &launch);
+        if launch.wipe || self.members[index].is_blank {
+            self.begin_in_era(index, &launch);
         }
         // A process that has failed leaves the errors that are still to come to the next one.
-        let mut disk_errors = self.pending_disk_errors(place);
+        let mut disk_errors = self.pending_disk_errors(index);
         let lasting =
             [(ActiveFault::Full, DiskFault::Full), (ActiveFault::ReadOnly, DiskFault::ReadOnly)];
         let lasting =
-            lasting.into_iter().filter(|(fault, _)| self.active_faults.has(place, *fault));
+            lasting.into_iter().filter(|(fault, _)| self.active_faults.has(index, *fault));
         disk_errors.extend(lasting.map(|(_, error)| error));
-        self.members[place].disk_errors = disk_errors;
-        self.world.start(place, &launch)?;
-        self.note_flags(place, &launch);
-        let was_started = self.was_started(place);
-        let before = self.members[place].launch.as_ref();
+        self.members[index].disk_errors = disk_errors;
+        self.world.start(index, &launch)?;
+        self.note_flags(index, &launch);
+        let was_started = self.was_started(index);
+        let before = self.members[index].launch.as_ref();
         if before.is_some_and(|before| before.flag("data-dir") != launch.flag("data-dir")) {
-            self.active_faults.moved(place);
+            self.active_faults.moved(index);
         }
         if launch.wipe && was_started {
-            self.active_faults.wiped(place);
+            self.active_faults.wiped(index);
         }
-        self.active_faults.started(place);
+        self.active_faults.started(index);
         let now = self.world.now();
         if launch.wipe {
-            self.active_faults.end(Subject::Member(place), ActiveFault::is_damage);
+            self.active_faults.end(Subject::Member(index), ActiveFault::is_damage);
         }
-        let member = &mut self.members[place];
+        let member = &mut self.members[index];
         if launch.wipe {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
             member.is_intact = member.has_new_identity || !was_started;
@@ -415,7 +415,7 @@ impl Runner<'_> {
     }
 
     /// Records what a starting member's flags mean for the checkers' bounds and for other members.
-    fn note_flags(&mut self, place: usize, launch: &Launch) {
+    fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
         let number = |flag: &str| launch.flag(flag)?.parse().ok().filter(|number| *number > 0);
         let settings = &mut self.history.settings;
         for (flag, least) in [
@@ -427,10 +427,10 @@ impl Runner<'_> {
         let sleep = launch.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
         settings.compaction_sleep_ms = settings.compaction_sleep_ms.max(sleep.as_millis() as u64);
         if launch.flag("force-new-cluster") == Some("true") {
-            self.active_faults.forced(place);
-            let era = self.members[place].era;
-            for (other, member) in self.members.iter_mut().enumerate() {
-                if other != place && member.era == era && member.is_in_configuration() {
+            self.active_faults.forced(index);
+            let era = self.members[index].era;
+            for (other, member) in MemberIndex::enumerate(&mut self.members) {
+                if other != index && member.era == era && member.is_in_configuration() {
                     (member.role, member.is_leaving) = (Role::Removed, true);
                 }
             }
@@ -438,10 +438,10 @@ impl Runner<'_> {
     }
 
     /// Records a start that is not an action of its own.
-    pub(in crate::run) fn note_start(&mut self, place: usize, wipe: bool) {
-        let targets = vec![Target::Name(self.members[place].name.clone())];
+    pub(in crate::run) fn note_start(&mut self, member: MemberIndex, wipe: bool) {
+        let targets = vec![Target::Name(self.members[member].name.clone())];
         let start = Action::Start(StartAction { wipe, ..StartAction::plain(targets) });
-        self.incident(vec![place], start.to_string());
+        self.incident(vec![member], start.to_string());
     }
 
     fn act_restart(
@@ -451,30 +451,30 @@ impl Runner<'_> {
     ) -> Result<Option<StartAction>, Stop> {
         let mut drawn = start.clone();
         drawn.flags = self.draw_flags(&start.flags, &drawn.targets);
-        let restarted = self.each(&start.targets, source, |runner, place| {
-            let again = runner.changed_launch(place, &drawn);
-            if !runner.members[place].is_up {
-                if source == Source::Fault && !runner.members[place].may_start(drawn.wipe) {
+        let restarted = self.each(&start.targets, source, |runner, member| {
+            let again = runner.changed_launch(member, &drawn);
+            if !runner.members[member].is_up {
+                if source == Source::Fault && !runner.members[member].may_start(drawn.wipe) {
                     return Ok(false);
                 }
-                runner.start_process(place, again)?;
+                runner.start_process(member, again)?;
                 return Ok(true);
             }
-            runner.members[place].restart = Some(again);
-            runner.act_stop(place)
+            runner.members[member].restart = Some(again);
+            runner.act_stop(member)
         })?;
         Ok(restarted.map(|targets| StartAction { targets, ..drawn }))
     }
 
     /// The member's previous launch, with the flags of `start` overriding it.
-    fn changed_launch(&self, place: usize, start: &StartAction) -> Launch {
-        if !self.was_started(place) {
-            return launch(&*self.world, &self.members, place, &start.flags, start.wipe);
+    fn changed_launch(&self, member: MemberIndex, start: &StartAction) -> Launch {
+        if !self.was_started(member) {
+            return launch(&*self.world, &self.members, member, &start.flags, start.wipe);
         }
-        let mut again = self.members[place].relaunch();
+        let mut again = self.members[member].relaunch();
         again.wipe = start.wipe;
         for flag in &start.flags {
-            let value = flag.choices.concat().replace(OWN_NAME, &self.members[place].name);
+            let value = flag.choices.concat().replace(OWN_NAME, &self.members[member].name);
             let value = expand(&*self.world, &self.members, &value);
             match again.flags.iter_mut().find(|(name, _)| *name == flag.name) {
                 Some((_, old)) => *old = value,
@@ -484,31 +484,31 @@ impl Runner<'_> {
         again
     }
 
-    fn act_stop(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.members[place].is_up {
+    fn act_stop(&mut self, member: MemberIndex) -> Result<bool, WorldError> {
+        if !self.members[member].is_up {
             return Ok(false);
         }
-        self.members[place].is_stopping = true;
-        self.members[place].is_downed |= self.in_fault;
-        self.world.inject(Fault::Stop(place))?;
+        self.members[member].is_stopping = true;
+        self.members[member].is_downed |= self.in_fault;
+        self.world.inject(Fault::Stop(member))?;
         Ok(true)
     }
 
-    fn act_kill(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.members[place].is_up {
+    fn act_kill(&mut self, member: MemberIndex) -> Result<bool, WorldError> {
+        if !self.members[member].is_up {
             return Ok(false);
         }
-        self.world.inject(Fault::Kill(place))?;
-        self.went_down(place);
+        self.world.inject(Fault::Kill(member))?;
+        self.went_down(member);
         Ok(true)
     }
 
-    pub(super) fn went_down(&mut self, place: usize) {
-        let member = &mut self.members[place];
+    pub(super) fn went_down(&mut self, index: MemberIndex) {
+        let member = &mut self.members[index];
         member.is_up = false;
         member.is_stopping = false;
         member.is_downed = self.in_fault;
-        self.active_faults.ended(place);
+        self.active_faults.ended(index);
     }
 
     fn act_power_loss(
@@ -518,40 +518,40 @@ impl Runner<'_> {
     ) -> Result<Option<Targets>, Stop> {
         // On a host without a process, a power loss only clears a read-only mount.
         let mut together = Vec::new();
-        let named = self.each(targets, source, |runner, place| {
-            let member = &runner.members[place];
-            let matters = member.is_up || runner.active_faults.has(place, ActiveFault::ReadOnly);
-            together.extend(matters.then_some(place));
+        let named = self.each(targets, source, |runner, index| {
+            let member = &runner.members[index];
+            let matters = member.is_up || runner.active_faults.has(index, ActiveFault::ReadOnly);
+            together.extend(matters.then_some(index));
             Ok(matters)
         })?;
         if named.is_some() {
             self.world.inject(Fault::PowerLoss(together.clone()))?;
-            for place in together {
-                if self.members[place].is_up {
-                    self.went_down(place);
+            for index in together {
+                if self.members[index].is_up {
+                    self.went_down(index);
                 }
-                self.end_member_fault(ActiveFault::ReadOnly, place);
-                self.note_lost_power(place);
+                self.end_member_fault(ActiveFault::ReadOnly, index);
+                self.note_lost_power(index);
             }
         }
         Ok(named)
     }
 
-    fn act_pause(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.is_awake(place) {
+    fn act_pause(&mut self, member: MemberIndex) -> Result<bool, WorldError> {
+        if !self.is_awake(member) {
             return Ok(false);
         }
-        self.world.inject(Fault::Pause(place))?;
-        self.begin_member_fault(ActiveFault::Pause, place);
+        self.world.inject(Fault::Pause(member))?;
+        self.begin_member_fault(ActiveFault::Pause, member);
         Ok(true)
     }
 
-    pub(super) fn act_resume(&mut self, place: usize) -> Result<bool, WorldError> {
-        if !self.members[place].is_up || !self.is_paused(place) {
+    pub(super) fn act_resume(&mut self, member: MemberIndex) -> Result<bool, WorldError> {
+        if !self.members[member].is_up || !self.is_paused(member) {
             return Ok(false);
         }
-        self.world.inject(Fault::Resume(place))?;
-        self.end_member_fault(ActiveFault::Pause, place);
+        self.world.inject(Fault::Resume(member))?;
+        self.end_member_fault(ActiveFault::Pause, member);
         Ok(true)
     }
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Severity, Time};
+use detsim_record::{MemberIndex, PerMember, Severity, Time};
 
 use super::active_faults::ActiveFault;
 use crate::check::bounds::JOIN_PER_PEER;
@@ -23,10 +23,10 @@ impl Runner<'_> {
     /// Arms a trap, or disarms it with `None`.
     pub(super) fn act_trap(
         &mut self,
-        place: usize,
+        index: MemberIndex,
         trap: Option<Trap>,
     ) -> Result<bool, WorldError> {
-        let member = &self.members[place];
+        let member = &self.members[index];
         // A disk trap can be armed before the process starts.
         let can = match trap {
             Some(trap) => member.is_up || !matches!(trap.occasion, CrashTrigger::Send(_)),
@@ -35,78 +35,89 @@ impl Runner<'_> {
         if !can {
             return Ok(false);
         }
-        self.world.inject(Fault::CrashPoint(place, trap))?;
-        self.members[place].trap = trap;
+        self.world.inject(Fault::CrashPoint(index, trap))?;
+        self.members[index].trap = trap;
         match trap {
-            Some(_) => self.begin_member_fault(ActiveFault::Trap, place),
-            None => self.end_member_fault(ActiveFault::Trap, place),
+            Some(_) => self.begin_member_fault(ActiveFault::Trap, index),
+            None => self.end_member_fault(ActiveFault::Trap, index),
         }
         Ok(true)
     }
 
     /// Handles a trap that has killed a process or cut its power.
-    pub(in crate::run) fn trapped(&mut self, place: usize) {
+    pub(in crate::run) fn trapped(&mut self, member: MemberIndex) {
         self.in_fault = true;
-        self.went_down(place);
+        self.went_down(member);
         self.in_fault = false;
-        let (trap, what) = self.take_trap(place);
+        let (trap, what) = self.take_trap(member);
         if trap.is_some_and(|trap| trap.power) {
-            self.note_lost_power(place);
+            self.note_lost_power(member);
         }
-        let what = format!("{what} {}", self.members[place].name);
-        self.incident(vec![place], what);
+        let what = format!("{what} {}", self.members[member].name);
+        self.incident(vec![member], what);
         self.faults.any = true;
         self.note_healed();
         if let Some(back) = trap.and_then(|trap| trap.back) {
-            self.returning.push((self.world.now().after(back), place));
+            self.returning.push((self.world.now().after(back), member));
         }
     }
 
     /// Removes a trap that has fired. Also returns its keyword: `kill` or `power-loss`.
-    pub(in crate::run) fn take_trap(&mut self, place: usize) -> (Option<Trap>, &'static str) {
-        let trap = self.members[place].trap.take();
-        self.omissions.stop_awaiting(place);
-        self.end_member_fault(ActiveFault::Trap, place);
+    pub(in crate::run) fn take_trap(
+        &mut self,
+        member: MemberIndex,
+    ) -> (Option<Trap>, &'static str) {
+        let trap = self.members[member].trap.take();
+        self.omissions.stop_awaiting(member);
+        self.end_member_fault(ActiveFault::Trap, member);
         let is_power = trap.is_some_and(|trap| trap.power);
         (trap, if is_power { "power-loss" } else { "kill" })
     }
 
     /// Records a power loss, which loses any synced data that a disk fault left volatile.
-    pub(super) fn note_lost_power(&mut self, place: usize) {
-        self.end_member_fault(ActiveFault::Unsafe, place);
-        self.active_faults.lost_power(place);
-        let member = &mut self.members[place];
+    pub(super) fn note_lost_power(&mut self, index: MemberIndex) {
+        self.end_member_fault(ActiveFault::Unsafe, index);
+        self.active_faults.lost_power(index);
+        let member = &mut self.members[index];
         let has_lost = std::mem::take(&mut member.loses_synced_on_power_loss);
         member.is_intact &= !has_lost;
         if has_lost {
-            self.begin_member_fault(ActiveFault::Damage, place);
+            self.begin_member_fault(ActiveFault::Damage, index);
         }
     }
 
     /// Restarts the members whose restart delay has elapsed.
     pub(in crate::run) fn restart_due_members(&mut self) -> Result<(), Stop> {
         let now = self.world.now();
-        let is_due = |(at, _): &mut (Time, usize)| *at <= now;
-        let due: Vec<usize> =
-            self.returning.extract_if(.., is_due).map(|(_, place)| place).collect();
-        for place in due {
-            self.restart_after_fault(place)?;
+        let is_due = |(at, _): &mut (Time, MemberIndex)| *at <= now;
+        let due: Vec<MemberIndex> =
+            self.returning.extract_if(.., is_due).map(|(_, member)| member).collect();
+        for member in due {
+            self.restart_after_fault(member)?;
         }
         Ok(())
     }
 
-    pub(super) fn act_clock(&mut self, place: usize, fault: ClockFault) -> Result<(), WorldError> {
-        self.world.inject(Fault::Clock(place, fault))?;
-        let before = self.world.effect_counts(Subject::Member(place));
-        self.active_faults.clock(place, fault, before);
+    pub(super) fn act_clock(
+        &mut self,
+        member: MemberIndex,
+        fault: ClockFault,
+    ) -> Result<(), WorldError> {
+        self.world.inject(Fault::Clock(member, fault))?;
+        let before = self.world.effect_counts(Subject::Member(member));
+        self.active_faults.clock(member, fault, before);
         Ok(())
     }
 
-    pub(super) fn act_disk(&mut self, place: usize, fault: &DiskFault) -> Result<(), WorldError> {
-        let before = self.world.effect_counts(Subject::Member(place));
-        let pending = self.pending_disk_errors(place);
-        self.world.inject(Fault::Disk(place, fault.clone()))?;
-        let member = &mut self.members[place];
+    pub(super) fn act_disk(
+        &mut self,
+        index: MemberIndex,
+        fault: &DiskFault,
+    ) -> Result<(), WorldError> {
+        let before = self.world.effect_counts(Subject::Member(index));
+        let pending = self.pending_disk_errors(index);
+        self.world.inject(Fault::Disk(index, fault.clone()))?;
+        let member = &mut self.members[index];
         match fault {
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Hang => {}
             DiskFault::SyncsLie
@@ -140,16 +151,20 @@ impl Runner<'_> {
             }
             DiskFault::Recover => {
                 member.forget_errors(&pending);
-                member.disk_recovers(&self.active_faults, place);
+                member.disk_recovers(&self.active_faults, index);
             }
         }
-        self.active_faults.disk(place, fault, before);
+        self.active_faults.disk(index, fault, before);
         Ok(())
     }
 
     /// Copies a disk to another host, which takes over the member's identity, role and acknowledged
     /// data. The source must stay down, or the same member would run twice.
-    pub(in crate::run) fn copy_disk(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+    pub(in crate::run) fn copy_disk(
+        &mut self,
+        from: MemberIndex,
+        to: MemberIndex,
+    ) -> Result<(), Stop> {
         if from == to {
             let what = format!("a disk cannot be a copy of itself: {}", self.members[to].name);
             return Err(Stop::Harness(what));
@@ -188,26 +203,26 @@ impl Runner<'_> {
         }
         self.active_faults.end_where(|what, _| what.impairs_link());
         self.heal_names()?;
-        for place in 0..self.members.len() {
-            self.members[place].is_remembered = false;
-            if self.active_faults.has_any(place, ActiveFault::ends_with_recovery) {
-                self.act_disk(place, &DiskFault::Recover)?;
+        for member in self.members.indices() {
+            self.members[member].is_remembered = false;
+            if self.active_faults.has_any(member, ActiveFault::ends_with_recovery) {
+                self.act_disk(member, &DiskFault::Recover)?;
             }
-            if self.active_faults.has_any(place, ActiveFault::is_drift) {
-                self.act_clock(place, ClockFault::Drift { ppm: 0 })?;
+            if self.active_faults.has_any(member, ActiveFault::is_drift) {
+                self.act_clock(member, ClockFault::Drift { ppm: 0 })?;
             }
-            if self.active_faults.has(place, ActiveFault::Processor) {
-                self.world.inject(Fault::Processor(place, Duration::ZERO))?;
-                self.end_member_fault(ActiveFault::Processor, place);
+            if self.active_faults.has(member, ActiveFault::Processor) {
+                self.world.inject(Fault::Processor(member, Duration::ZERO))?;
+                self.end_member_fault(ActiveFault::Processor, member);
             }
-            self.act_trap(place, None)?;
+            self.act_trap(member, None)?;
             // These marks belong to the `heal` incident, not to the resume or start below.
             let ended = self.active_faults.take_marks(self.world);
-            if self.act_resume(place)? {
-                let what = format!("resume {}", self.members[place].name);
-                self.incident(vec![place], what);
+            if self.act_resume(member)? {
+                let what = format!("resume {}", self.members[member].name);
+                self.incident(vec![member], what);
             }
-            self.restart_after_fault(place)?;
+            self.restart_after_fault(member)?;
             self.active_faults.restore_marks(ended);
         }
         self.allow_for_joining();
@@ -225,43 +240,43 @@ impl Runner<'_> {
     }
 
     /// Starts a member that a fault took down or added, unless it has permanently failed.
-    pub(in crate::run) fn restart_after_fault(&mut self, place: usize) -> Result<(), Stop> {
-        let member = &self.members[place];
+    pub(in crate::run) fn restart_after_fault(&mut self, index: MemberIndex) -> Result<(), Stop> {
+        let member = &self.members[index];
         if !member.is_downed || member.is_up {
             return Ok(());
         }
         let is_new = member.has_new_identity;
         if !member.may_start(is_new) || member.damage.is_some() && !is_new {
-            self.members[place].is_downed = false;
+            self.members[index].is_downed = false;
             return Ok(());
         }
         let launch = match is_new {
-            true => launch(&*self.world, &self.members, place, &[Flag::existing()], true),
-            false => self.launch_again(place),
+            true => launch(&*self.world, &self.members, index, &[Flag::existing()], true),
+            false => self.launch_again(index),
         };
-        self.start_process(place, launch)?;
-        self.note_start(place, is_new);
+        self.start_process(index, launch)?;
+        self.note_start(index, is_new);
         Ok(())
     }
 
     /// Reports members that serve from a detectably corrupt log. A member that serves after damage
     /// to other files is treated, and checked, as intact.
     pub(in crate::run) fn find_accepted_damage(&mut self) {
-        for place in 0..self.members.len() {
-            let member = &self.members[place];
-            if !self.is_awake(place) || member.damage.is_none() {
+        for index in self.members.indices() {
+            let member = &self.members[index];
+            if !self.is_awake(index) || member.damage.is_none() {
                 continue;
             }
-            if member.started > member.damaged && self.world.status(place).ready {
+            if member.started > member.damaged && self.world.status(index).ready {
                 if member.damage == Some(Damage::Files) {
-                    let member = &mut self.members[place];
+                    let member = &mut self.members[index];
                     (member.is_intact, member.damage) = (true, None);
                     let what = format!("{} serves after damage to its files", member.name);
-                    self.end_member_fault(ActiveFault::Damage, place);
-                    self.incident(vec![place], what);
+                    self.end_member_fault(ActiveFault::Damage, index);
+                    self.incident(vec![index], what);
                     continue;
                 }
-                let name = &self.members[place].name;
+                let name = &self.members[index].name;
                 let what = format!("{name} serves from a log that was damaged");
                 self.report_finding(Severity::Safety, ("disk", "damage-accepted"), what);
             }

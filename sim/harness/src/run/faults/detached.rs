@@ -5,7 +5,7 @@
 //! twice, failed members stay a minority, no earlier change has an unknown outcome, and no added
 //! member is still joining.
 
-use detsim_record::{Body, Call, MemberEntry, Outcome};
+use detsim_record::{Body, Call, MemberEntry, MemberIndex, Outcome, PerMember};
 
 use crate::language::ast::{Operation, Request, Target};
 use crate::run::member::{Member, Role};
@@ -17,7 +17,7 @@ use crate::run::script::calls::{LookupResult, lookup};
 pub struct PendingRequest {
     operation: Operation,
     /// The member it was sent to.
-    via: usize,
+    via: MemberIndex,
     /// The call in flight is the operation's preliminary lookup.
     is_question: bool,
 }
@@ -89,11 +89,11 @@ impl Runner<'_> {
     }
 
     /// Marks added members as downed, so that healing starts them at the latest.
-    fn note_added(&mut self, via: usize, request: &Request, outcome: &Outcome) {
+    fn note_added(&mut self, via: MemberIndex, request: &Request, outcome: &Outcome) {
         match (request, outcome) {
             (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
-                if let Ok(place) = self.place(member) {
-                    self.members[place].is_downed = true;
+                if let Ok(index) = self.index_of(member) {
+                    self.members[index].is_downed = true;
                 }
             }
             (Request::MemberList { serializable: false }, Outcome::Ok(reply)) => {
@@ -106,14 +106,14 @@ impl Runner<'_> {
     }
 
     /// Updates the configuration of `via`'s cluster from a linearizable member list.
-    pub(in crate::run) fn learn_members(&mut self, via: usize, listed: &[MemberEntry]) {
+    pub(in crate::run) fn learn_members(&mut self, via: MemberIndex, listed: &[MemberEntry]) {
         let era = self.members[via].era;
-        for place in 0..self.members.len() {
-            if self.members[place].next_era() != era {
+        for index in self.members.indices() {
+            if self.members[index].next_era() != era {
                 continue;
             }
-            let entry = listed.iter().find(|entry| self.is_entry_of(entry, place));
-            let member = &mut self.members[place];
+            let entry = listed.iter().find(|entry| self.is_entry_of(entry, index));
+            let member = &mut self.members[index];
             match (entry, member.is_in_configuration()) {
                 (Some(entry), is_in_configuration) => {
                     member.role = if entry.is_learner { Role::Learner } else { Role::Voter };
@@ -130,36 +130,37 @@ impl Runner<'_> {
     }
 
     /// The member to send to: the named one, the leader for a transfer, or any ready member.
-    fn someone_for(&mut self, operation: &Operation) -> Result<Option<usize>, Stop> {
+    fn someone_for(&mut self, operation: &Operation) -> Result<Option<MemberIndex>, Stop> {
         let via = match (&operation.via, &operation.request) {
             (Some(target), _) => self.now_is(target)?,
             (None, Request::MoveLeader { .. }) => self.leader(),
             (None, _) => Some(self.any_ready(None)),
         };
-        let can = |place: &usize| self.is_awake(*place);
+        let can = |member: &MemberIndex| self.is_awake(*member);
         Ok(via.filter(can))
     }
 
     /// Resolves a target to one member, without waiting for a leader.
-    fn now_is(&mut self, target: &Target) -> Result<Option<usize>, Stop> {
+    fn now_is(&mut self, target: &Target) -> Result<Option<MemberIndex>, Stop> {
         match target {
             Target::Leader => Ok(self.leader()),
             Target::Follower if self.leader().is_none() => Ok(None),
-            target => Ok(self.places(std::slice::from_ref(target))?.first().copied()),
+            target => Ok(self.indices_of(std::slice::from_ref(target))?.first().copied()),
         }
     }
 
-    pub(super) fn name_of(&self, place: usize) -> Target {
-        Target::Name(self.members[place].name.clone())
+    pub(super) fn name_of(&self, member: MemberIndex) -> Target {
+        Target::Name(self.members[member].name.clone())
     }
 
     fn may_ask(&self, request: &Request) -> Result<bool, Stop> {
         let Some(member) = request.reconfigures() else { return Ok(true) };
-        let place = self.place(member)?;
-        let role = self.members[place].role;
+        let index = self.index_of(member)?;
+        let role = self.members[index].role;
         // A joining member's `initial-cluster` must stay accurate until it has joined.
-        let is_busy = |(other, it): (usize, &Member)| other != place && it.is_joining && it.is_up;
-        let is_free = !self.members.iter().enumerate().any(is_busy) && !self.is_changing();
+        let is_busy =
+            |(other, it): (MemberIndex, &Member)| other != index && it.is_joining && it.is_up;
+        let is_free = !self.members.indexed().any(is_busy) && !self.is_changing();
         Ok(!self.is_config_doubtful
             && is_free
             && match request {
@@ -167,7 +168,7 @@ impl Runner<'_> {
                     matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
                 }
                 Request::MemberPromote { .. } => role == Role::Learner,
-                _ => role == Role::Learner || role == Role::Voter && self.can_lose(place),
+                _ => role == Role::Learner || role == Role::Voter && self.can_lose(index),
             })
     }
 
@@ -176,13 +177,13 @@ impl Runner<'_> {
         self.asked.values().any(|asked| asked.operation.request.reconfigures().is_some())
     }
 
-    fn voters(&self) -> impl Iterator<Item = usize> {
-        (0..self.members.len()).filter(|place| self.members[*place].role == Role::Voter)
+    fn voters(&self) -> impl Iterator<Item = MemberIndex> {
+        self.members.indices().filter(|member| self.members[*member].role == Role::Voter)
     }
 
     /// Whether the remaining voters would have a reliable quorum and only a failed minority.
-    fn can_lose(&self, place: usize) -> bool {
-        let stay = || self.voters().filter(|other| *other != place);
+    fn can_lose(&self, member: MemberIndex) -> bool {
+        let stay = || self.voters().filter(|other| *other != member);
         let voters = stay().count();
         let healthy = stay().filter(|it| self.is_reliable(*it)).count();
         let lost = stay().filter(|it| self.members[*it].has_failed_permanently()).count();
@@ -194,7 +195,7 @@ impl Runner<'_> {
     /// added but never started cannot be counted on: a further addition invalidates its
     /// `initial-cluster`.
     fn can_grow(&self) -> bool {
-        let voters = || self.voters().map(|place| &self.members[place]);
+        let voters = || self.voters().map(|member| &self.members[member]);
         let reliable = self.voters().filter(|it| self.is_reliable(*it)).count();
         let all_come_back = !voters().any(|it| it.has_failed_permanently() || it.has_new_identity);
         all_come_back || reliable * 2 > voters().count() + 1

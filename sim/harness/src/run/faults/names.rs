@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_record::{MemberIndex, PerMember};
+
 use super::active_faults::ActiveFault;
 use crate::capability::Capability;
 use crate::fault::End;
@@ -20,8 +22,8 @@ impl Runner<'_> {
     pub(super) fn act_resolve(&mut self, name: &str, address: &Address) -> Result<Action, Stop> {
         let (ip, address) = match address {
             Address::Of(target) => {
-                let place = self.one(target)?;
-                (Some(host_address(place)), Address::Of(self.name_of(place)))
+                let member = self.one(target)?;
+                (Some(host_address(member)), Address::Of(self.name_of(member)))
             }
             Address::Ip(ip) => (Some(*ip), address.clone()),
             Address::Nobody => (None, Address::Nobody),
@@ -36,8 +38,8 @@ impl Runner<'_> {
 
     /// Makes every member's names resolve to its host.
     pub(super) fn heal_names(&mut self) -> Result<(), Stop> {
-        for (name, place) in self.wrong_names() {
-            self.act_resolve(&name, &Address::Of(self.name_of(place)))?;
+        for (name, member) in self.wrong_names() {
+            self.act_resolve(&name, &Address::Of(self.name_of(member)))?;
         }
         self.note_names();
         Ok(())
@@ -45,9 +47,9 @@ impl Runner<'_> {
 
     /// Begins and ends the faults of the links to members whose names are wrong.
     pub(super) fn note_names(&mut self) {
-        let hidden: BTreeSet<usize> = self.wrong_names().into_values().collect();
+        let hidden: BTreeSet<MemberIndex> = self.wrong_names().into_values().collect();
         let links = hidden.into_iter().flat_map(|to| {
-            let others = (0..self.members.len()).filter(move |from| *from != to);
+            let others = self.members.indices().filter(move |from| *from != to);
             others.map(move |from| (End::Member(from), End::Member(to)))
         });
         let links: BTreeSet<(End, End)> = links.collect();
@@ -64,19 +66,19 @@ impl Runner<'_> {
 
     /// The names that do not resolve to their members. A name belongs to the last member that was
     /// started with it. Real processes ask a resolver that the runner does not know.
-    fn wrong_names(&self) -> BTreeMap<String, usize> {
+    fn wrong_names(&self) -> BTreeMap<String, MemberIndex> {
         if !self.world.capabilities().has(Capability::HostNames) {
             return BTreeMap::new();
         }
-        let mut places: Vec<usize> = (0..self.members.len()).collect();
-        places.retain(|place| self.members[*place].is_in_configuration());
-        places.sort_by_key(|place| self.members[*place].started);
+        let mut members: Vec<MemberIndex> = self.members.indices().collect();
+        members.retain(|member| self.members[*member].is_in_configuration());
+        members.sort_by_key(|member| self.members[*member].started);
         let mut owners = BTreeMap::new();
-        for place in places {
-            let names = self.members[place].launch.iter().flat_map(own_names);
-            owners.extend(names.map(|name| (name, place)));
+        for member in members {
+            let names = self.members[member].launch.iter().flat_map(own_names);
+            owners.extend(names.map(|name| (name, member)));
         }
-        owners.retain(|name, place| self.names.get(name) != Some(&host_address(*place)));
+        owners.retain(|name, member| self.names.get(name) != Some(&host_address(*member)));
         owners
     }
 }

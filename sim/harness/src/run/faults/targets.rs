@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use detsim_record::{MemberIndex, PerMember};
+
 use crate::fault::End;
 use crate::language::ast::{Sides, Target};
 use crate::run::runner::{Runner, Stop};
@@ -25,77 +27,82 @@ fn selects_nobody(target: &Target) -> Stop {
 
 impl Runner<'_> {
     /// The leader: of the members that consider themselves leader, the one with the highest term.
-    pub(in crate::run) fn leader(&mut self) -> Option<usize> {
-        let all: Vec<usize> = (0..self.members.len()).collect();
+    pub(in crate::run) fn leader(&mut self) -> Option<MemberIndex> {
+        let all: Vec<MemberIndex> = self.members.indices().collect();
         self.leader_among(&all)
     }
 
-    /// Like `leader`, but only among `places`.
-    pub(in crate::run) fn leader_among(&mut self, places: &[usize]) -> Option<usize> {
-        let mut found: Option<(u64, usize)> = None;
-        for &place in places {
-            if !self.is_awake(place) {
+    /// Like `leader`, but only among `members`.
+    pub(in crate::run) fn leader_among(&mut self, members: &[MemberIndex]) -> Option<MemberIndex> {
+        let mut found: Option<(u64, MemberIndex)> = None;
+        for &member in members {
+            if !self.is_awake(member) {
                 continue;
             }
-            let status = self.world.status(place);
-            let leads = status.running && status.ready && status.leader == Some(place);
+            let status = self.world.status(member);
+            let leads = status.running && status.ready && status.leader == Some(member);
             if leads && found.is_none_or(|(term, _)| term < status.term) {
-                found = Some((status.term, place));
+                found = Some((status.term, member));
             }
         }
-        found.map(|(_, place)| place)
+        found.map(|(_, member)| member)
     }
 
     /// Resolves a member name or a name bound by `let`.
-    pub(in crate::run) fn place(&self, name: &str) -> Result<usize, Stop> {
+    pub(in crate::run) fn index_of(&self, name: &str) -> Result<MemberIndex, Stop> {
         self.members
-            .iter()
-            .position(|member| member.names().any(|it| it == name))
+            .index_where(|member| member.names().any(|it| it == name))
             .ok_or_else(|| Stop::Harness(format!("{name} is not in this run's cluster")))
     }
 
     /// Resolves a target to one member.
-    pub(in crate::run) fn one(&mut self, target: &Target) -> Result<usize, Stop> {
-        let places = self.places(std::slice::from_ref(target))?;
-        match places.first() {
-            Some(place) => Ok(*place),
+    pub(in crate::run) fn one(&mut self, target: &Target) -> Result<MemberIndex, Stop> {
+        let members = self.indices_of(std::slice::from_ref(target))?;
+        match members.first() {
+            Some(member) => Ok(*member),
             None => Err(selects_nobody(target)),
         }
     }
 
     /// Resolves targets to members, in order and without duplicates.
-    pub(in crate::run) fn places(&mut self, targets: &[Target]) -> Result<Vec<usize>, Stop> {
-        let mut places = Vec::new();
+    pub(in crate::run) fn indices_of(
+        &mut self,
+        targets: &[Target],
+    ) -> Result<Vec<MemberIndex>, Stop> {
+        let mut members = Vec::new();
         for target in targets {
             let selected = self.expand_target(target)?;
             // What a scheduled fault finds depends on the seed: it gets a remark instead.
             if selected.is_empty() && !self.in_fault {
                 return Err(selects_nobody(target));
             }
-            for place in selected {
-                if !places.contains(&place) {
-                    places.push(place);
+            for member in selected {
+                if !members.contains(&member) {
+                    members.push(member);
                 }
             }
         }
-        Ok(places)
+        Ok(members)
     }
 
-    fn expand_target(&mut self, target: &Target) -> Result<Vec<usize>, Stop> {
-        let inside: Vec<usize> = (0..self.members.len())
-            .filter(|place| self.members[*place].is_in_configuration())
+    fn expand_target(&mut self, target: &Target) -> Result<Vec<MemberIndex>, Stop> {
+        let inside: Vec<MemberIndex> = self
+            .members
+            .indices()
+            .filter(|member| self.members[*member].is_in_configuration())
             .collect();
         Ok(match target {
-            Target::Name(name) => vec![self.place(name)?],
+            Target::Name(name) => vec![self.index_of(name)?],
             Target::All => inside,
             Target::Leader => vec![self.awaited_leader()?],
             Target::Followers => {
                 let leader = self.awaited_leader()?;
-                inside.into_iter().filter(|place| *place != leader).collect()
+                inside.into_iter().filter(|member| *member != leader).collect()
             }
             Target::Follower => {
                 let leader = self.awaited_leader()?;
-                let follows = |place: &usize| *place != leader && self.members[*place].is_up;
+                let follows =
+                    |member: &MemberIndex| *member != leader && self.members[*member].is_up;
                 let followers = inside.into_iter().filter(follows).collect();
                 self.drawn(followers, 1)
             }
@@ -108,7 +115,7 @@ impl Runner<'_> {
                 self.drawn(inside, many)
             }
             Target::Any => {
-                let up = inside.into_iter().filter(|place| self.members[*place].is_up).collect();
+                let up = inside.into_iter().filter(|member| self.members[*member].is_up).collect();
                 self.drawn(up, 1)
             }
             Target::Rest => {
@@ -119,14 +126,14 @@ impl Runner<'_> {
     }
 
     /// A random subset of `many` members, in ascending order.
-    fn drawn(&mut self, mut places: Vec<usize>, many: usize) -> Vec<usize> {
-        self.target_stream.shuffle(&mut places);
-        places.truncate(many);
-        places.sort_unstable();
-        places
+    fn drawn(&mut self, mut members: Vec<MemberIndex>, many: usize) -> Vec<MemberIndex> {
+        self.target_stream.shuffle(&mut members);
+        members.truncate(many);
+        members.sort_unstable();
+        members
     }
 
-    fn awaited_leader(&mut self) -> Result<usize, Stop> {
+    fn awaited_leader(&mut self) -> Result<MemberIndex, Stop> {
         let until = self.world.now().after(self.time_limit(LEADER_WITHIN));
         let mut leader = None;
         self.pass_until(until, &mut |runner| {
@@ -144,18 +151,20 @@ impl Runner<'_> {
             let plain = |target: &&Target| !matches!(target, Target::Rest | Target::Clients);
             side.iter().filter(plain).cloned().collect()
         };
-        let from = self.places(&named(&sides.from))?;
-        let to: Vec<usize> = self.places(&named(&sides.to))?;
+        let from = self.indices_of(&named(&sides.from))?;
+        let to: Vec<MemberIndex> = self.indices_of(&named(&sides.to))?;
         let from_ends = self.side_ends(&sides.from, &from, &to);
         let to_ends = self.side_ends(&sides.to, &to, &from);
         Ok((from_ends, to_ends))
     }
 
-    fn side_ends(&self, side: &[Target], named: &[usize], other: &[usize]) -> Vec<End> {
-        let mut ends: Vec<End> = named.iter().map(|place| End::Member(*place)).collect();
+    fn side_ends(&self, side: &[Target], named: &[MemberIndex], other: &[MemberIndex]) -> Vec<End> {
+        let mut ends: Vec<End> = named.iter().map(|member| End::Member(*member)).collect();
         if side.contains(&Target::Rest) {
-            let rest = (0..self.members.len())
-                .filter(|place| !named.contains(place) && !other.contains(place));
+            let rest = self
+                .members
+                .indices()
+                .filter(|member| !named.contains(member) && !other.contains(member));
             ends.extend(rest.map(End::Member));
         }
         if side.contains(&Target::Clients) {
@@ -165,15 +174,15 @@ impl Runner<'_> {
     }
 
     /// Targets that name these members.
-    pub(in crate::run) fn named(&self, places: &[usize]) -> Vec<Target> {
-        places.iter().map(|place| Target::Name(self.members[*place].name.clone())).collect()
+    pub(in crate::run) fn named(&self, members: &[MemberIndex]) -> Vec<Target> {
+        members.iter().map(|member| Target::Name(self.members[*member].name.clone())).collect()
     }
 
     /// Targets that name these ends.
     pub(super) fn named_ends(&self, ends: &[End]) -> Vec<Target> {
         ends.iter()
             .map(|end| match end {
-                End::Member(place) => Target::Name(self.members[*place].name.clone()),
+                End::Member(member) => Target::Name(self.members[*member].name.clone()),
                 End::Clients => Target::Clients,
             })
             .collect()

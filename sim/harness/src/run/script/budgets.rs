@@ -260,7 +260,7 @@ impl Runner<'_> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{Body, ClientId, Header, Put, Reply};
+    use detsim_record::{Body, ClientId, Header, MemberIndex, Put, Reply};
 
     use super::*;
 
@@ -273,7 +273,7 @@ mod tests {
         let operation = |(id, (invoked, completed, outcome)): (u32, &(u64, u64, char))| Operation {
             id: OpId(id),
             client: ClientId(id),
-            member: 0,
+            member: MemberIndex(0),
             invoked: ms(*invoked),
             call: Call::Put(Put::default()),
             completed: if *outcome == ' ' { Time::NEVER } else { ms(*completed) },

@@ -58,7 +58,7 @@ impl Runner<'_> {
                 Call::Compact { revision, physical: *physical }
             }
             Request::MemberAdd { member, learner, urls } => {
-                let peer_urls = self.urls(self.place(member)?, urls.as_deref());
+                let peer_urls = self.urls(self.index_of(member)?, urls.as_deref());
                 Call::MemberAdd { peer_urls, is_learner: *learner }
             }
             Request::MemberRemove { member } => {
@@ -68,7 +68,7 @@ impl Runner<'_> {
                 Call::MemberPromote { id: self.identity(member, known)? }
             }
             Request::MemberUpdate { member, urls } => {
-                let peer_urls = self.urls(self.place(member)?, Some(urls));
+                let peer_urls = self.urls(self.index_of(member)?, Some(urls));
                 Call::MemberUpdate { id: self.identity(member, known)?, peer_urls }
             }
             Request::MoveLeader { to: Target::Name(name) } => {
@@ -115,19 +115,19 @@ impl Runner<'_> {
 
     /// Resolves a member's id and caches it, because its URLs may change.
     fn identity(&mut self, name: &str, known: &LookupResult) -> Result<u64, Stop> {
-        let place = self.place(name)?;
-        if let Some(entry) = known.members.iter().find(|entry| self.is_entry_of(entry, place)) {
-            self.members[place].identity = Some(entry.id);
+        let member = self.index_of(name)?;
+        if let Some(entry) = known.members.iter().find(|entry| self.is_entry_of(entry, member)) {
+            self.members[member].identity = Some(entry.id);
         }
         // For an unlisted member, use its last id or a bogus one, and let the server respond.
-        Ok(self.members[place].identity.unwrap_or(1))
+        Ok(self.members[member].identity.unwrap_or(1))
     }
 
     /// Records that a member's removal was requested: it may exit before the response arrives.
     pub(in crate::run) fn note_leaving(&mut self, request: &Request) -> Result<(), Stop> {
         if let Request::MemberRemove { member } = request {
-            let place = self.place(member)?;
-            self.members[place].is_leaving = true;
+            let index = self.index_of(member)?;
+            self.members[index].is_leaving = true;
         }
         Ok(())
     }

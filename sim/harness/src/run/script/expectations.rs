@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use detsim_record::{Blob, Body, Call, KeyValue, Outcome, Range, Reply, Severity};
+use detsim_record::{
+    Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply, Severity,
+};
 
 use crate::check::availability::unexplained_failure;
 use crate::language::ast::{Expect, Target};
@@ -33,70 +35,70 @@ impl Runner<'_> {
         let (mut concrete, what) = (expect.clone(), expect.to_string());
         match &mut concrete {
             Expect::Exits { targets, code, log, within } => {
-                for place in self.name_targets(targets)? {
-                    self.expect_exit(place, *code, log.as_deref(), within.unwrap_or(WITHIN))?;
+                for member in self.name_targets(targets)? {
+                    self.expect_exit(member, *code, log.as_deref(), within.unwrap_or(WITHIN))?;
                 }
             }
             Expect::Running { targets, lasts } => {
-                let places = self.name_targets(targets)?;
+                let members = self.name_targets(targets)?;
                 self.lasting(lasts.unwrap_or(LASTS), "running", &what, |runner| {
-                    places.iter().all(|place| runner.members[*place].is_up)
+                    members.iter().all(|member| runner.members[*member].is_up)
                 })?;
             }
             Expect::Ready { targets, within } => {
-                let places = self.name_targets(targets)?;
+                let members = self.name_targets(targets)?;
                 self.becoming(within.unwrap_or(WITHIN), "ready", &what, |runner| {
-                    places.iter().all(|place| runner.world.status(*place).ready)
+                    members.iter().all(|member| runner.world.status(*member).ready)
                 })?;
             }
             Expect::Log { targets, text, within } => {
-                let places = self.name_targets(targets)?;
+                let members = self.name_targets(targets)?;
                 let text = crate::run::member::expand(&*self.world, &self.members, text);
                 self.becoming(within.unwrap_or(WITHIN), "log", &what, |runner| {
-                    places.iter().all(|place| runner.world.log_contains(*place, &text))
+                    members.iter().all(|member| runner.world.log_contains(*member, &text))
                 })?;
             }
             Expect::NoLog { targets, text, lasts } => {
-                let places = self.name_targets(targets)?;
+                let members = self.name_targets(targets)?;
                 let text = crate::run::member::expand(&*self.world, &self.members, text);
                 self.lasting(lasts.unwrap_or(LASTS), "no-log", &what, |runner| {
-                    !places.iter().any(|place| runner.world.log_contains(*place, &text))
+                    !members.iter().any(|member| runner.world.log_contains(*member, &text))
                 })?;
             }
             Expect::Leader { among, within } => {
-                let places = self.name_targets(among)?;
+                let members = self.name_targets(among)?;
                 self.becoming(within.unwrap_or(WITHIN), "leader", &what, |runner| {
-                    runner.agreed_leader(&places).is_some()
+                    runner.agreed_leader(&members).is_some()
                 })?;
             }
             Expect::NoLeader { among, within } => {
-                let places = self.name_targets(among)?;
+                let members = self.name_targets(among)?;
                 self.becoming(within.unwrap_or(WITHIN), "no-leader", &what, |runner| {
-                    places.iter().all(|place| runner.world.status(*place).leader.is_none())
+                    members.iter().all(|member| runner.world.status(*member).leader.is_none())
                 })?;
             }
             Expect::SameData { targets, within } => {
-                let places = self.name_targets(targets)?;
-                self.expect_same_data(&places, within.unwrap_or(WITHIN), &what)?;
+                let members = self.name_targets(targets)?;
+                self.expect_same_data(&members, within.unwrap_or(WITHIN), &what)?;
             }
             Expect::DifferentData { targets } => {
-                let places = self.name_targets(targets)?;
-                self.expect_different_data(&places, &what)?;
+                let members = self.name_targets(targets)?;
+                self.expect_different_data(&members, &what)?;
             }
             Expect::SameCluster { targets, within } => {
-                let places = self.name_targets(targets)?;
+                let members = self.name_targets(targets)?;
                 let within = within.unwrap_or(WITHIN);
-                self.expect_clusters(&places, within, true, &what)?;
+                self.expect_clusters(&members, within, true, &what)?;
             }
             Expect::DifferentCluster { targets } => {
-                let places = self.name_targets(targets)?;
-                self.expect_clusters(&places, WITHIN, false, &what)?;
+                let members = self.name_targets(targets)?;
+                self.expect_clusters(&members, WITHIN, false, &what)?;
             }
             Expect::Members { names, via, within } => {
-                let place = self.one(via.as_ref().unwrap_or(&Target::Leader))?;
-                *via = Some(Target::Name(self.members[place].name.clone()));
+                let member = self.one(via.as_ref().unwrap_or(&Target::Leader))?;
+                *via = Some(Target::Name(self.members[member].name.clone()));
                 let within = within.unwrap_or(WITHIN);
-                self.expect_members(names, place, within, &what)?;
+                self.expect_members(names, member, within, &what)?;
             }
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
             Expect::ReadsSucceed => self.expect_reads_succeed()?,
@@ -119,7 +121,7 @@ impl Runner<'_> {
     /// Why a condition, with its targets resolved, could not have failed, if so.
     fn why_vacuous(&mut self, expect: &Expect) -> Result<Option<&'static str>, Stop> {
         let mut has_none = |targets: &[Target], is_it: fn(&Member) -> bool| -> Result<bool, Stop> {
-            Ok(!self.places(targets)?.into_iter().any(|place| is_it(&self.members[place])))
+            Ok(!self.indices_of(targets)?.into_iter().any(|member| is_it(&self.members[member])))
         };
         Ok(match expect {
             Expect::NoLeader { among, .. } if has_none(among, |it| it.is_up)? => {
@@ -141,10 +143,10 @@ impl Runner<'_> {
     }
 
     /// Resolves targets to members, and replaces them with the members' names.
-    fn name_targets(&mut self, targets: &mut Vec<Target>) -> Result<Vec<usize>, Stop> {
-        let places = self.places(targets)?;
-        *targets = self.named(&places);
-        Ok(places)
+    fn name_targets(&mut self, targets: &mut Vec<Target>) -> Result<Vec<MemberIndex>, Stop> {
+        let members = self.indices_of(targets)?;
+        *targets = self.named(&members);
+        Ok(members)
     }
 
     /// The effective time limit: `within` in simulated worlds, extended in real-time worlds.
@@ -191,15 +193,15 @@ impl Runner<'_> {
     /// The members' states in a few words, for explanations.
     pub(in crate::run) fn state(&mut self) -> String {
         let mut words = Vec::new();
-        for place in 0..self.members.len() {
-            let status = self.world.status(place);
-            let member = &self.members[place];
+        for index in self.members.indices() {
+            let status = self.world.status(index);
+            let member = &self.members[index];
             let name = &member.name;
             let leader = status.leader.map_or("no leader".to_owned(), |leader| {
                 format!("leader {}", self.members[leader].name)
             });
             words.push(match (member.is_up, member.exit.filter(|_| !member.is_up)) {
-                (true, _) if self.is_paused(place) => format!("{name} paused"),
+                (true, _) if self.is_paused(index) => format!("{name} paused"),
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),
                 (true, _) => format!(
                     "{name} {leader} term {} applied {} revision {}",
@@ -217,15 +219,15 @@ impl Runner<'_> {
 
     fn expect_exit(
         &mut self,
-        place: usize,
+        member: MemberIndex,
         code: Option<i32>,
         log: Option<&str>,
         within: Duration,
     ) -> Result<(), Stop> {
-        let name = self.members[place].name.clone();
+        let name = self.members[member].name.clone();
         let until = self.world.now().after(self.time_limit(within));
-        self.pass_until(until, &mut |runner| runner.members[place].exit.is_some())?;
-        let Some(index) = self.members[place].exit else {
+        self.pass_until(until, &mut |runner| runner.members[member].exit.is_some())?;
+        let Some(index) = self.members[member].exit else {
             let within = show_duration(within);
             let what = format!("{name} does not exit within {within}: {}", self.state());
             return Err(self.unmet("exits", what));
@@ -241,7 +243,7 @@ impl Runner<'_> {
         }
         if let Some(text) = log {
             let text = crate::run::member::expand(&*self.world, &self.members, text);
-            if !exit.reason.contains(&text) && !self.world.log_contains(place, &text) {
+            if !exit.reason.contains(&text) && !self.world.log_contains(member, &text) {
                 let what =
                     format!("{name} exits without \"{text}\" in its log, with \"{}\"", exit.reason);
                 return Err(self.unmet("exit-log", what));
@@ -251,26 +253,26 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// The leader that all awake members in `places` agree on, if it is one of them.
-    pub(in crate::run) fn agreed_leader(&mut self, places: &[usize]) -> Option<usize> {
+    /// The leader that all awake members in `members` agree on, if it is one of them.
+    pub(in crate::run) fn agreed_leader(&mut self, members: &[MemberIndex]) -> Option<MemberIndex> {
         let mut leader = None;
-        for &place in places {
-            if !self.is_awake(place) {
+        for &member in members {
+            if !self.is_awake(member) {
                 continue;
             }
-            let status = self.world.status(place);
+            let status = self.world.status(member);
             let known = status.leader.filter(|_| status.ready)?;
             if *leader.get_or_insert(known) != known {
                 return None;
             }
         }
-        let leader = leader.filter(|leader| places.contains(leader))?;
+        let leader = leader.filter(|leader| members.contains(leader))?;
         let knows = self.is_awake(leader);
         (knows && self.world.status(leader).leader == Some(leader)).then_some(leader)
     }
 
     /// Reads all of a member's keys with a serializable range.
-    fn data(&mut self, place: usize) -> Result<Option<Data>, Stop> {
+    fn data(&mut self, member: MemberIndex) -> Result<Option<Data>, Stop> {
         let everything = Range {
             key: Blob::text("\0"),
             range_end: Blob::text("\0"),
@@ -278,7 +280,7 @@ impl Runner<'_> {
             ..Range::default()
         };
         let timeout = self.traffic.timeout();
-        let ended = self.ask(place, Call::Range(everything), timeout)?;
+        let ended = self.ask(member, Call::Range(everything), timeout)?;
         Ok(match ended.outcome {
             Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
                 Some((header.revision, range.kvs))
@@ -287,47 +289,47 @@ impl Runner<'_> {
         })
     }
 
-    fn all_data(&mut self, places: &[usize]) -> Result<Vec<Option<Data>>, Stop> {
+    fn all_data(&mut self, members: &[MemberIndex]) -> Result<Vec<Option<Data>>, Stop> {
         let mut all = Vec::new();
-        for place in places {
-            all.push(self.data(*place)?);
+        for member in members {
+            all.push(self.data(*member)?);
         }
         Ok(all)
     }
 
     fn expect_same_data(
         &mut self,
-        places: &[usize],
+        members: &[MemberIndex],
         within: Duration,
         what: &str,
     ) -> Result<(), Stop> {
         let until = self.world.now().after(self.time_limit(within));
         loop {
-            let all = self.all_data(places)?;
+            let all = self.all_data(members)?;
             if all.iter().all(|data| data.is_some() && *data == all[0]) {
                 return Ok(());
             }
             if self.world.now() >= until {
-                let what = format!("`expect {what}`: {}", self.show_data(places, &all));
+                let what = format!("`expect {what}`: {}", self.show_data(members, &all));
                 return Err(self.unmet("same-data", what));
             }
             self.pass(RETRY)?;
         }
     }
 
-    fn expect_different_data(&mut self, places: &[usize], what: &str) -> Result<(), Stop> {
-        let all = self.all_data(places)?;
+    fn expect_different_data(&mut self, members: &[MemberIndex], what: &str) -> Result<(), Stop> {
+        let all = self.all_data(members)?;
         let differs = all.iter().any(|data| *data != all[0]);
         if differs && all.iter().all(Option::is_some) {
             return Ok(());
         }
-        let what = format!("`expect {what}`: {}", self.show_data(places, &all));
+        let what = format!("`expect {what}`: {}", self.show_data(members, &all));
         Err(self.unmet("different-data", what))
     }
 
-    fn show_data(&self, places: &[usize], all: &[Option<Data>]) -> String {
-        let shown = places.iter().zip(all).map(|(place, data)| {
-            let name = &self.members[*place].name;
+    fn show_data(&self, members: &[MemberIndex], all: &[Option<Data>]) -> String {
+        let shown = members.iter().zip(all).map(|(member, data)| {
+            let name = &self.members[*member].name;
             match data {
                 Some((revision, kvs)) => {
                     let keys = detsim_record::words::counted(kvs.len(), "keys");
@@ -341,7 +343,7 @@ impl Runner<'_> {
 
     fn expect_clusters(
         &mut self,
-        places: &[usize],
+        members: &[MemberIndex],
         within: Duration,
         are_same: bool,
         what: &str,
@@ -349,9 +351,9 @@ impl Runner<'_> {
         let until = self.world.now().after(self.time_limit(within));
         loop {
             let mut ids = Vec::new();
-            for place in places {
+            for member in members {
                 let timeout = self.traffic.timeout();
-                let ended = self.ask(*place, Call::Status, timeout)?;
+                let ended = self.ask(*member, Call::Status, timeout)?;
                 ids.push(match ended.outcome {
                     Outcome::Ok(reply) => Some(reply.header.cluster_id),
                     _ => None,
@@ -363,9 +365,9 @@ impl Runner<'_> {
                 return Ok(());
             }
             if all_known || self.world.now() >= until {
-                let shown = places.iter().zip(&ids).map(|(place, id)| {
+                let shown = members.iter().zip(&ids).map(|(member, id)| {
                     let id = id.map_or("no answer".to_owned(), |id| format!("{id:x}"));
-                    format!("{} {id}", self.members[*place].name)
+                    format!("{} {id}", self.members[*member].name)
                 });
                 let shown: Vec<String> = shown.collect();
                 let what = format!("`expect {what}`: {}", shown.join(", "));
@@ -378,13 +380,13 @@ impl Runner<'_> {
     fn expect_members(
         &mut self,
         names: &[String],
-        via: usize,
+        via: MemberIndex,
         within: Duration,
         what: &str,
     ) -> Result<(), Stop> {
         let mut wanted = Vec::new();
         for name in names {
-            wanted.push(self.place(name)?);
+            wanted.push(self.index_of(name)?);
         }
         let until = self.world.now().after(self.time_limit(within));
         loop {
@@ -395,7 +397,7 @@ impl Runner<'_> {
                 _ => Vec::new(),
             };
             let is_there =
-                |place: &usize| found.iter().any(|entry| self.is_entry_of(entry, *place));
+                |member: &MemberIndex| found.iter().any(|entry| self.is_entry_of(entry, *member));
             if found.len() == wanted.len() && wanted.iter().all(is_there) {
                 return Ok(());
             }
@@ -415,10 +417,10 @@ impl Runner<'_> {
     }
 
     fn expect_term_below(&mut self, term: u64) -> Result<(), Stop> {
-        for place in 0..self.members.len() {
-            let status = self.world.status(place);
+        for member in self.members.indices() {
+            let status = self.world.status(member);
             if status.term >= term {
-                let name = &self.members[place].name;
+                let name = &self.members[member].name;
                 let what = format!("{name} is in term {}, expected below {term}", status.term);
                 return Err(self.unmet("term", what));
             }

@@ -1,6 +1,8 @@
 //! Actions that a script performs as statements, and not on a schedule: it waits for them, and says
 //! when they act on nobody.
 
+use detsim_record::PerMember;
+
 use super::omissions::why_idle;
 use crate::fault::DiskFault;
 use crate::language::ast::{Action, Statement};
@@ -29,8 +31,8 @@ impl Runner<'_> {
             return Ok(());
         };
         if matches!(done, Action::Stop(_) | Action::Start(_) | Action::Restart(_)) {
-            let places = self.concerned(&done);
-            self.await_stopped(&places)?;
+            let members = self.concerned(&done);
+            self.await_stopped(&members)?;
         }
         self.plan.push(Statement::Do(done));
         Ok(())
@@ -38,8 +40,7 @@ impl Runner<'_> {
 
     /// Why a repair that is always possible changes nothing, if so.
     fn nothing_to_repair(&self, action: &Action) -> Option<&'static str> {
-        let lacks =
-            |is_it| !(0..self.members.len()).any(|it| self.active_faults.has_any(it, is_it));
+        let lacks = |is_it| !self.members.indices().any(|it| self.active_faults.has_any(it, is_it));
         let is_cut = |it| matches!(it, ActiveFault::Cut(_));
         match action {
             Action::Heal(None) if !self.faults.any => Some("no fault was injected"),

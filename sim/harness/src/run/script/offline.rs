@@ -4,7 +4,7 @@
 //! A killed tool leaves partial output behind. Like an operator, the harness retries once, and the
 //! leftovers must not block the retry.
 
-use detsim_record::{Body, Call, Outcome};
+use detsim_record::{Body, Call, MemberIndex, Outcome};
 
 use super::scripted::compare;
 use crate::language::ast::{Answer, Statement, Target, Targets};
@@ -38,17 +38,17 @@ impl Runner<'_> {
         expect: &[Answer],
     ) -> Result<Targets, Stop> {
         self.omissions.expects();
-        let places = self.idle_hosts(targets)?;
-        let named = self.named(&places);
+        let members = self.idle_hosts(targets)?;
+        let named = self.named(&members);
         let said = Statement::DefragmentOffline { targets: named.clone(), expect: expect.to_vec() };
-        for &place in &places {
-            self.begin_member_fault(ActiveFault::Operation, place);
+        for &member in &members {
+            self.begin_member_fault(ActiveFault::Operation, member);
         }
-        self.incident(places.clone(), said.to_string());
-        for place in places {
-            let result = self.defragment_host(place)?;
+        self.incident(members.clone(), said.to_string());
+        for member in members {
+            let result = self.defragment_host(member)?;
             if let Some((answer, found)) = unmet(expect, &result) {
-                let name = &self.members[place].name;
+                let name = &self.members[member].name;
                 let what = format!("`{said}` on {name}: expected {answer}, found {found}");
                 return Err(self.unmet("defragment", what));
             }
@@ -106,25 +106,28 @@ impl Runner<'_> {
     }
 
     /// Resolves a tool's target hosts, whose members must be down.
-    pub(in crate::run) fn idle_hosts(&mut self, targets: &[Target]) -> Result<Vec<usize>, Stop> {
-        let places = self.places(targets)?;
-        self.await_stopped(&places)?;
-        match places.iter().find(|place| self.members[**place].is_up) {
+    pub(in crate::run) fn idle_hosts(
+        &mut self,
+        targets: &[Target],
+    ) -> Result<Vec<MemberIndex>, Stop> {
+        let members = self.indices_of(targets)?;
+        self.await_stopped(&members)?;
+        match members.iter().find(|member| self.members[**member].is_up) {
             Some(up) => {
                 let name = &self.members[*up].name;
                 Err(Stop::Impossible(format!("it cannot be done: {name} runs")))
             }
-            None => Ok(places),
+            None => Ok(members),
         }
     }
 
-    fn defragment_host(&mut self, place: usize) -> Result<Result<(), Exit>, Stop> {
-        let flags = launch(&*self.world, &self.members, place, &[], false).flags;
+    fn defragment_host(&mut self, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
+        let flags = launch(&*self.world, &self.members, member, &[], false).flags;
         let dir = flags.into_iter().find(|(name, _)| name == "data-dir");
         let dir = dir.map_or_else(|| DATA_DIR.to_owned(), |(_, dir)| dir);
         for _ in 0..2 {
-            self.restoring = Some((place, None));
-            self.backups()?.defragment_offline(place, &dir)?;
+            self.restoring = Some((member, None));
+            self.backups()?.defragment_offline(member, &dir)?;
             match self.tool_ends()? {
                 ToolExit::Done(result) => return Ok(result),
                 ToolExit::Killed(pause) => self.pass(pause.unwrap_or(OPERATOR_DELAY))?,

@@ -3,6 +3,8 @@
 
 use std::fmt::Display;
 
+use detsim_record::MemberIndex;
+
 use crate::language::ast::{Action, Statement};
 
 /// The omissions so far.
@@ -13,7 +15,7 @@ pub struct Omissions {
     /// A workload was started.
     has_clients: bool,
     /// Traps that have not fired: the member, and the statement's text.
-    awaited: Vec<(usize, String)>,
+    awaited: Vec<(MemberIndex, String)>,
     left_out: Vec<String>,
 }
 
@@ -50,13 +52,13 @@ impl Omissions {
     }
 
     /// Records that a trap was armed.
-    pub fn awaits(&mut self, place: usize, action: &Action) {
-        self.awaited.push((place, action.to_string()));
+    pub fn awaits(&mut self, member: MemberIndex, action: &Action) {
+        self.awaited.push((member, action.to_string()));
     }
 
     /// Records that a trap fired or was disarmed.
-    pub fn stop_awaiting(&mut self, place: usize) {
-        self.awaited.retain(|(whose, _)| *whose != place);
+    pub fn stop_awaiting(&mut self, member: MemberIndex) {
+        self.awaited.retain(|(whose, _)| *whose != member);
     }
 
     /// Returns the remarks. `unanswered` lists the workloads without a successful operation;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, OpId, Outcome, Reply, Severity,
-    TxnOpReply, TxnReply, WatchMessage,
+    AlarmEntry, Blob, Body, Call, KeyValue, MemberEntry, MemberIndex, OpId, Outcome, PerMember,
+    Reply, Severity, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::calls::{LookupResult, lookup};
@@ -39,7 +39,9 @@ impl Runner<'_> {
         let via = match (&operation.via, &operation.request) {
             (Some(target), _) => self.one(target)?,
             (None, Request::MoveLeader { .. }) => self.one(&Target::Leader)?,
-            (None, Request::MemberRemove { member }) => self.any_ready(Some(self.place(member)?)),
+            (None, Request::MemberRemove { member }) => {
+                self.any_ready(Some(self.index_of(member)?))
+            }
             (None, _) => self.any_ready(None),
         };
         self.omissions.expects();
@@ -97,7 +99,12 @@ impl Runner<'_> {
     }
 
     /// Disarms the listed alarms. Returns the result of the last call.
-    fn disarm(&mut self, via: usize, listed: Ended, timeout: Duration) -> Result<Ended, Stop> {
+    fn disarm(
+        &mut self,
+        via: MemberIndex,
+        listed: Ended,
+        timeout: Duration,
+    ) -> Result<Ended, Stop> {
         let Outcome::Ok(Reply { body: Body::Alarms(active), .. }) = &listed.outcome else {
             return Ok(listed);
         };
@@ -119,7 +126,7 @@ impl Runner<'_> {
     /// Resolves an alarm's member to its id.
     fn alarm(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         alarm: &ast::AlarmOf,
         timeout: Duration,
     ) -> Result<Option<AlarmEntry>, Stop> {
@@ -132,18 +139,23 @@ impl Runner<'_> {
 
     /// Where a request goes without `via=`: to the first member that serves, or else the first that
     /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
-    pub(in crate::run) fn any_ready(&mut self, leaving: Option<usize>) -> usize {
-        let mut up: Vec<usize> =
-            (0..self.members.len()).filter(|place| self.is_awake(*place)).collect();
-        up.sort_by_cached_key(|&place| {
-            let is_unfit = matches!(self.members[place].role, Role::Learner | Role::Removed);
-            (is_unfit, !self.world.status(place).ready, Some(place) == leaving)
+    pub(in crate::run) fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
+        let mut up: Vec<MemberIndex> =
+            self.members.indices().filter(|member| self.is_awake(*member)).collect();
+        up.sort_by_cached_key(|&member| {
+            let is_unfit = matches!(self.members[member].role, Role::Learner | Role::Removed);
+            (is_unfit, !self.world.status(member).ready, Some(member) == leaving)
         });
-        up.first().copied().unwrap_or(0)
+        up.first().copied().unwrap_or_default()
     }
 
     /// Like `ask`, but retries until the cluster version is decided.
-    fn ask_capable(&mut self, via: usize, call: &Call, timeout: Duration) -> Result<Ended, Stop> {
+    fn ask_capable(
+        &mut self,
+        via: MemberIndex,
+        call: &Call,
+        timeout: Duration,
+    ) -> Result<Ended, Stop> {
         let until = self.world.now().after(timeout);
         loop {
             let ended = self.ask(via, call.clone(), timeout)?;
@@ -158,7 +170,7 @@ impl Runner<'_> {
     /// Watches for a while.
     fn watch(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         call: Call,
         lasts: Duration,
         timeout: Duration,
@@ -191,7 +203,7 @@ impl Runner<'_> {
     /// Sends a call once the member is ready, and waits for its result.
     pub(in crate::run) fn ask(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         call: Call,
         timeout: Duration,
     ) -> Result<Ended, Stop> {
@@ -204,7 +216,7 @@ impl Runner<'_> {
     /// Sends a call once the member is ready. The inner error means that it was never sent.
     fn send(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         call: Call,
         timeout: Duration,
     ) -> Result<Result<OpId, Ended>, Stop> {
@@ -239,7 +251,7 @@ impl Runner<'_> {
     /// The call for a request, or the result of its failed lookup.
     fn call(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         request: &Request,
         timeout: Duration,
     ) -> Result<Result<Call, Ended>, Stop> {
@@ -255,28 +267,28 @@ impl Runner<'_> {
         }
     }
 
-    pub(in crate::run) fn urls(&self, place: usize, given: Option<&str>) -> Vec<String> {
+    pub(in crate::run) fn urls(&self, member: MemberIndex, given: Option<&str>) -> Vec<String> {
         let text = match given {
             Some(text) => expand(&*self.world, &self.members, text),
-            None => advertised(&*self.world, &self.members, place),
+            None => advertised(&*self.world, &self.members, member),
         };
         text.split(',').map(str::to_owned).collect()
     }
 
     /// Whether a member list entry is this member's: by id if known, otherwise by peer URL or name.
-    pub(in crate::run) fn is_entry_of(&self, entry: &MemberEntry, place: usize) -> bool {
+    pub(in crate::run) fn is_entry_of(&self, entry: &MemberEntry, index: MemberIndex) -> bool {
         let has_it = |member: &Member| member.identity == Some(entry.id);
-        if let Some(owner) = self.members.iter().position(has_it) {
-            return owner == place;
+        if let Some(owner) = self.members.index_where(has_it) {
+            return owner == index;
         }
-        let is_listed = self.urls(place, None).iter().any(|url| entry.peer_urls.contains(url));
-        is_listed || entry.name == self.members[place].name
+        let is_listed = self.urls(index, None).iter().any(|url| entry.peer_urls.contains(url));
+        is_listed || entry.name == self.members[index].name
     }
 
     /// Updates the tracked configuration from the outcome of a membership change.
     pub(in crate::run) fn note_configuration(
         &mut self,
-        via: usize,
+        via: MemberIndex,
         request: &Request,
         outcome: &Outcome,
     ) {
@@ -290,9 +302,9 @@ impl Runner<'_> {
         };
         match outcome {
             Outcome::Ok(reply) => {
-                let Ok(place) = self.place(name) else { return };
+                let Ok(index) = self.index_of(name) else { return };
                 let added_to = self.members[via].era;
-                let member = &mut self.members[place];
+                let member = &mut self.members[index];
                 member.role = role;
                 if let (Request::MemberAdd { .. }, Body::Members { added, .. }) =
                     (request, &reply.body)
@@ -304,8 +316,8 @@ impl Runner<'_> {
             Outcome::Unknown(_) => self.is_config_doubtful = true,
             // A follower retries a promotion: an earlier attempt may be why the last was refused.
             Outcome::Fail(text) if text == NOT_LEARNER => {
-                let is_learner = |place: usize| self.members[place].role == Role::Learner;
-                self.is_config_doubtful |= self.place(name).is_ok_and(is_learner);
+                let is_learner = |index: MemberIndex| self.members[index].role == Role::Learner;
+                self.is_config_doubtful |= self.index_of(name).is_ok_and(is_learner);
             }
             Outcome::Fail(_) => {}
         }

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, Call, Committed, FaultKind, LastingFault, Mark, OpId, Operation, Outcome, RaftRole,
-    RaftState, Reply, RunRecord, Time, Txn, TxnOp, WatchMessage, lasting_faults,
+    Applied, Call, Committed, FaultKind, LastingFault, Mark, MemberIndex, OpId, Operation, Outcome,
+    RaftRole, RaftState, Reply, RunRecord, Time, Txn, TxnOp, WatchMessage, lasting_faults,
 };
 
 /// One member's time as leader of a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The term.
     pub term: u64,
     /// When it became leader.
@@ -119,7 +119,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// Whether a member's disk hung at this time.
-    pub fn is_hung(&self, member: usize, at: Time) -> bool {
+    pub fn is_hung(&self, member: MemberIndex, at: Time) -> bool {
         let mut hangs = self.hangs.iter().filter(|hang| hang.fault.members.contains(&member));
         hangs.any(|hang| hang.from <= at && at < hang.to)
     }
@@ -166,13 +166,13 @@ fn txn_writes(txn: &Txn) -> bool {
 }
 
 /// Pairs of consecutive items of the same member.
-fn pairs<T>(all: &[T], whose: fn(&T) -> usize) -> impl Iterator<Item = (&T, &T)> {
-    let mut last: BTreeMap<usize, &T> = BTreeMap::new();
+fn pairs<T>(all: &[T], whose: fn(&T) -> MemberIndex) -> impl Iterator<Item = (&T, &T)> {
+    let mut last: BTreeMap<MemberIndex, &T> = BTreeMap::new();
     all.iter().filter_map(move |item| Some((last.insert(whose(item), item)?, item)))
 }
 
 fn leaderships(run: &RunRecord) -> Vec<Leadership> {
-    let mut open: BTreeMap<usize, Leadership> = BTreeMap::new();
+    let mut open: BTreeMap<MemberIndex, Leadership> = BTreeMap::new();
     let mut leaderships = Vec::new();
     for state in &run.internals.raft {
         let leads = state.role == RaftRole::Leader;
@@ -190,7 +190,7 @@ fn leaderships(run: &RunRecord) -> Vec<Leadership> {
     }
     // A leadership also ends with its process, which no raft state records.
     leaderships.extend(open.into_values());
-    let ends: Vec<(Time, usize)> = downs(run).collect();
+    let ends: Vec<(Time, MemberIndex)> = downs(run).collect();
     for leadership in &mut leaderships {
         let down =
             ends.iter().find(|(at, member)| *member == leadership.member && *at > leadership.from);
@@ -201,7 +201,7 @@ fn leaderships(run: &RunRecord) -> Vec<Leadership> {
 }
 
 /// The time and member of every process termination.
-fn downs(run: &RunRecord) -> impl Iterator<Item = (Time, usize)> {
+fn downs(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
     run.history.incidents.iter().flat_map(|incident| {
         incident.marks.iter().filter_map(|mark| match mark {
             Mark::Ended(member) => Some((incident.at, *member)),

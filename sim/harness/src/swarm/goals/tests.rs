@@ -1,8 +1,8 @@
 //! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
 
 use detsim_record::{
-    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, Incident, MemberName,
-    OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
+    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, Incident, MemberIndex,
+    MemberName, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;
@@ -12,19 +12,20 @@ fn ms(at: u64) -> Time {
 }
 
 fn run() -> RunRecord {
-    let members = (1..=3).map(|place| MemberName(format!("n{place}"))).collect();
+    let members = (1..=3).map(|number| MemberName(format!("n{number}"))).collect();
     let history = History { members, ..History::default() };
     RunRecord { history, ..RunRecord::of("swarm", 1) }
 }
 
 fn incident(run: &mut RunRecord, at: u64, mark: Mark) {
-    let incident = Incident::plain(ms(at), vec![0], "for a reader");
+    let incident = Incident::plain(ms(at), vec![MemberIndex(0)], "for a reader");
     run.history.incidents.push(Incident { marks: vec![mark], ..incident });
 }
 
 /// Adds a fault on the first member between two times.
 fn fault(run: &mut RunRecord, kind: FaultKind, (from, to): (u64, u64)) {
-    let fault = Fault { id: 0, kind, members: vec![0], links: Vec::new(), rate_ppm: None };
+    let fault =
+        Fault { id: 0, kind, members: vec![MemberIndex(0)], links: Vec::new(), rate_ppm: None };
     incident(run, from, Mark::Begins(fault));
     incident(run, to, Mark::ends(0, Effect::new()));
 }
@@ -33,7 +34,7 @@ fn raft(run: &mut RunRecord, at: u64, member: usize, (term, role): (u64, RaftRol
     run.internals.raft.push(RaftState {
         at: ms(at),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         identity: member as u64 + 1,
         incarnation: 0,
         term,
@@ -50,7 +51,7 @@ fn operation(run: &mut RunRecord, times: (u64, u64), call: Call, outcome: Outcom
     run.history.operations.push(Operation {
         id,
         client: ClientId(0),
-        member: 0,
+        member: MemberIndex(0),
         invoked: ms(times.0),
         call,
         completed: ms(times.1),
@@ -109,7 +110,7 @@ fn a_replaced_leader_is_stale_until_it_steps_down() {
 fn a_killed_leader_does_not_count_as_a_second_leader() {
     let mut run = run();
     raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
-    incident(&mut run, 50, Mark::Ended(0));
+    incident(&mut run, 50, Mark::Ended(MemberIndex(0)));
     raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
     assert!(!has(&run, "two-leaders"));
 }
@@ -120,7 +121,7 @@ fn a_vote_is_split_when_nobody_won_the_term() {
     let vote = |candidate| VoteSent {
         at: ms(1),
         cluster: 1,
-        member: 0,
+        member: MemberIndex(0),
         identity: 1,
         term: 4,
         candidate,

@@ -295,7 +295,7 @@ impl Contender {
         stream: &mut Stream,
     ) {
         let key = recipe::contender(&self.name, self.lease.map_or(0, |held| held.id));
-        let first = |place: usize| match reply.responses.get(place) {
+        let first = |index: usize| match reply.responses.get(index) {
             Some(TxnOpReply::Range { reply, .. }) => reply.kvs.first(),
             _ => None,
         };

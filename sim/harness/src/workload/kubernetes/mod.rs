@@ -156,7 +156,7 @@ impl Kubernetes {
             ttl_s: (ttl.0.as_secs(), ttl.1.as_secs()),
         };
         let writers = number("writers") as usize;
-        let informer = |place| Informer::new(&config.resource(place % config.resources));
+        let informer = |index| Informer::new(&config.resource(index % config.resources));
         Kubernetes {
             pace: Pace::new(number("rate"), writers),
             open: span("open"),
@@ -165,7 +165,7 @@ impl Kubernetes {
             informers: (0..number("informers")).map(informer).collect(),
             compactors: (0..number("compactors")).map(|_| Compactor::new(prefix)).collect(),
             candidates: (0..number("candidates") as usize)
-                .map(|place| Candidate::new(prefix, writers + place))
+                .map(|index| Candidate::new(prefix, writers + index))
                 .collect(),
             config,
         }

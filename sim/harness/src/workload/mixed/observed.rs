@@ -39,8 +39,8 @@ impl Observed {
 
     /// One of the keys that were seen last.
     pub fn key(&self, stream: &mut Stream) -> Option<&Blob> {
-        let place = stream.below(self.kvs.len().max(1) as u64);
-        self.kvs.keys().nth(place as usize)
+        let index = stream.below(self.kvs.len().max(1) as u64);
+        self.kvs.keys().nth(index as usize)
     }
 
     /// A revision not far behind the newest, at least 1.

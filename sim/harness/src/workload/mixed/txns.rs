@@ -106,8 +106,8 @@ impl Draft<'_> {
         let len = 1 + self.stream.below(BRANCH_LEN_MAX);
         let nested_at = if depth > 0 { self.stream.below(len) } else { len };
         let mut ops = Vec::new();
-        for place in 0..len {
-            ops.push(if place == nested_at {
+        for index in 0..len {
+            ops.push(if index == nested_at {
                 TxnOp::Txn(self.txn(depth - 1, claims))
             } else {
                 self.op(claims)

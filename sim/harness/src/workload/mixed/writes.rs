@@ -102,8 +102,8 @@ impl Draft<'_> {
 
     /// A random lease held by any slot.
     pub(super) fn held(&mut self) -> Option<i64> {
-        let place = self.stream.below(self.leases.len().max(1) as u64);
-        self.leases.get(place as usize).copied()
+        let index = self.stream.below(self.leases.len().max(1) as u64);
+        self.leases.get(index as usize).copied()
     }
 
     pub(super) fn held_or_none(&mut self) -> i64 {

@@ -185,8 +185,8 @@ impl Transactions {
         let stream = clients.stream(slot);
         let mut micros: Vec<Micro> = Vec::new();
         for _ in 0..stream.within(1..=self.ops) {
-            let place = stream.below(self.active.len() as u64) as usize;
-            let key = Blob::text(&format!("{}{}", self.prefix, self.active[place].number));
+            let index = stream.below(self.active.len() as u64) as usize;
+            let key = Blob::text(&format!("{}{}", self.prefix, self.active[index].number));
             let is_written =
                 micros.iter().any(|micro| matches!(micro, Micro::Write(k, _) if *k == key));
             if stream.chance_per_10k(5_000) || is_written {
@@ -199,9 +199,9 @@ impl Transactions {
             };
             let numbers = (0..elements).map(|_| self.number(slot)).collect();
             micros.push(Micro::Write(key, numbers));
-            self.active[place].writes += 1;
-            if self.active[place].writes == self.writes_per_key {
-                self.active[place] = Active { number: self.next_key, writes: 0 };
+            self.active[index].writes += 1;
+            if self.active[index].writes == self.writes_per_key {
+                self.active[index] = Active { number: self.next_key, writes: 0 };
                 self.next_key += 1;
             }
         }

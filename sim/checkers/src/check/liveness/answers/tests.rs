@@ -1,8 +1,9 @@
 //! Hanging requests, and the conditions that excuse them.
 
+use detsim_record::samples::indices;
 use detsim_record::{
-    Blob, Call, DeleteRange, Fault, FaultKind, Incident, Mark, OpId, RaftEvent, RaftFact, RaftRole,
-    RaftState, Ready, Txn, TxnOp,
+    Blob, Call, DeleteRange, Fault, FaultKind, Incident, Mark, MemberIndex, OpId, RaftEvent,
+    RaftFact, RaftRole, RaftState, Ready, Txn, TxnOp,
 };
 
 use super::*;
@@ -17,20 +18,20 @@ fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
 fn led() -> Script {
     let mut script = Script::new();
     script.history.settings.election_timeout_ms = 100;
-    let started = (0..3).map(Mark::Started).collect();
+    let started = MemberIndex::below(3).map(Mark::Started).collect();
     change(&mut script, 0, started);
     for member in 0..3 {
         let event = RaftEvent::Configured { index: 3, voters: vec![1, 2, 3], learners: Vec::new() };
         script.internals.facts.push(RaftFact {
             at: ms(1),
             cluster: 1,
-            member,
+            member: MemberIndex(member),
             identity: member as u64 + 1,
             incarnation: 0,
             event,
         });
         follow(&mut script, 2, member, 1);
-        script.internals.ready.push(Ready { at: ms(3), member });
+        script.internals.ready.push(Ready { at: ms(3), member: MemberIndex(member) });
     }
     script.history.ended = ms(60_000);
     script
@@ -60,7 +61,7 @@ fn follow(script: &mut Script, at: u64, member: usize, leader: u64) {
     script.internals.raft.push(RaftState {
         at: ms(at),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         identity,
         incarnation: 0,
         term: 2,
@@ -73,10 +74,10 @@ fn follow(script: &mut Script, at: u64, member: usize, leader: u64) {
 }
 
 fn fault(kind: FaultKind, members: &[usize], links: &[(LinkEnd, LinkEnd)]) -> Fault {
-    Fault { id: 0, kind, members: members.to_vec(), links: links.to_vec(), rate_ppm: None }
+    Fault { id: 0, kind, members: indices(members), links: links.to_vec(), rate_ppm: None }
 }
 
-type LinkEnd = Option<usize>;
+type LinkEnd = Option<MemberIndex>;
 
 fn rules(script: &Script) -> Vec<String> {
     let report = check(&script.history, Some(&script.internals));
@@ -153,10 +154,10 @@ fn only_faults_on_the_request_path_excuse_a_hang() {
         (of(2), true),
         (of(0), false),
         (of(1), false),
-        (cut(Some(2), Some(0)), true),
-        (cut(Some(0), Some(1)), false),
-        (cut(None, Some(1)), false),
-        (cut(None, Some(2)), true),
+        (cut(Some(MemberIndex(2)), Some(MemberIndex(0))), true),
+        (cut(Some(MemberIndex(0)), Some(MemberIndex(1))), false),
+        (cut(None, Some(MemberIndex(1))), false),
+        (cut(None, Some(MemberIndex(2))), true),
     ] {
         let mut script = led();
         change(&mut script, 15_000, vec![Mark::Begins(fault.clone())]);
@@ -176,7 +177,7 @@ fn a_cut_lingers_for_as_long_again_as_it_lasted() {
         [(8_000, 2_000, false), (8_000, 10_000, true), (500, 2_000, true)]
     {
         let mut script = led();
-        let cut = fault(FaultKind::Cut, &[], &[(None, Some(1))]);
+        let cut = fault(FaultKind::Cut, &[], &[(None, Some(MemberIndex(1)))]);
         change(&mut script, 15_000 - lasted, vec![Mark::Begins(cut)]);
         let ends = Mark::ends(0, Default::default());
         change(&mut script, 15_000, vec![ends]);
@@ -201,10 +202,10 @@ fn a_slow_disk_lingers_until_its_pending_operations_finish() {
 #[test]
 fn a_leader_without_a_majority_does_not_work() {
     let mut script = led();
-    change(&mut script, 15_000, vec![Mark::Ended(2)]);
+    change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(2))]);
     assert!(hangs(&mut script));
     let mut script = led();
-    change(&mut script, 15_000, vec![Mark::Ended(2)]);
+    change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(2))]);
     follow(&mut script, 16_000, 0, 0);
     assert!(!hangs(&mut script));
 }
@@ -213,7 +214,8 @@ fn a_leader_without_a_majority_does_not_work() {
 fn a_reset_restarts_the_wait_only_of_members_that_need_the_link() {
     for (peer, is_found) in [(1, false), (2, true)] {
         let mut script = led();
-        let reset = fault(FaultKind::Connection, &[], &[(Some(peer), Some(0))]);
+        let reset =
+            fault(FaultKind::Connection, &[], &[(Some(MemberIndex(peer)), Some(MemberIndex(0)))]);
         for at in (21_000..60_000).step_by(2_000) {
             let happens = Mark::Happens { fault: reset.clone(), effect: Default::default() };
             change(&mut script, at, vec![happens]);
@@ -254,13 +256,17 @@ fn a_half_open_client_connection_excuses_a_hang() {
         fails(&mut script, 20_000, get("a"), 5_000);
         rules(&script).is_empty()
     };
-    assert!(lost((None, Some(1))) && !lost((None, Some(2))) && !lost((Some(1), Some(2))));
+    assert!(
+        lost((None, Some(MemberIndex(1))))
+            && !lost((None, Some(MemberIndex(2))))
+            && !lost((Some(MemberIndex(1)), Some(MemberIndex(2))))
+    );
 }
 
 #[test]
 fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
     let add = || Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
-    for (place, at, down, is_found) in [
+    for (member, at, down, is_found) in [
         (0, 20_000, None, true),
         (0, 3_000, None, false),
         (1, 20_000, None, false),
@@ -269,13 +275,13 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
     ] {
         let mut script = led();
         if let Some(down) = down {
-            change(&mut script, 100, vec![Mark::Ended(down)]);
+            change(&mut script, 100, vec![Mark::Ended(MemberIndex(down))]);
         }
-        let op = script.invoke_at(place, at * 1_000, add());
+        let op = script.invoke_at(member, at * 1_000, add());
         script.fail(op, at * 1_000 + 10, "etcdserver: unhealthy cluster");
         script.history.ended = ms(60_000);
         let expected: &[&str] = if is_found { &["cannot-grow"] } else { &[] };
-        assert_eq!(rules(&script), expected, "through {place} at {at}, {down:?} is down");
+        assert_eq!(rules(&script), expected, "through {member} at {at}, {down:?} is down");
     }
 }
 
@@ -283,9 +289,9 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
 fn a_recently_restarted_voter_does_not_count_for_member_add() {
     for (at, is_found) in [(20_000, false), (26_000, true)] {
         let mut script = led();
-        change(&mut script, 100, vec![Mark::Ended(2)]);
-        change(&mut script, 17_000, vec![Mark::Started(2)]);
-        script.internals.ready.push(Ready { at: ms(17_100), member: 2 });
+        change(&mut script, 100, vec![Mark::Ended(MemberIndex(2))]);
+        change(&mut script, 17_000, vec![Mark::Started(MemberIndex(2))]);
+        script.internals.ready.push(Ready { at: ms(17_100), member: MemberIndex(2) });
         follow(&mut script, 17_100, 2, 1);
         let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
         let op = script.invoke_at(0, at * 1_000, add);
@@ -297,7 +303,7 @@ fn a_recently_restarted_voter_does_not_count_for_member_add() {
 
 #[test]
 fn a_stopping_leader_transfers_leadership_before_it_exits() {
-    for (place, successor, down, is_found) in [
+    for (member, successor, down, is_found) in [
         (0, None, None, true),
         (0, Some(21_000), None, false),
         (0, Some(29_000), None, true),
@@ -307,18 +313,18 @@ fn a_stopping_leader_transfers_leadership_before_it_exits() {
     ] {
         let mut script = led();
         if let Some(down) = down {
-            change(&mut script, 15_000, vec![Mark::Ended(down)]);
+            change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(down))]);
         }
-        let fault = fault(FaultKind::Stop, &[place], &[]);
+        let fault = fault(FaultKind::Stop, &[member], &[]);
         let asked = Mark::Happens { fault, effect: Default::default() };
         change(&mut script, 20_000, vec![asked]);
         if let Some(at) = successor {
             follow(&mut script, at, 1, 2);
             script.internals.raft.last_mut().unwrap().term = 3;
         }
-        change(&mut script, 27_000, vec![Mark::Ended(place)]);
+        change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(member))]);
         let expected: &[&str] = if is_found { &["no-successor"] } else { &[] };
-        assert_eq!(rules(&script), expected, "{place} stops, {successor:?}, {down:?} is down");
+        assert_eq!(rules(&script), expected, "{member} stops, {successor:?}, {down:?} is down");
     }
 }
 
@@ -329,11 +335,11 @@ fn no_transfer_is_required_while_followers_restart() {
     change(&mut script, 20_000, vec![Mark::Happens { fault, effect: Default::default() }]);
     for follower in [1, 2] {
         follow(&mut script, 20_000, follower, 1);
-        change(&mut script, 20_000, vec![Mark::Ended(follower)]);
-        change(&mut script, 20_000, vec![Mark::Started(follower)]);
+        change(&mut script, 20_000, vec![Mark::Ended(MemberIndex(follower))]);
+        change(&mut script, 20_000, vec![Mark::Started(MemberIndex(follower))]);
         follow(&mut script, 20_100, follower, 1);
     }
-    change(&mut script, 27_000, vec![Mark::Ended(0)]);
+    change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(0))]);
     assert_eq!(rules(&script), Vec::<String>::new());
 }
 
@@ -346,14 +352,15 @@ fn a_leader_that_is_stopped_with_others_may_hand_over_to_one_of_them() {
             effect: Default::default(),
         };
         change(&mut script, 20_000, vec![asked]);
-        change(&mut script, 27_000, vec![Mark::Ended(0)]);
+        change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(0))]);
         assert_eq!(!rules(&script).is_empty(), is_found, "{stopped:?}");
     }
 }
 
 #[test]
 fn a_recently_reconnected_voter_does_not_count_for_member_add() {
-    let (members, clients) = ((Some(0), Some(1)), (Some(0), None));
+    let (members, clients) =
+        ((Some(MemberIndex(0)), Some(MemberIndex(1))), (Some(MemberIndex(0)), None));
     for (link, at, is_found) in
         [(members, 20_000, false), (members, 30_000, true), (clients, 20_000, true)]
     {

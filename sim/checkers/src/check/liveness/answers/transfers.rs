@@ -1,6 +1,6 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_record::{FaultKind, History, Internals, Mark, RaftRole, Severity, Time};
+use detsim_record::{FaultKind, History, Internals, Mark, MemberIndex, RaftRole, Severity, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Scope, Window};
@@ -64,7 +64,7 @@ fn obstacle(
 }
 
 /// Who was asked to stop, and when.
-fn stops(history: &History) -> impl Iterator<Item = (usize, Time)> {
+fn stops(history: &History) -> impl Iterator<Item = (MemberIndex, Time)> {
     history.incidents.iter().flat_map(|incident| {
         let stops = incident.faults().filter(|fault| fault.kind == FaultKind::Stop);
         stops.flat_map(|fault| &fault.members).map(|member| (*member, incident.at))
@@ -72,7 +72,7 @@ fn stops(history: &History) -> impl Iterator<Item = (usize, Time)> {
 }
 
 /// When the member's process first exited at or after `asked`.
-fn end_of(history: &History, member: usize, asked: Time) -> Option<Time> {
+fn end_of(history: &History, member: MemberIndex, asked: Time) -> Option<Time> {
     let later = history.incidents.iter().filter(|incident| incident.at >= asked);
     let ended = later.filter(|incident| incident.marks.contains(&Mark::Ended(member)));
     ended.map(|incident| incident.at).next()

@@ -12,8 +12,8 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, Operation, Outcome, QuietPeriod, RaftRole, RaftState,
-    Severity, Time,
+    Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod, RaftRole,
+    RaftState, Severity, Time,
 };
 
 use self::space::SpaceEstimate;
@@ -147,7 +147,7 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn is_survivor(&self, member: usize) -> bool {
+    fn is_survivor(&self, member: MemberIndex) -> bool {
         self.period.survivors.contains(&member)
     }
 
@@ -189,7 +189,7 @@ impl Recovery<'_> {
     fn unasked(&self, report: &mut Report) {
         let operations = self.history.operations.iter();
         let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
-        let asked: BTreeSet<usize> = due.map(|operation| operation.member).collect();
+        let asked: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !asked.contains(member)) {
             report.not_checked(format!(
                 "recovery: whether {} serves, because it got no request after recovery was due",
@@ -201,7 +201,7 @@ impl Recovery<'_> {
     /// There is a leader, and the term is stable. The leader need not be a survivor: a member with
     /// a damaged disk is allowed to refuse to start, but may have started anyway.
     fn leadership(&self, states: &[RaftState], report: &mut Report) {
-        let mut led: BTreeSet<usize> = BTreeSet::new();
+        let mut led: BTreeSet<MemberIndex> = BTreeSet::new();
         let mut has_led = false;
         let mut terms: BTreeSet<u64> = BTreeSet::new();
         let mut is_due = false;

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Alarm, AlarmEntry, Blob, Body, Call, History, Internals, Operation, Outcome, Time,
+    Alarm, AlarmEntry, Blob, Body, Call, History, Internals, MemberIndex, Operation, Outcome,
+    PerMember, Time,
 };
 
 use crate::check::bounds::row_bytes;
@@ -101,11 +102,11 @@ fn made(history: &History, internals: &Internals) -> Option<(Time, i64)> {
         _ => None,
     });
     for (compacted, revision) in compactions {
-        let rewritten = |member: usize| {
+        let rewritten = |member: MemberIndex| {
             let mut later = answered(history).filter(|it| it.invoked >= compacted);
             later.find(|it| it.member == member && it.call == Call::Defragment)
         };
-        let ends = (0..history.members.len()).map(|it| Some(rewritten(it)?.completed));
+        let ends = history.members.indices().map(|it| Some(rewritten(it)?.completed));
         if let Some(ends) = ends.collect::<Option<Vec<Time>>>() {
             let last = ends.into_iter().max()?;
             let since = disarmed(history, last)?;
@@ -137,7 +138,7 @@ fn disarmed(history: &History, after: Time) -> Option<Time> {
 
 /// Whether a member installed a snapshot in this interval, shown by a jump in its applied index.
 fn has_installed(internals: &Internals, from: Time, to: Time) -> bool {
-    let mut last: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+    let mut last: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
     internals.applied.iter().any(|applied| {
         let before = last.insert((applied.member, applied.incarnation), applied.index);
         let is_gap = before.is_some_and(|before| applied.index > before + 1);

@@ -15,7 +15,7 @@ fn healed() -> Script {
     let mut script = Script::new();
     script.history.settings.recovery_within_ms = 1;
     script.history.healed = Some(us(1_000));
-    script.history.survivors = vec![0, 1];
+    script.history.survivors = vec![MemberIndex(0), MemberIndex(1)];
     script.history.ended = us(4_000);
     script
 }
@@ -34,7 +34,7 @@ fn state(at: u64, member: usize, term: u64, role: RaftRole) -> RaftState {
     RaftState {
         at: us(at),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         identity: 1,
         incarnation: 0,
         term,
@@ -97,12 +97,13 @@ fn recovery_is_checked_in_every_quiet_period() {
     let op = script.invoke(2_500, get("a"));
     script.fail(op, 3_000, "etcdserver: request timed out");
     assert!(rules(&script).is_empty(), "no quiet period was recorded then");
-    let period = QuietPeriod { healed: us(1_000), until: us(4_000), survivors: vec![0] };
+    let period =
+        QuietPeriod { healed: us(1_000), until: us(4_000), survivors: vec![MemberIndex(0)] };
     script.history.quiet_periods = vec![period.clone()];
     assert_eq!(rules(&script), ["not-serving"]);
     assert_eq!(report(&script).obligations["no-leader"].checked, 2);
     script.internals.raft.push(state(11, 1, 2, RaftRole::Leader));
-    script.history.quiet_periods = vec![QuietPeriod { survivors: vec![1], ..period }];
+    script.history.quiet_periods = vec![QuietPeriod { survivors: vec![MemberIndex(1)], ..period }];
     assert!(rules(&script).is_empty(), "the member owed nothing then");
 }
 
@@ -156,13 +157,13 @@ fn reclaimed_space_does_not_excuse_a_quota_error() {
         })
     };
     assert_eq!(without(&|it| matches!(it.call, Call::Compact { .. })), 0);
-    assert_eq!(without(&|it| it.call == Call::Defragment && it.member == 2), 0);
+    assert_eq!(without(&|it| it.call == Call::Defragment && it.member == MemberIndex(2)), 0);
     assert_eq!(without(&|it| matches!(it.call, Call::AlarmDisarm(_))), 0);
     // A snapshot replaced the member's file with the sender's.
     let applied = |at: u64, index: u64| Applied {
         at: us(at),
         cluster: 1,
-        member: 2,
+        member: MemberIndex(2),
         incarnation: 0,
         index,
         term: 2,
@@ -251,9 +252,9 @@ fn survivors_catch_up() {
         revision: 1,
         digest: 0,
     };
-    script.internals.applied = vec![applied(0)];
+    script.internals.applied = vec![applied(MemberIndex(0))];
     assert_eq!(rules(&script), ["lagging"]);
-    script.internals.applied.push(applied(1));
+    script.internals.applied.push(applied(MemberIndex(1)));
     assert_eq!(rules(&script), Vec::<String>::new());
     let late = Committed { at: us(3_500), index: 2, ..script.internals.committed[0].clone() };
     script.internals.committed.push(late);

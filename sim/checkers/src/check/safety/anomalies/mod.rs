@@ -116,11 +116,11 @@ fn lost_updates(
     report: &mut Report,
 ) -> Vec<BTreeSet<usize>> {
     let mut updates: BTreeMap<(&Blob, i64), Vec<(i64, usize)>> = BTreeMap::new();
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         for write in node.writes.iter().filter(|write| !write.is_delete) {
             if let Some(read) = node.reads.iter().find(|read| read.key == write.key) {
                 let of_version = updates.entry((write.key, read.version)).or_default();
-                of_version.push((write.version, place));
+                of_version.push((write.version, index));
             }
         }
     }
@@ -169,28 +169,28 @@ impl<'a> Dependencies<'_, 'a> {
             }
         }
         let mut inconclusive = 0;
-        for (place, node) in self.nodes.iter().enumerate() {
+        for (index, node) in self.nodes.iter().enumerate() {
             for read in &node.reads {
                 match self.is_unclear(read) {
                     true => inconclusive += 1,
-                    false => self.depend(place, read.key, read.version, &mut visit),
+                    false => self.depend(index, read.key, read.version, &mut visit),
                 }
             }
         }
-        for (place, key) in &self.absences {
-            self.depend(*place, key, 0, &mut visit);
+        for (index, key) in &self.absences {
+            self.depend(*index, key, 0, &mut visit);
         }
         let mut last: BTreeMap<ClientId, usize> = BTreeMap::new();
-        for (place, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_known()) {
+        for (index, node) in self.nodes.iter().enumerate().filter(|(_, node)| node.is_known()) {
             let Operation { client, invoked, .. } = node.operation;
             if let Some(&before) = last.get(client)
                 && node.is_current
                 && self.nodes[before].operation.completed <= *invoked
             {
-                visit(before, place, EdgeReason::Process);
+                visit(before, index, EdgeReason::Process);
             }
             if node.is_over {
-                last.insert(*client, place);
+                last.insert(*client, index);
             }
         }
         inconclusive
@@ -226,14 +226,14 @@ impl<'a> Dependencies<'_, 'a> {
     fn returned(&self) -> Vec<(Time, usize)> {
         let over = self.nodes.iter().enumerate().filter(|(_, node)| node.is_over);
         let known = over.filter(|(_, node)| node.is_known());
-        known.map(|(place, node)| (node.operation.completed, place)).collect()
+        known.map(|(index, node)| (node.operation.completed, index)).collect()
     }
 
     /// Invocation time and index of each operation that must respect real-time order.
     fn invoked(&self) -> Vec<(Time, usize)> {
         let current = self.nodes.iter().enumerate().filter(|(_, node)| node.is_current);
         let known = current.filter(|(_, node)| node.is_known());
-        known.map(|(place, node)| (node.operation.invoked, place)).collect()
+        known.map(|(index, node)| (node.operation.invoked, index)).collect()
     }
 }
 
@@ -251,7 +251,7 @@ fn absences<'a>(
         .collect();
     earliest_time.sort_unstable();
     let mut absences = Vec::new();
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         for scan in &node.scans {
             let span = Span::new(&scan.range.key, &scan.range.range_end);
             let is_own = |key: &Blob| node.writes.iter().any(|write| write.key == key);
@@ -259,7 +259,7 @@ fn absences<'a>(
                 .iter()
                 .filter(|(_, key)| span.holds(key) && !scan.present.contains(key) && !is_own(key));
             for (at, key) in missing {
-                absences.push((place, *key));
+                absences.push((index, *key));
                 if *at > scan.revision {
                     break;
                 }
@@ -308,7 +308,7 @@ fn shortest<'a>(
 }
 
 fn report_cycle(nodes: &[Node<'_>], name: &str, cycle: &[OutEdge<'_>], report: &mut Report) {
-    let operation = |place: usize| nodes[place].operation;
+    let operation = |index: usize| nodes[index].operation;
     let steps = cycle.iter().enumerate().map(|(at, edge)| {
         let to = operation(cycle[(at + 1) % cycle.len()].from);
         let (from, to) = (describe::operation(operation(edge.from)), to);

@@ -86,7 +86,7 @@ impl<T> Default for Sorted<'_, T> {
 }
 
 impl<'a, T> Sorted<'a, T> {
-    fn place(&self, key: &Blob) -> Result<usize, usize> {
+    fn position(&self, key: &Blob) -> Result<usize, usize> {
         match self.0.last() {
             Some((last, _)) if *last < key => Err(self.0.len()),
             _ => self.0.binary_search_by(|(one, _)| (*one).cmp(key)),
@@ -94,13 +94,13 @@ impl<'a, T> Sorted<'a, T> {
     }
 
     fn get(&self, key: &Blob) -> Option<&T> {
-        self.place(key).ok().map(|place| &self.0[place].1)
+        self.position(key).ok().map(|index| &self.0[index].1)
     }
 
     fn insert(&mut self, key: &'a Blob, value: T) {
-        match self.place(key) {
-            Ok(place) => self.0[place].1 = value,
-            Err(place) => self.0.insert(place, (key, value)),
+        match self.position(key) {
+            Ok(index) => self.0[index].1 = value,
+            Err(index) => self.0.insert(index, (key, value)),
         }
     }
 }

@@ -51,15 +51,15 @@ fn ranks(nodes: &[Node<'_>]) -> Vec<usize> {
         .iter()
         .enumerate()
         .filter(|(_, node)| node.is_known())
-        .map(|(place, node)| {
+        .map(|(index, node)| {
             let revision = revision(node);
-            (revision, node.writes.is_empty(), node.operation.invoked, place)
+            (revision, node.writes.is_empty(), node.operation.invoked, index)
         })
         .collect();
     order.sort_unstable();
     let mut ranks = vec![0; nodes.len()];
-    for (rank, (.., place)) in order.into_iter().enumerate() {
-        ranks[place] = rank;
+    for (rank, (.., index)) in order.into_iter().enumerate() {
+        ranks[index] = rank;
     }
     ranks
 }
@@ -83,10 +83,10 @@ fn keeps_real_time(ranks: &[usize], dependencies: &Dependencies<'_, '_>) -> bool
     invoked.sort_unstable();
     let mut over = returned.into_iter().peekable();
     let mut last = None;
-    invoked.into_iter().all(|(at, place)| {
+    invoked.into_iter().all(|(at, index)| {
         while let Some((_, earlier)) = over.next_if(|(completed, _)| *completed < at) {
             last = last.max(Some(ranks[earlier]));
         }
-        last < Some(ranks[place])
+        last < Some(ranks[index])
     })
 }

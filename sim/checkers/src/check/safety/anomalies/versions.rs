@@ -42,17 +42,17 @@ pub(super) fn versions<'a>(
 ) -> Versions<'a> {
     let (versions, kept) = (Versions::new(), BTreeSet::new());
     let mut table = Table { history, mortal, versions, kept, violations };
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         for write in &node.writes {
-            table.written(place, write);
+            table.written(index, write);
         }
     }
-    for (place, operation) in history.operations.iter().enumerate() {
+    for (index, operation) in history.operations.iter().enumerate() {
         if let Fate::Answered(reply) = fate(operation) {
             for step in taken(&operation.call, reply).steps {
                 let (kvs, is_stripped) = step.kvs();
                 for kv in kvs {
-                    table.seen(place, kv, is_stripped);
+                    table.seen(index, kv, is_stripped);
                 }
             }
         }
@@ -80,45 +80,45 @@ struct Table<'a, 'v> {
 }
 
 impl<'a> Table<'a, '_> {
-    fn operation(&self, place: usize) -> &'a Operation {
-        &self.history.operations[place]
+    fn operation(&self, index: usize) -> &'a Operation {
+        &self.history.operations[index]
     }
 
-    fn violation(&mut self, rule: &'static str, places: &[usize], explanation: String) {
+    fn violation(&mut self, rule: &'static str, indices: &[usize], explanation: String) {
         let operations: Vec<&Operation> =
-            places.iter().map(|place| self.operation(*place)).collect();
+            indices.iter().map(|index| self.operation(*index)).collect();
         let evidence = Evidence::of(&operations);
         self.violations.push(Violation { rule, evidence, explanation });
     }
 
-    fn named(&self, place: usize) -> String {
-        describe::operation(self.operation(place))
+    fn named(&self, index: usize) -> String {
+        describe::operation(self.operation(index))
     }
 
-    fn written(&mut self, place: usize, write: &Write<'a>) {
+    fn written(&mut self, index: usize, write: &Write<'a>) {
         let Write { key, version, value, is_delete } = *write;
         let entry = self.versions.entry(key).or_default().entry(version).or_default();
         match entry.writer {
             None => {
-                *entry = Version { writer: Some(place), value, is_delete, ..*entry };
+                *entry = Version { writer: Some(index), value, is_delete, ..*entry };
             }
-            Some(other) if other != place => {
+            Some(other) if other != index => {
                 let text = format!(
                     "{} and {} both report writing revision {version} of {key:?}",
                     self.named(other),
-                    self.named(place)
+                    self.named(index)
                 );
-                self.violation("two-writers", &[other, place], text);
+                self.violation("two-writers", &[other, index], text);
             }
             Some(_) => {}
         }
     }
 
-    fn seen(&mut self, place: usize, kv: &'a KeyValue, is_stripped: bool) {
+    fn seen(&mut self, index: usize, kv: &'a KeyValue, is_stripped: bool) {
         let of_key = self.versions.entry(&kv.key).or_default();
         let entry = of_key.entry(kv.mod_revision).or_default();
         let first = entry.seen_by.or(entry.writer);
-        entry.seen_by = entry.seen_by.or(Some(place));
+        entry.seen_by = entry.seen_by.or(Some(index));
         if is_stripped {
             return;
         }
@@ -139,7 +139,7 @@ impl<'a> Table<'a, '_> {
         };
         let text = format!(
             "{} reads {:?}={:?} as of revision {}, {what}: {} {} {}",
-            self.named(place),
+            self.named(index),
             kv.key,
             kv.value,
             kv.mod_revision,
@@ -147,8 +147,8 @@ impl<'a> Table<'a, '_> {
             if entry_is_written(&self.versions, kv) { "wrote there" } else { "saw there" },
             known.map_or_else(|| "its deletion".to_owned(), |known| format!("{known:?}")),
         );
-        let places: Vec<usize> = first.into_iter().chain([place]).collect();
-        self.violation(rule, &places, text);
+        let indices: Vec<usize> = first.into_iter().chain([index]).collect();
+        self.violation(rule, &indices, text);
     }
 
     /// Finds the writers of versions that no acknowledged write accounts for.
@@ -174,7 +174,7 @@ impl<'a> Table<'a, '_> {
                 index.insert((key, value), Vec::new());
             }
         }
-        for (place, operation) in self.history.operations.iter().enumerate() {
+        for (position, operation) in self.history.operations.iter().enumerate() {
             let is_open = fate(operation) == Fate::Unknown;
             each_attempt(&operation.call, &mut |attempt| {
                 let put = attempt.put;
@@ -182,7 +182,7 @@ impl<'a> Table<'a, '_> {
                     self.kept.insert(&put.key);
                 }
                 if let Some(candidates) = index.get_mut(&(&put.key, &put.value)) {
-                    candidates.push((place, attempt));
+                    candidates.push((position, attempt));
                 }
             });
         }
@@ -195,7 +195,9 @@ impl<'a> Table<'a, '_> {
             let candidates = index.get(&(key, value)).map_or(&[][..], Vec::as_slice);
             match self.writer(candidates) {
                 _ if self.kept.contains(key) => {}
-                Ok(Some((place, attempt))) => self.adopt(nodes, place, &attempt, key, revision),
+                Ok(Some((position, attempt))) => {
+                    self.adopt(nodes, position, &attempt, key, revision)
+                }
                 Ok(None) => {}
                 Err(()) => self.report_violation(candidates, key, revision),
             }
@@ -207,8 +209,8 @@ impl<'a> Table<'a, '_> {
         &self,
         candidates: &[(usize, Attempt<'a>)],
     ) -> Result<Option<(usize, Attempt<'a>)>, ()> {
-        let is_open = |place: usize| fate(self.operation(place)) == Fate::Unknown;
-        let mut open = candidates.iter().filter(|(place, _)| is_open(*place));
+        let is_open = |index: usize| fate(self.operation(index)) == Fate::Unknown;
+        let mut open = candidates.iter().filter(|(index, _)| is_open(*index));
         match (open.next(), open.next()) {
             (None, _) => Err(()),
             (Some(only), None) => Ok(Some(*only)),
@@ -220,40 +222,40 @@ impl<'a> Table<'a, '_> {
     fn adopt(
         &mut self,
         nodes: &mut [Node<'a>],
-        place: usize,
+        index: usize,
         attempt: &Attempt<'a>,
         key: &'a Blob,
         revision: i64,
     ) {
-        if let Some(other) = nodes[place].writes.iter().find(|write| write.key == key) {
-            return self.twice(place, key, other.version, revision);
+        if let Some(other) = nodes[index].writes.iter().find(|write| write.key == key) {
+            return self.twice(index, key, other.version, revision);
         }
-        let all = attempts(&self.operation(place).call);
+        let all = attempts(&self.operation(index).call);
         for put in all.iter().filter(|one| one.branch == attempt.branch).map(|one| one.put) {
             let value = (!put.ignore_value).then_some(&put.value);
             let write = Write { key: &put.key, version: revision, value, is_delete: false };
-            nodes[place].writes.push(write);
-            self.written(place, &write);
+            nodes[index].writes.push(write);
+            self.written(index, &write);
         }
         for guard in attempt.guards {
             if let Some(version) = compared_version(guard) {
-                nodes[place].reads.push(Read { key: &guard.key, version });
+                nodes[index].reads.push(Read { key: &guard.key, version });
             }
         }
     }
 
-    fn twice(&mut self, place: usize, key: &Blob, first: i64, second: i64) {
+    fn twice(&mut self, index: usize, key: &Blob, first: i64, second: i64) {
         if self.kept.contains(key) {
             return;
         }
         let seen = self.versions[key][&second].seen_by;
         let text = format!(
             "{} wrote {key:?} at revision {first} and, as {} shows, once more at revision {second}",
-            self.named(place),
+            self.named(index),
             seen.map_or_else(String::new, |seen| self.named(seen))
         );
-        let places: Vec<usize> = seen.into_iter().chain([place]).collect();
-        self.violation("duplicate-write", &places, text);
+        let indices: Vec<usize> = seen.into_iter().chain([index]).collect();
+        self.violation("duplicate-write", &indices, text);
     }
 
     /// Reports a read of a version that no operation can have written.
@@ -265,15 +267,15 @@ impl<'a> Table<'a, '_> {
     ) {
         let version = self.versions[key][&revision];
         let Some(reader) = version.seen_by else { return };
-        let of_answered = candidates.iter().find_map(|(place, _)| {
+        let of_answered = candidates.iter().find_map(|(index, _)| {
             let versions = self.versions[key].iter();
-            let mut own = versions.filter(|(_, version)| version.writer == Some(*place));
-            own.next().map(|(first, version)| (*place, *first, version.value))
+            let mut own = versions.filter(|(_, version)| version.writer == Some(*index));
+            own.next().map(|(first, version)| (*index, *first, version.value))
         });
-        if let Some((place, first, value)) = of_answered
+        if let Some((index, first, value)) = of_answered
             && value == version.value
         {
-            return self.twice(place, key, first, revision);
+            return self.twice(index, key, first, revision);
         }
         let value = version.value.expect("only versions with a value are attributed");
         let read =
@@ -283,13 +285,13 @@ impl<'a> Table<'a, '_> {
                 let text = format!("{read}, which was never written");
                 self.violation("garbage-read", &[reader], text);
             }
-            Some(&(place, _)) => {
-                let why = match had_no_effect(self.operation(place)) {
+            Some(&(index, _)) => {
+                let why = match had_no_effect(self.operation(index)) {
                     true => "which failed",
                     false => "which took another branch",
                 };
-                let text = format!("{read}, put by {}, {why}", self.named(place));
-                self.violation("G1a", &[place, reader], text);
+                let text = format!("{read}, put by {}, {why}", self.named(index));
+                self.violation("G1a", &[index, reader], text);
             }
         }
     }
@@ -317,8 +319,8 @@ impl<'a> Table<'a, '_> {
                 newer.value.cloned().unwrap_or_default()
             );
             let who = |version: Version<'_>| version.writer.or(version.seen_by);
-            let places: Vec<usize> = who(older).into_iter().chain(who(newer)).collect();
-            self.violation("incompatible-order", &places, text);
+            let indices: Vec<usize> = who(older).into_iter().chain(who(newer)).collect();
+            self.violation("incompatible-order", &indices, text);
         }
     }
 }

@@ -59,7 +59,7 @@ pub(super) struct Facts<'a> {
     pub seen: Vec<(Time, i64, &'a Operation)>,
     /// Revisions at which a contender's key was absent.
     absent: BTreeMap<Blob, Vec<Shown<'a>>>,
-    places: BTreeMap<(Blob, i64), usize>,
+    indices: BTreeMap<(Blob, i64), usize>,
     /// The prefixes of contests.
     contests: BTreeSet<Blob>,
     /// The prefix of each contender's key.
@@ -100,9 +100,9 @@ impl<'a> Facts<'a> {
         let absent = self.absent.get(&tenure.key).map_or(&[][..], Vec::as_slice);
         let absent = absent.iter().copied().filter(|(at, _)| *at >= tenure.create_revision);
         let next = (tenure.key.clone(), tenure.create_revision + 1);
-        let again = self.places.range(next..).next().filter(|((key, _), _)| *key == tenure.key);
-        let again = again.and_then(|((_, create_revision), &place)| {
-            Some((*create_revision, self.tenures[place].shown_by()?))
+        let again = self.indices.range(next..).next().filter(|((key, _), _)| *key == tenure.key);
+        let again = again.and_then(|((_, create_revision), &index)| {
+            Some((*create_revision, self.tenures[index].shown_by()?))
         });
         absent.chain(again).min_by_key(|(revision, _)| *revision)
     }
@@ -138,7 +138,7 @@ impl<'a> Facts<'a> {
 
     fn tenure(&mut self, key: &Blob, create_revision: i64) -> Option<&mut Tenure<'a>> {
         let prefix = self.prefixes.get(key)?;
-        let place = *self.places.entry((key.clone(), create_revision)).or_insert_with(|| {
+        let index = *self.indices.entry((key.clone(), create_revision)).or_insert_with(|| {
             self.tenures.push(Tenure {
                 prefix: prefix.clone(),
                 key: key.clone(),
@@ -148,7 +148,7 @@ impl<'a> Facts<'a> {
             });
             self.tenures.len() - 1
         });
-        Some(&mut self.tenures[place])
+        Some(&mut self.tenures[index])
     }
 
     fn present(&mut self, key: &Blob, create_revision: i64, at: i64, operation: &'a Operation) {
@@ -188,9 +188,9 @@ impl<'a> Facts<'a> {
             (Call::Txn(txn), Body::Txn(body)) => {
                 let ops = if body.succeeded { &txn.success } else { &txn.failure };
                 self.compared(txn, body.succeeded, has_changes(body), operation, reply);
-                for (place, (op, response)) in ops.iter().zip(&body.responses).enumerate() {
+                for (index, (op, response)) in ops.iter().zip(&body.responses).enumerate() {
                     let is_last =
-                        ops[place + 1..].iter().all(|later| matches!(later, TxnOp::Range(_)));
+                        ops[index + 1..].iter().all(|later| matches!(later, TxnOp::Range(_)));
                     match (op, response) {
                         (TxnOp::Range(range), TxnOpReply::Range { reply, .. })
                             if is_last && range.revision == 0 =>

@@ -12,7 +12,10 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, Header, History, Incident, Mark, Operation, Outcome, Time};
+use detsim_record::{
+    Call, CheckReport, Header, History, Incident, Mark, MemberIndex, Operation, Outcome, PerMember,
+    Time,
+};
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
@@ -33,7 +36,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
         return report.finish();
     }
     let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
-    for member in 0..history.members.len() {
+    for member in history.members.indices() {
         let of_member = answered.iter().copied().filter(|(op, _)| op.member == member);
         let lives = lives(history, member, of_member.collect());
         for life in &lives {
@@ -76,7 +79,7 @@ fn is_new_past(incident: &Incident) -> bool {
     })
 }
 
-fn moments(history: &History, member: usize, is_one: fn(&Incident) -> bool) -> Vec<Time> {
+fn moments(history: &History, member: MemberIndex, is_one: fn(&Incident) -> bool) -> Vec<Time> {
     let concerns =
         |incident: &&Incident| incident.members.is_empty() || incident.members.contains(&member);
     let incidents = history.incidents.iter().filter(concerns);
@@ -86,7 +89,7 @@ fn moments(history: &History, member: usize, is_one: fn(&Incident) -> bool) -> V
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
 fn lives<'a>(
     history: &History,
-    member: usize,
+    member: MemberIndex,
     answered: Vec<Answered<'a>>,
 ) -> Vec<Vec<Answered<'a>>> {
     let boundaries = moments(history, member, is_boundary);
@@ -104,12 +107,12 @@ fn lives<'a>(
 /// Checks that a member's ids are unique and stay the same as long as it keeps its data.
 fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report) {
     let pasts: Vec<Vec<Time>> =
-        (0..history.members.len()).map(|member| moments(history, member, is_new_past)).collect();
-    let mut reported: BTreeMap<(usize, usize), Answered<'_>> = BTreeMap::new();
-    let mut owners: BTreeMap<(u64, u64), (usize, &Operation)> = BTreeMap::new();
+        history.members.indices().map(|member| moments(history, member, is_new_past)).collect();
+    let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
+    let mut owners: BTreeMap<(u64, u64), (MemberIndex, &Operation)> = BTreeMap::new();
     for &(operation, header) in answered {
         let member = operation.member;
-        let Some(moments) = pasts.get(member) else { continue };
+        let Some(moments) = pasts.at(member) else { continue };
         let past = |at: Time| moments.partition_point(|&moment| moment <= at);
         if past(operation.invoked) != past(operation.completed) {
             continue;
@@ -149,12 +152,12 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
 }
 
 /// The host of a member at time `by`, following copies of its data directory.
-fn moved(history: &History, member: usize, by: Time) -> usize {
+fn moved(history: &History, member: MemberIndex, by: Time) -> MemberIndex {
     let before = history.incidents.iter().take_while(|incident| incident.at <= by);
     let marks = before.flat_map(|incident| &incident.marks);
-    marks.fold(member, |place, mark| match mark {
-        Mark::Copied { from, to } if *from == place => *to,
-        _ => place,
+    marks.fold(member, |host, mark| match mark {
+        Mark::Copied { from, to } if *from == host => *to,
+        _ => host,
     })
 }
 

@@ -50,7 +50,7 @@ fn the_revision_may_decrease_only_across_a_restart() {
     assert_eq!(rules(&script), ["revision-went-back"]);
     script.incident(35, 1, &[begins(0, FaultKind::Cut, 1)]);
     assert_eq!(rules(&script), ["revision-went-back"]);
-    script.incident(35, 1, &[Mark::Ended(1)]);
+    script.incident(35, 1, &[Mark::Ended(MemberIndex(1))]);
     fits(&script);
 }
 
@@ -65,9 +65,9 @@ fn a_process_keeps_its_term_and_a_member_its_identity() {
     assert_eq!(rules(&earlier), ["term-went-back"]);
     spoil(&mut script, last, |header| header.member_id = 9);
     assert_eq!(rules(&script), ["header-identity"]);
-    script.incident(35, 1, &[Mark::Ended(1), Mark::Started(1)]);
+    script.incident(35, 1, &[Mark::Ended(MemberIndex(1)), Mark::Started(MemberIndex(1))]);
     assert_eq!(rules(&script), ["header-identity"]);
-    script.incident(36, 1, &[Mark::Wiped(1), Mark::Started(1)]);
+    script.incident(36, 1, &[Mark::Wiped(MemberIndex(1)), Mark::Started(MemberIndex(1))]);
     fits(&script);
 }
 
@@ -76,8 +76,9 @@ fn a_moved_member_keeps_its_id() {
     let mut script = store();
     let moved = old(&mut script, 30, None, 3);
     spoil(&mut script, moved, |header| header.member_id = 1);
-    let copied = Mark::Copied { from: 0, to: 1 };
-    let plain = Incident::plain(Time(25_000), vec![1, 0], "disk n2 copy-of n1");
+    let copied = Mark::Copied { from: MemberIndex(0), to: MemberIndex(1) };
+    let plain =
+        Incident::plain(Time(25_000), vec![MemberIndex(1), MemberIndex(0)], "disk n2 copy-of n1");
     script.history.incidents.push(Incident { marks: vec![copied], ..plain });
     fits(&script);
     script.put(40, 41, "a", "3", 4);

@@ -1,6 +1,6 @@
 //! Informers: a valid history, a violation of each rule, and mutated workload histories.
 
-use detsim_record::{Event, RangeReply, WatchMessage};
+use detsim_record::{Event, MemberIndex, RangeReply, WatchMessage};
 
 use super::*;
 use crate::check::safety::linearizability;
@@ -218,7 +218,7 @@ fn acknowledged_changes_must_arrive_after_healing() {
     list(&mut script);
     let op = watch(&mut script, 50, 4, &events()[..1]);
     script.history.healed = Some(us(80));
-    script.history.survivors = vec![0, 1, 2];
+    script.history.survivors = MemberIndex::below(3).collect();
     assert_eq!(rules(&script), NOTHING, "it was not open for long enough");
     let end = us(30_000_000);
     script.history.operations[op.0 as usize].completed = end;

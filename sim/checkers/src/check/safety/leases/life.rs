@@ -75,10 +75,10 @@ pub(super) fn lives(history: &History) -> Vec<Life<'_>> {
     let mut lives = Vec::new();
     for (id, granted) in &grants {
         let about = by_id.remove(id).unwrap_or_default();
-        for (place, operation) in granted.iter().enumerate() {
-            let is_alone = granted[..place].iter().all(|earlier| acknowledged(earlier).is_some());
+        for (index, operation) in granted.iter().enumerate() {
+            let is_alone = granted[..index].iter().all(|earlier| acknowledged(earlier).is_some());
             if let Some((_, ttl_s)) = acknowledged(operation).filter(|_| is_alone) {
-                let next = granted.get(place + 1).copied();
+                let next = granted.get(index + 1).copied();
                 let ttl = Duration::from_secs(ttl_s.max(0) as u64);
                 let mut life = life(*id, ttl, operation, next, &about);
                 life.is_only = granted.len() == 1;

@@ -1,7 +1,8 @@
 //! Leases: a valid history, a violation of each rule, and mutated workload histories.
 
 use detsim_record::{
-    Blob, Event, FaultKind, KeyValue, Mark, OpId, Put, Range, RangeReply, Time, Watch, WatchMessage,
+    Blob, Event, FaultKind, KeyValue, Mark, MemberIndex, OpId, Put, Range, RangeReply, Time, Watch,
+    WatchMessage,
 };
 
 use super::*;
@@ -174,10 +175,10 @@ fn an_unrenewed_lease_expires_once_a_leader_serves() {
     read(&mut script, 21 * S, &[of_lease("a", 2)], 2);
     assert_eq!(rules(&script), ["expired-late"]);
     // There is no expiry deadline until the cluster has healed.
-    script.incident(2 * S, 0, &[Mark::Ended(0)]);
+    script.incident(2 * S, 0, &[Mark::Ended(MemberIndex(0))]);
     assert_eq!(rules(&script), NOTHING);
     script.history.healed = Some(crate::check::script::us(2 * S));
-    script.history.survivors = vec![0, 1, 2];
+    script.history.survivors = MemberIndex::below(3).collect();
     assert_eq!(rules(&script), NOTHING);
     renew(&mut script, 23 * S, 5);
     assert_eq!(rules(&script), ["expired-late"]);

@@ -214,10 +214,10 @@ fn timeline(
     let mut timeline = Timeline::new(Model::new(&history.settings), Basis::Search);
     let mut earliest = Time::ZERO;
     let mut certain = Time::ZERO;
-    for &place in order {
-        let item = match place.checked_sub(items.required.len()) {
-            Some(place) => &items.optional[place],
-            None => &items.required[place],
+    for &index in order {
+        let item = match index.checked_sub(items.required.len()) {
+            Some(index) => &items.optional[index],
+            None => &items.required[index],
         };
         earliest = earliest.max(item.invoked);
         let before = timeline.model.revision();
@@ -231,7 +231,7 @@ fn timeline(
         }
         timeline.note(certain, item.invoked);
         let revision = timeline.model.revision();
-        let is_optional = place >= items.required.len();
+        let is_optional = index >= items.required.len();
         if is_optional && revision > before && !observed.shows(revision) {
             timeline.mark_uncertain(revision);
         }
@@ -246,9 +246,9 @@ fn timeline(
 
 /// Turns the obstacle that stopped the longest partial order into a violation.
 fn violation(items: &Items<'_>, obstacle: &Obstacle) -> Violation {
-    let describe = |place: usize| match place.checked_sub(items.required.len()) {
-        Some(place) => &items.optional[place],
-        None => &items.required[place],
+    let describe = |index: usize| match index.checked_sub(items.required.len()) {
+        Some(index) => &items.optional[index],
+        None => &items.required[index],
     };
     let blocked = obstacle.item.map(describe);
     let last = obstacle.last.map(describe);

@@ -135,10 +135,10 @@ impl Observed {
     pub fn agrees(&self, model: &Model) -> bool {
         let revision = model.revision();
         let changes = model.changes_at(revision);
-        let place = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
+        let position = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
         let mut orders = self.orders.get(&revision).into_iter().flatten();
         if changes.iter().any(|change| self.rules_out(change, revision))
-            || orders.any(|(first, second)| place(first) > place(second))
+            || orders.any(|(first, second)| position(first) > position(second))
         {
             return false;
         }

@@ -122,9 +122,9 @@ impl<'a> Search<'a> {
         let mut by_due: Vec<usize> = (0..count).collect();
         by_due.sort_by_key(|&item| items.required[item].met.1);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
-        for (place, item) in items.optional.iter().enumerate() {
+        for (index, item) in items.optional.iter().enumerate() {
             puts(&item.call, &mut |put| {
-                putters.entry(&put.key).or_default().push(count + place);
+                putters.entry(&put.key).or_default().push(count + index);
             });
         }
         Search {
@@ -149,7 +149,7 @@ impl<'a> Search<'a> {
     fn item(&self, item: usize) -> &'a Item<'a> {
         let count = self.items.required.len();
         match item.checked_sub(count) {
-            Some(place) => &self.items.optional[place],
+            Some(index) => &self.items.optional[index],
             None => &self.items.required[item],
         }
     }

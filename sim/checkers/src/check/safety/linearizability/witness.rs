@@ -42,9 +42,9 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     pass.link();
     pass.sort_unlogged();
     pass.settle(0);
-    for (place, entry) in entries.iter().enumerate() {
-        pass.apply(place, entry);
-        pass.settle(place + 1);
+    for (position, entry) in entries.iter().enumerate() {
+        pass.apply(position, entry);
+        pass.settle(position + 1);
     }
     pass.flush();
     pass.real_time();
@@ -68,9 +68,9 @@ fn usable<'a>(history: &History, internals: &'a Internals) -> Result<&'a [Commit
     if entries.iter().any(|entry| entry.cluster != first.cluster) {
         return Err("the run holds several clusters, each with a log of its own".to_owned());
     }
-    for (place, entry) in entries.iter().enumerate() {
-        if entry.index != place as u64 + 1 {
-            return Err(format!("the log holds no entry {}", place + 1));
+    for (position, entry) in entries.iter().enumerate() {
+        if entry.index != position as u64 + 1 {
+            return Err(format!("the log holds no entry {}", position + 1));
         }
         if entry.op.is_some_and(|op| op.0 as usize >= history.operations.len()) {
             return Err(format!("entry {} belongs to an unknown operation", entry.index));
@@ -140,10 +140,10 @@ impl UnloggedOp<'_> {
 impl<'a> Pass<'a> {
     fn new(history: &'a History, entries: &'a [Committed], replay: Replay<'a>) -> Pass<'a> {
         let mut latest = vec![Time::NEVER; entries.len() + 1];
-        for (place, entry) in entries.iter().enumerate().rev() {
+        for (position, entry) in entries.iter().enumerate().rev() {
             let returned =
                 entry.op.map_or(Time::NEVER, |op| returned(&history.operations[op.0 as usize]));
-            latest[place] = latest[place + 1].min(returned);
+            latest[position] = latest[position + 1].min(returned);
         }
         Pass {
             history,
@@ -174,10 +174,10 @@ impl<'a> Pass<'a> {
 
     /// Matches writes to log entries, and reports duplicate, premature and missing entries.
     fn link(&mut self) {
-        for (place, entry) in self.entries.iter().enumerate() {
+        for (position, entry) in self.entries.iter().enumerate() {
             let Some(op) = entry.op else { continue };
             let operation = self.operation(op);
-            if let Some(first) = self.entry_of[op.0 as usize].replace(place) {
+            if let Some(first) = self.entry_of[op.0 as usize].replace(position) {
                 let first = self.entries[first].index;
                 let text = format!(
                     "{} is in the log twice, as entries {first} and {}",
@@ -259,17 +259,17 @@ impl<'a> Pass<'a> {
     }
 
     /// Applies an entry and compares the result with its operation's outcome.
-    fn apply(&mut self, place: usize, entry: &'a Committed) {
+    fn apply(&mut self, position: usize, entry: &'a Committed) {
         let before = self.timeline.model.revision();
         let result = self.replay.apply(&mut self.timeline.model, entry);
         let revision = self.timeline.model.revision();
         if revision != before {
-            self.close_revision(place);
+            self.close_revision(position);
         }
         if let Some(op) = entry.op {
             let operation = self.operation(op);
             self.earliest = self.earliest.max(operation.invoked);
-            self.push(operation, place, true);
+            self.push(operation, position, true);
             self.outcome_fits(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
             && is_write(call)
@@ -416,9 +416,9 @@ impl<'a> Pass<'a> {
         Some(Disagreement { rule: "wrong-reply", text })
     }
 
-    /// The entry at `place` has advanced the revision. Unplaced reads of the old revision go into
-    /// its last gap if their content is right, so that `real_time` reports them.
-    fn close_revision(&mut self, place: usize) {
+    /// The entry at `position` has advanced the revision. Unplaced reads of the old revision go
+    /// into its last gap if their content is right, so that `real_time` reports them.
+    fn close_revision(&mut self, position: usize) {
         for (unlogged, mismatch) in std::mem::take(&mut self.open) {
             let Claim::Reply(reply) = unlogged.claim else {
                 self.open.push((unlogged, mismatch));
@@ -430,7 +430,7 @@ impl<'a> Pass<'a> {
                 disagreement(call, &expected, reply)
             });
             match mismatch {
-                None => self.place_in_gap(unlogged.operation, place),
+                None => self.place_in_gap(unlogged.operation, position),
                 Some(mismatch) => self.give_up(unlogged.operation, &mismatch),
             }
         }

@@ -1,8 +1,8 @@
 //! Handwritten runs in which a cluster is restored from a snapshot.
 
 use detsim_record::{
-    Applied, Blob, Body, Call, CheckReport, ClientId, Command, Event, Header, KeyValue, OpId,
-    Outcome, Put, Range, Reply, Watch, WatchMessage,
+    Applied, Blob, Body, Call, CheckReport, ClientId, Command, Event, Header, KeyValue,
+    MemberIndex, OpId, Outcome, Put, Range, Reply, Watch, WatchMessage,
 };
 
 use crate::check::script::{Script, kv, put, us};
@@ -138,7 +138,7 @@ fn a_member_that_begins_elsewhere_diverges_from_the_saved_state() {
     script.internals.applied.push(Applied {
         at: us(102),
         cluster: 1,
-        member: 0,
+        member: MemberIndex(0),
         incarnation: 1,
         index: 1,
         term: 1,
@@ -202,7 +202,7 @@ fn a_member_that_was_left_out_must_not_answer_as_one_of_the_restored_cluster() {
     script.history.restored[0].entered.truncate(2);
     script.get(110, 112, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     let old = script.get(120, 122, "b", Some(kv("b", "2", 3, 3, 1)), 3);
-    script.history.operations[old.0 as usize].member = 2;
+    script.history.operations[old.0 as usize].member = MemberIndex(2);
     assert!(rules(&script).contains(&"restores/shared-cluster".to_owned()));
     if let Some(Outcome::Ok(reply)) = &mut script.history.operations[old.0 as usize].outcome {
         reply.header.cluster_id = 2;
@@ -259,8 +259,8 @@ fn a_restored_cluster_must_not_reissue_a_token() {
 fn a_member_belongs_to_the_cluster_that_it_entered_last() {
     let (mut script, save) = saved();
     restored(&mut script, save, 0);
-    script.history.returned = vec![(2, us(200))];
+    script.history.returned = vec![(MemberIndex(2), us(200))];
     let owners = Owners::of(&script.history, None);
-    assert_eq!([99, 100, 199, 200].map(|at| owners.member(2, us(at))), [0, 1, 1, 0]);
-    assert_eq!(owners.member(1, us(200)), 1);
+    assert_eq!([99, 100, 199, 200].map(|at| owners.member(MemberIndex(2), us(at))), [0, 1, 1, 0]);
+    assert_eq!(owners.member(MemberIndex(1), us(200)), 1);
 }

@@ -11,7 +11,7 @@ use crate::check::support::describe;
 use crate::check::support::eras::{Owners, begun_at};
 
 /// A client's position in the event stream of a key range.
-struct Place<'a> {
+struct Cursor<'a> {
     known: i64,
     era: usize,
     operation: &'a Operation,
@@ -23,7 +23,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
     for watched in &history.watched {
         received.entry(watched.op).or_default().push(&watched.message);
     }
-    let mut places: BTreeMap<(ClientId, &Blob, &Blob), Place<'_>> = BTreeMap::new();
+    let mut cursors: BTreeMap<(ClientId, &Blob, &Blob), Cursor<'_>> = BTreeMap::new();
     let (mut carried, mut refused) = (0, 0);
     for operation in &history.operations {
         let Call::Watch(watch) = &operation.call else { continue };
@@ -31,7 +31,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
         let Some(created) = messages.iter().find(|message| message.created) else { continue };
         let era = owners.era(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
-        let before = places
+        let before = cursors
             .get(&who)
             .filter(|before| before.era < era && watch.start_revision == before.known + 1);
         if let Some(before) = before {
@@ -52,7 +52,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
                 report.safety("watch-ahead-of-cluster", evidence, text);
             }
         }
-        places.insert(who, Place { known: reached(watch, messages), era, operation });
+        cursors.insert(who, Cursor { known: reached(watch, messages), era, operation });
     }
     report.checked(
         &["watch-ahead-of-cluster"],

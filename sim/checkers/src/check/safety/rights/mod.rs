@@ -15,8 +15,8 @@ mod users;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, History, Mark, Operation, Outcome, Put,
-    Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, History, Mark, MemberIndex, Operation,
+    Outcome, Put, Time, Txn, TxnOp, Watched,
 };
 
 use self::phases::{Phase, State};
@@ -83,7 +83,7 @@ struct Rights<'a> {
     logins: Vec<(Time, &'a str)>,
     expulsions: Vec<LoginRevocation<'a>>,
     /// Per member, pairs `(a, b)`: from `a` on, it has applied everything acknowledged before `b`.
-    known: BTreeMap<usize, Vec<(Time, Time)>>,
+    known: BTreeMap<MemberIndex, Vec<(Time, Time)>>,
     /// When each watch received its `created` response.
     created: BTreeMap<u32, Time>,
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, History, KeyValue, Mark, RunRecord, Sample};
+use detsim_record::{Blob, History, KeyValue, Mark, MemberIndex, RunRecord, Sample};
 
 use crate::check::support::fate::{Fate, fate};
 use crate::check::support::steps::{Attempt, deletions, each_attempt};
@@ -50,7 +50,7 @@ impl<'a> Touched<'a> {
 
 /// The final sample of each member of a cluster that is still running at the end.
 pub(super) fn last_of_each(record: &RunRecord, era: usize) -> impl Iterator<Item = &Sample> {
-    let mut runs: BTreeSet<usize> = BTreeSet::new();
+    let mut runs: BTreeSet<MemberIndex> = BTreeSet::new();
     for mark in record.history.incidents.iter().flat_map(|incident| &incident.marks) {
         match mark {
             Mark::Started(member) => {
@@ -62,7 +62,7 @@ pub(super) fn last_of_each(record: &RunRecord, era: usize) -> impl Iterator<Item
             _ => {}
         }
     }
-    let mut last: BTreeMap<usize, &Sample> = BTreeMap::new();
+    let mut last: BTreeMap<MemberIndex, &Sample> = BTreeMap::new();
     for sample in &record.internals.samples {
         last.insert(sample.member, sample);
     }

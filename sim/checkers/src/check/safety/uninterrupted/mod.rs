@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use detsim_record::words;
 use detsim_record::{
-    Applied, Call, Finding, Internals, OpId, Operation, Outcome, RaftEvent, RunRecord, Severity,
-    Time,
+    Applied, Call, Finding, Internals, MemberIndex, OpId, Operation, Outcome, RaftEvent, RunRecord,
+    Severity, Time,
 };
 
 use self::keys::Touched;
@@ -130,7 +130,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a member that applies an entry from before the crash and reaches a different state.
-    fn states(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+    fn states(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let owners = Owners::of(&other.history, Some(&other.internals));
         let again = other.internals.applied.iter().filter(|it| it.at >= until);
         for it in again {
@@ -154,7 +154,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a key that differs at the end although no later request touched it.
-    fn keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+    fn keys(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let last = self.record.history.restored.len();
         if other.history.restored.len() != last {
             return None;
@@ -208,7 +208,7 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Compares the final membership, unless a request may have changed it after the crash.
-    fn members(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<usize>)> {
+    fn members(&self, other: &RunRecord, until: Time) -> Option<(String, Vec<MemberIndex>)> {
         let last = self.record.history.restored.len();
         let changes = |record: &RunRecord| {
             record.history.operations.iter().any(|it| {
@@ -247,7 +247,7 @@ fn finding(
     rule: &str,
     severity: Severity,
     explanation: String,
-    members: Vec<usize>,
+    members: Vec<MemberIndex>,
     at: Time,
 ) -> Finding {
     let operations: Vec<OpId> = Vec::new();

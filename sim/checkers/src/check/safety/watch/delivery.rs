@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{History, Operation, Outcome, QuietPeriod, Time, Watch};
+use detsim_record::{History, MemberIndex, Operation, Outcome, QuietPeriod, Time, Watch};
 
 use super::watches;
 use crate::check::exemptions::Exemption;
@@ -25,7 +25,7 @@ pub(in crate::check) struct Deliveries<'a> {
     health: &'a Health<'a>,
     acknowledged: Acknowledged,
     /// The watches of each shared stream, by member and stream.
-    streams: BTreeMap<(usize, u32), Stream>,
+    streams: BTreeMap<(MemberIndex, u32), Stream>,
 }
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ struct Stream {
 
 impl<'a> Deliveries<'a> {
     pub fn of(history: &History, health: &'a Health<'a>) -> Deliveries<'a> {
-        let mut streams: BTreeMap<(usize, u32), Stream> = BTreeMap::new();
+        let mut streams: BTreeMap<(MemberIndex, u32), Stream> = BTreeMap::new();
         for (operation, watch) in watches(history).filter(|(_, watch)| watch.stream > 0) {
             let stream = streams.entry((operation.member, watch.stream)).or_default();
             stream.is_slow |= watch.drain_bytes_per_s > 0;

@@ -5,7 +5,9 @@
 //! on its own clock, and its responses may be delayed, so the check uses the much longer recovery
 //! bound, in which neither may have been disturbed.
 
-use detsim_record::{History, Internals, Operation, Outcome, RaftState, Time, Watch, Watched};
+use detsim_record::{
+    History, Internals, MemberIndex, Operation, Outcome, RaftState, Time, Watch, Watched,
+};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
@@ -38,7 +40,7 @@ impl<'a> Leaders<'a> {
 
     /// Since when a member's process has had no leader; `None` if it has one or has no recorded
     /// state.
-    fn missed_since(&self, member: usize, at: Time) -> Option<Time> {
+    fn missed_since(&self, member: MemberIndex, at: Time) -> Option<Time> {
         let states = &self.states[member];
         let before = &states[..states.partition_point(|state| state.at <= at)];
         let last = before.last()?;
@@ -48,7 +50,7 @@ impl<'a> Leaders<'a> {
     }
 
     /// Whether a member had a leader throughout `from..=to`.
-    fn had_one(&self, member: usize, from: Time, to: Time) -> bool {
+    fn had_one(&self, member: MemberIndex, from: Time, to: Time) -> bool {
         let states = &self.states[member];
         let first = states.partition_point(|state| state.at <= from);
         let last = states.partition_point(|state| state.at <= to);

@@ -1,8 +1,8 @@
 //! Handwritten watches: a valid one, and a violation of each guarantee.
 
 use detsim_record::{
-    Blob, Body, DeleteRange, Effect, Event, Fault, FaultKind, KeyValue, LinkEnd, Mark, Put,
-    RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Blob, Body, DeleteRange, Effect, Event, Fault, FaultKind, KeyValue, LinkEnd, Mark, MemberIndex,
+    Put, RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::*;
@@ -82,8 +82,8 @@ fn batches() -> Vec<WatchMessage> {
 
 fn watch(mut script: Script, watch: Watch, messages: Vec<WatchMessage>) -> CheckReport {
     let op = script.invoke(5, Call::Watch(watch));
-    for (place, message) in messages.into_iter().enumerate() {
-        script.watched(op, 60 + place as u64, message);
+    for (index, message) in messages.into_iter().enumerate() {
+        script.watched(op, 60 + index as u64, message);
     }
     let timeline = linearizability::check(&script.history, None, 100_000).timeline;
     let timeline = timeline.expect("the store is linearizable");
@@ -247,8 +247,8 @@ fn a_watch_may_start_before_its_created_revision() {
         let mut script = store();
         let op = script.invoke(asked, Call::Watch(Watch { start_revision: 0, ..all() }));
         let messages = std::iter::once(created(5)).chain(batches().into_iter().skip(2));
-        for (place, message) in messages.enumerate() {
-            script.watched(op, 60 + place as u64, message);
+        for (index, message) in messages.enumerate() {
+            script.watched(op, 60 + index as u64, message);
         }
         let timeline = linearizability::check(&script.history, None, 100_000).timeline;
         rules(check(&script.history, None, timeline.as_ref()))
@@ -294,7 +294,7 @@ fn acknowledged_changes_are_delivered_after_healing() {
     let mut script = store();
     script.history.settings.recovery_within_ms = 1;
     script.history.healed = Some(us(100));
-    script.history.survivors = vec![0, 1, 2];
+    script.history.survivors = MemberIndex::below(3).collect();
     script.history.ended = us(2_000);
     let complete = with_created(batches());
     let mut partial = complete.clone();
@@ -311,7 +311,7 @@ fn a_silently_severed_watch_need_not_deliver() {
         let mut script = store();
         script.history.settings.recovery_within_ms = 1;
         script.history.healed = Some(us(100));
-        script.history.survivors = vec![0, 1, 2];
+        script.history.survivors = MemberIndex::below(3).collect();
         script.history.ended = us(2_000);
         script.incident(at, 0, &[mark]);
         let mut partial = with_created(batches());
@@ -323,11 +323,11 @@ fn a_silently_severed_watch_need_not_deliver() {
         let fault = Fault { id: 0, kind, members, links, rate_ppm: None };
         Mark::Happens { fault, effect: Effect::new() }
     };
-    assert_eq!(report(70, Mark::PowerLost(0)), Vec::<String>::new());
-    assert_eq!(report(70, half_open(None, Some(0))), Vec::<String>::new());
-    assert_eq!(report(70, half_open(Some(0), None)), ["undelivered"]);
+    assert_eq!(report(70, Mark::PowerLost(MemberIndex(0))), Vec::<String>::new());
+    assert_eq!(report(70, half_open(None, Some(MemberIndex(0)))), Vec::<String>::new());
+    assert_eq!(report(70, half_open(Some(MemberIndex(0)), None)), ["undelivered"]);
     assert_eq!(report(70, begins(0, FaultKind::Pause, 0)), ["undelivered"]);
-    assert_eq!(report(1, Mark::PowerLost(0)), ["undelivered"]);
+    assert_eq!(report(1, Mark::PowerLost(MemberIndex(0))), ["undelivered"]);
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn progress_requests_must_be_answered() {
     let mut script = store();
     script.history.settings.recovery_within_ms = 1_000;
     script.history.healed = Some(us(100));
-    script.history.survivors = vec![0];
+    script.history.survivors = vec![MemberIndex(0)];
     script.history.ended = us(2_000_000);
     let asking = Watch { request_progress_ms: 100, ..all() };
     let report = watch(script.clone(), asking.clone(), with_created(batches()));
@@ -348,8 +348,8 @@ fn progress_requests_must_be_answered() {
         assert_eq!(rules(report), Vec::from_iter(rule), "stream {stream}");
     }
     let op = script.invoke(5, Call::Watch(asking));
-    for (place, message) in with_created(batches()).into_iter().enumerate() {
-        script.watched(op, 60 + place as u64, message);
+    for (index, message) in with_created(batches()).into_iter().enumerate() {
+        script.watched(op, 60 + index as u64, message);
     }
     script.watched(op, 1_900_000, reported(6));
     script.history.ended = us(2_000_000);
@@ -364,8 +364,8 @@ fn without_a_timeline_messages_are_checked_against_each_other() {
     let mut messages = with_created(batches());
     messages.insert(2, messages[1].clone());
     messages.swap(3, 4);
-    for (place, message) in messages.into_iter().enumerate() {
-        script.watched(op, 60 + place as u64, message);
+    for (index, message) in messages.into_iter().enumerate() {
+        script.watched(op, 60 + index as u64, message);
     }
     let report = check(&script.history, None, None);
     assert!(report.not_checked[0].starts_with("events against the state"));
@@ -387,8 +387,8 @@ fn a_doubtful_change_need_not_be_delivered() {
         let mut messages = with_created(batches());
         messages.push(batch(&[event(kv("c", "7", 8, 8, 1))]));
         let op = script.invoke(5, Call::Watch(all()));
-        for (place, message) in messages.into_iter().enumerate() {
-            script.watched(op, 60 + 10 * place as u64, message);
+        for (index, message) in messages.into_iter().enumerate() {
+            script.watched(op, 60 + 10 * index as u64, message);
         }
         let timeline = linearizability::check(&script.history, None, 100_000).timeline;
         rules(check(&script.history, None, Some(&timeline.expect("the store is linearizable"))))
@@ -417,8 +417,8 @@ fn a_doubtful_change_need_not_be_the_previous_value() {
         last.prev_kv = Some(before);
         let asking = Watch { prev_kv: true, start_revision: 8, ..all() };
         let op = script.invoke(72, Call::Watch(asking));
-        for (place, message) in [created(8), batch(&[last])].into_iter().enumerate() {
-            script.watched(op, 80 + place as u64, message);
+        for (index, message) in [created(8), batch(&[last])].into_iter().enumerate() {
+            script.watched(op, 80 + index as u64, message);
         }
         let timeline = linearizability::check(&script.history, None, 100_000).timeline;
         rules(check(&script.history, None, Some(&timeline.expect("the store is linearizable"))))
@@ -434,7 +434,7 @@ fn state(at: u64, leader: u64) -> RaftState {
     RaftState {
         at: us(at),
         cluster: 1,
-        member: 0,
+        member: MemberIndex(0),
         identity: 1,
         incarnation: 1,
         term: 2,
@@ -460,8 +460,8 @@ fn insisting_in(
     script.history.settings.recovery_within_ms = 1;
     script.internals.raft = vec![state(1, 0), state(2, 1), state(100, 0), state(900, 0)];
     let op = script.invoke(60, Call::Watch(watch));
-    for (place, message) in with_created(batches()).into_iter().enumerate() {
-        script.watched(op, 61 + place as u64, message);
+    for (index, message) in with_created(batches()).into_iter().enumerate() {
+        script.watched(op, 61 + index as u64, message);
     }
     for at in 0..messages {
         script.watched(op, 200 + 300 * at, reported(6));

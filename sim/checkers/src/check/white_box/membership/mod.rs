@@ -16,8 +16,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Body, Call, CheckReport, Committed, History, Internals, MemberEntry, Operation, Outcome,
-    RaftEvent,
+    Body, Call, CheckReport, Committed, History, Internals, MemberEntry, MemberIndex, Operation,
+    Outcome, RaftEvent,
 };
 
 use self::log::{Change, Log, Rules, State};
@@ -135,7 +135,7 @@ fn configurations(history: &History, internals: &Internals, logs: &Logs, report:
 
 /// Checks that a member that applies an effective change updates its configuration.
 fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut Report) {
-    let carried: BTreeSet<(u64, usize, u32, u64)> = internals
+    let carried: BTreeSet<(u64, MemberIndex, u32, u64)> = internals
         .facts
         .iter()
         .filter_map(|fact| match &fact.event {
@@ -150,7 +150,7 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
         .flat_map(|(cluster, log)| log.changes().map(|state| (*cluster, state.index)))
         .collect();
     // For some processes only applied entries are recorded, not configurations.
-    let reported: BTreeSet<(usize, u32)> =
+    let reported: BTreeSet<(MemberIndex, u32)> =
         carried.iter().map(|(_, member, incarnation, _)| (*member, *incarnation)).collect();
     for applied in &internals.applied {
         let (cluster, index) = (applied.cluster, applied.index);

@@ -28,7 +28,7 @@ fn configured(script: &mut Script, member: usize, index: u64, voters: &[u64], le
     script.internals.facts.push(RaftFact {
         at,
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         identity: member as u64 + 1,
         incarnation: 0,
         event: RaftEvent::Configured { index, voters, learners },
@@ -190,7 +190,7 @@ fn members_apply_exactly_the_effective_changes() {
     let applied = Applied {
         at: Time(100),
         cluster: 1,
-        member: 0,
+        member: MemberIndex(0),
         incarnation: 0,
         index: 6,
         term: 2,

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{RaftEvent, RaftFact, Time};
+use detsim_record::{MemberIndex, RaftEvent, RaftFact, Time};
 
 use super::Raft;
 
 /// A leader's log at its election, and the index it has committed since.
 struct LeaderLog<'a> {
-    member: usize,
+    member: MemberIndex,
     runs: &'a [(u64, u64)],
     last: u64,
     committed: u64,
@@ -41,7 +41,7 @@ impl LeaderLog<'_> {
 impl Raft<'_> {
     /// A term begins at the same index, after the same term, in every log.
     pub(super) fn runs(&mut self, facts: &[RaftFact]) {
-        let mut known: BTreeMap<(u64, u64), (u64, u64, usize)> = BTreeMap::new();
+        let mut known: BTreeMap<(u64, u64), (u64, u64, MemberIndex)> = BTreeMap::new();
         for fact in facts {
             let RaftEvent::Run { first, term, before } = fact.event else { continue };
             if before > term {
@@ -52,8 +52,8 @@ impl Raft<'_> {
                 );
                 self.violate("log-matching", vec![fact.member], fact.at, text);
             }
-            let place = (fact.cluster, term);
-            let (index, other, by) = *known.entry(place).or_insert((first, before, fact.member));
+            let key = (fact.cluster, term);
+            let (index, other, by) = *known.entry(key).or_insert((first, before, fact.member));
             if (index, other) != (first, before) {
                 let text = format!(
                     "term {term} begins at index {first} after term {before} in the log of {}, and \
@@ -130,7 +130,7 @@ impl Raft<'_> {
 
     fn incomplete(
         &mut self,
-        member: usize,
+        member: MemberIndex,
         term: u64,
         at: Time,
         (before, committed, index): (u64, u64, u64),

@@ -16,8 +16,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, CheckReport, Command, History, Internals, MembershipChange, RaftEvent, RaftFact,
-    RaftRole, RaftState, Time,
+    Applied, CheckReport, Command, History, Internals, MemberIndex, MembershipChange, RaftEvent,
+    RaftFact, RaftRole, RaftState, Time,
 };
 
 use crate::check::Checker;
@@ -108,17 +108,17 @@ struct Raft<'a> {
 }
 
 impl Raft<'_> {
-    fn violate(&mut self, rule: &str, members: Vec<usize>, at: Time, text: String) {
+    fn violate(&mut self, rule: &str, members: Vec<MemberIndex>, at: Time, text: String) {
         self.report.safety(rule, Evidence::internal(members, at), text);
     }
 
-    fn name(&self, member: usize) -> String {
+    fn name(&self, member: MemberIndex) -> String {
         describe::member(self.history, member)
     }
 
     /// Election safety: a term has at most one leader, and all members agree on it.
     fn elections(&mut self, states: &[RaftState]) {
-        let mut leaders: BTreeMap<(u64, u64), (u64, usize)> = BTreeMap::new();
+        let mut leaders: BTreeMap<(u64, u64), (u64, MemberIndex)> = BTreeMap::new();
         for state in states {
             let claimed = match state.role {
                 RaftRole::Leader => state.identity,
@@ -159,7 +159,7 @@ impl Raft<'_> {
 
     /// Within a process, term and commit never go back, and nothing beyond the log is committed.
     fn no_way_back(&mut self, states: &[RaftState]) {
-        let mut last: BTreeMap<(usize, u32), &RaftState> = BTreeMap::new();
+        let mut last: BTreeMap<(MemberIndex, u32), &RaftState> = BTreeMap::new();
         for state in states {
             if let Some(before) = last.insert((state.member, state.incarnation), state) {
                 for (rule, what, from, to) in [
@@ -199,7 +199,7 @@ impl Raft<'_> {
 
     /// Each index holds one entry, and terms never fall along the log.
     fn log(&mut self, internals: &Internals) {
-        let mut terms: Ascending<(u64, usize)> = Ascending::default();
+        let mut terms: Ascending<(u64, MemberIndex)> = Ascending::default();
         for applied in &internals.applied {
             let reported = (applied.term, applied.member);
             let (term, by) = *terms.first(applied.cluster, applied.index, reported);
@@ -215,18 +215,18 @@ impl Raft<'_> {
             }
         }
         let mut before: Option<((u64, u64), u64)> = None;
-        for (place, &(term, member)) in terms.iter() {
+        for (key, &(term, member)) in terms.iter() {
             if let Some((earlier, earlier_term)) = before
-                && earlier.0 == place.0
+                && earlier.0 == key.0
                 && term < earlier_term
             {
                 let text = format!(
                     "term {term} of index {} is below term {earlier_term} of index {}",
-                    place.1, earlier.1
+                    key.1, earlier.1
                 );
                 self.violate("log-matching", vec![member], Time::ZERO, text);
             }
-            before = Some((place, term));
+            before = Some((key, term));
         }
         for entry in &internals.committed {
             let applied = terms.get(entry.cluster, entry.index);
@@ -244,7 +244,7 @@ impl Raft<'_> {
 
     /// A process applies each entry once, in order.
     fn applied_in_order(&mut self, applied: &[Applied]) {
-        let mut last: BTreeMap<(usize, u32, u64), u64> = BTreeMap::new();
+        let mut last: BTreeMap<(MemberIndex, u32, u64), u64> = BTreeMap::new();
         for applied in applied {
             let process = (applied.member, applied.incarnation, applied.cluster);
             let before = last.insert(process, applied.index).unwrap_or(0);
@@ -263,7 +263,7 @@ impl Raft<'_> {
     fn completeness(&mut self, internals: &Internals) {
         let mut applied = internals.applied.iter().peekable();
         let mut committed: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-        let mut leading: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+        let mut leading: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
         for state in &internals.raft {
             while let Some(entry) = applied.next_if(|entry| entry.at < state.at) {
                 let last = committed.entry(entry.cluster).or_insert((0, 0));

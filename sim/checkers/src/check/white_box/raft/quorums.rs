@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Internals, RaftEvent, RaftFact, Time};
+use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Time};
 
 use super::Raft;
 use crate::check::support::describe::identities;
@@ -44,7 +44,7 @@ fn majority(voters: &[u64]) -> usize {
 #[derive(Default)]
 struct Quorums<'a> {
     /// By member and incarnation.
-    configured: BTreeMap<(usize, u32), Configured<'a>>,
+    configured: BTreeMap<(MemberIndex, u32), Configured<'a>>,
     /// Voter and time of each vote, by cluster, term and candidate.
     votes: BTreeMap<(u64, u64, u64), Vec<(u64, Time)>>,
     /// How far a voter acknowledged a leader's log, by cluster, term, leader and voter.
@@ -64,7 +64,7 @@ impl<'a> Quorums<'a> {
 }
 
 /// Voters, learners, and the member that reported them.
-type Said<'a> = (&'a [u64], &'a [u64], usize);
+type Said<'a> = (&'a [u64], &'a [u64], MemberIndex);
 
 impl Raft<'_> {
     /// Checks elections, commits and configuration changes in order.
@@ -149,9 +149,9 @@ impl Raft<'_> {
             );
             self.violate("quorum-overlap", vec![fact.member], fact.at, text);
         }
-        let place = (fact.cluster, index);
+        let key = (fact.cluster, index);
         let said = (voters, learners, fact.member);
-        let agreed = *known.agreed.entry(place).or_insert(said);
+        let agreed = *known.agreed.entry(key).or_insert(said);
         self.agree(fact, (index, voters, learners), agreed);
     }
 

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use detsim_record::{
     Alarm, AlarmEntry, Applied, Call, Command, Committed, History, Internals, KeyValue,
-    MemberEntry, RaftEvent, Sample, Time,
+    MemberEntry, MemberIndex, RaftEvent, Sample, Time,
 };
 
 use crate::check::support::describe;
@@ -18,7 +18,7 @@ pub(super) struct Difference {
     /// The cluster id.
     pub cluster: u64,
     /// The member's index.
-    pub member: usize,
+    pub member: MemberIndex,
     /// The sample's applied index.
     pub index: u64,
     /// When the sample was taken.
@@ -143,7 +143,7 @@ fn what(
     (known, applied): (&Applied, &Applied),
 ) -> String {
     let is_later = |cluster: u64, index: u64| cluster == applied.cluster && index >= applied.index;
-    let of = |member: usize| {
+    let of = |member: MemberIndex| {
         let found = differences.iter().filter(|it| it.member == member);
         found.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
     };
@@ -154,7 +154,7 @@ fn what(
         let who = describe::member(history, known.member);
         return format!("what {who} has wrong, {}", difference.what);
     }
-    let state = |member: usize| {
+    let state = |member: MemberIndex| {
         let samples = internals.samples.iter().filter(|it| it.member == member);
         samples.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
     };

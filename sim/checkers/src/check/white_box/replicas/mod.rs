@@ -13,8 +13,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Alarm, Applied, Body, Call, CheckReport, Command, Committed, History, Internals, OpId, Outcome,
-    Sample,
+    Alarm, Applied, Body, Call, CheckReport, Command, Committed, History, Internals, MemberIndex,
+    OpId, Outcome, Sample,
 };
 
 use crate::check::Checker;
@@ -67,7 +67,7 @@ pub(in crate::check) fn hashed_at(asked: i64, answer: &Body) -> Option<i64> {
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
 fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
-    let mut first: BTreeMap<(u64, i64, i64), (u32, OpId, usize)> = BTreeMap::new();
+    let mut first: BTreeMap<(u64, i64, i64), (u32, OpId, MemberIndex)> = BTreeMap::new();
     let mut compared = 0;
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
@@ -139,7 +139,7 @@ fn digests(
     report: &mut Report,
 ) -> bool {
     let mut first: Ascending<&Applied> = Ascending::default();
-    let mut diverged: BTreeMap<(usize, u32), u64> = BTreeMap::new();
+    let mut diverged: BTreeMap<(MemberIndex, u32), u64> = BTreeMap::new();
     let (mut rotten, mut compared) = (false, 0);
     for applied in &internals.applied {
         if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {

@@ -18,7 +18,7 @@ fn applied(member: usize, incarnation: u32, index: u64, digest: u64) -> Applied 
     Applied {
         at: Time(index),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         incarnation,
         index,
         term: 2,
@@ -111,7 +111,7 @@ fn replayed() -> Script {
     script.internals.samples = vec![Sample {
         cluster: 1,
         era: 0,
-        member: 0,
+        member: MemberIndex(0),
         index: 2,
         revision: 3,
         compact_revision: -1,
@@ -164,9 +164,10 @@ fn members_agree_with_the_model() {
 /// The explanation given when `n2` diverges from `n1` after a restart.
 fn restarted(spoil: impl FnOnce(&mut Sample)) -> String {
     let found = broken(|run| {
-        let again = |it: &Applied| Applied { member: 1, incarnation: 1, digest: 9, ..*it };
+        let again =
+            |it: &Applied| Applied { member: MemberIndex(1), incarnation: 1, digest: 9, ..*it };
         run.applied.push(Applied { at: Time(3_000_000_000), ..again(&run.applied[1]) });
-        let mut sample = Sample { member: 1, ..run.samples[0].clone() };
+        let mut sample = Sample { member: MemberIndex(1), ..run.samples[0].clone() };
         spoil(&mut sample);
         run.samples.push(sample);
     });

@@ -15,7 +15,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, LogStats, Operation, Outcome, ResourceSample, Severity,
+    Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, Outcome,
+    ResourceSample, Severity,
 };
 
 use crate::check::Checker;
@@ -41,7 +42,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         report.not_checked("resources: the world shows no internals");
         return report.finish();
     };
-    let mut processes: BTreeMap<(usize, u32), Vec<&ResourceSample>> = BTreeMap::new();
+    let mut processes: BTreeMap<(MemberIndex, u32), Vec<&ResourceSample>> = BTreeMap::new();
     for figures in &internals.measured {
         processes.entry((figures.member, figures.incarnation)).or_default().push(figures);
     }

@@ -159,13 +159,13 @@ impl Objects {
 
     /// Drops, moves or inserts an element; `foreign` is one that the object held at some time.
     fn distort(&self, rng: &mut Stream, content: &mut Content, foreign: Option<u32>) {
-        let place = rng.below(content.len() as u64 + 1) as usize;
+        let index = rng.below(content.len() as u64 + 1) as usize;
         let guess = rng.within(1..=9) * if self.repeats { 1 } else { 10 } + rng.below(2);
         match rng.below(4) {
-            0 if place < content.len() => drop(content.remove(place)),
-            1 if place + 1 < content.len() => content.swap(place, place + 1),
-            2 => content.insert(place, guess as u32),
-            _ => content.insert(place, foreign.unwrap_or(1)),
+            0 if index < content.len() => drop(content.remove(index)),
+            1 if index + 1 < content.len() => content.swap(index, index + 1),
+            2 => content.insert(index, guess as u32),
+            _ => content.insert(index, foreign.unwrap_or(1)),
         }
         match self.workload {
             Workload::Strings | Workload::ListAppend | Workload::PorcupineStore => {}

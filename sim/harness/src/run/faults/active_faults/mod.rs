@@ -4,7 +4,7 @@
 //! A fault affects one or more subjects (members or links) and ends when it has ended for all of
 //! them. Replacing a fault ends it.
 
-use detsim_record::{Effect, Fault, FaultKind, LinkEnd, Mark, Time};
+use detsim_record::{Effect, Fault, FaultKind, LinkEnd, Mark, MemberIndex, Time};
 
 use crate::fault::{ClockFault, DiskFault, End, MessageClass};
 use crate::fault::{EffectCounts, FaultEffect, Subject};
@@ -219,13 +219,13 @@ impl ActiveFaults {
     }
 
     /// Whether a member has a matching fault.
-    pub fn has_any(&self, place: usize, is_it: impl Fn(ActiveFault) -> bool) -> bool {
-        self.subjects(is_it).any(|subject| subject == Subject::Member(place))
+    pub fn has_any(&self, member: MemberIndex, is_it: impl Fn(ActiveFault) -> bool) -> bool {
+        self.subjects(is_it).any(|subject| subject == Subject::Member(member))
     }
 
     /// Whether a member has this fault.
-    pub fn has(&self, place: usize, what: ActiveFault) -> bool {
-        self.has_any(place, |it| it == what)
+    pub fn has(&self, member: MemberIndex, what: ActiveFault) -> bool {
+        self.has_any(member, |it| it == what)
     }
 
     /// The directed links that are cut or degraded.
@@ -294,8 +294,8 @@ impl ActiveFaults {
 
     /// Ends the injected disk errors of a member whose process has failed, unless they are still to
     /// come: a process ends at its first error, and leaves the others to the next.
-    pub fn failed(&mut self, place: usize, pending: &[DiskFault]) {
-        self.end(Subject::Member(place), |it| match it {
+    pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
+        self.end(Subject::Member(member), |it| match it {
             ActiveFault::Error(ErrorOf::Read) => !pending.contains(&DiskFault::ReadError),
             ActiveFault::Error(ErrorOf::Write) => !pending.contains(&DiskFault::WriteError),
             ActiveFault::Error(ErrorOf::Sync) => !pending.contains(&DiskFault::SyncError),
@@ -304,54 +304,54 @@ impl ActiveFaults {
     }
 
     /// Records that a process started.
-    pub fn started(&mut self, place: usize) {
-        self.marks.push(Mark::Started(place));
+    pub fn started(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::Started(member));
     }
 
     /// Records that a process terminated, which also ends its pause.
-    pub fn ended(&mut self, place: usize) {
-        self.end(Subject::Member(place), |it| it == ActiveFault::Pause);
-        self.marks.push(Mark::Ended(place));
+    pub fn ended(&mut self, member: MemberIndex) {
+        self.end(Subject::Member(member), |it| it == ActiveFault::Pause);
+        self.marks.push(Mark::Ended(member));
     }
 
     /// A tool was killed while it worked on a data directory.
-    pub fn tool_killed(&mut self, place: usize) {
-        self.marks.push(Mark::ToolKilled(place));
+    pub fn tool_killed(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::ToolKilled(member));
     }
 
     /// Records that a disk was wiped.
-    pub fn wiped(&mut self, place: usize) {
-        self.marks.push(Mark::Wiped(place));
+    pub fn wiped(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::Wiped(member));
     }
 
     /// Records that a data directory was restored from a snapshot.
-    pub fn restored(&mut self, place: usize) {
-        self.marks.push(Mark::Restored(place));
+    pub fn restored(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::Restored(member));
     }
 
     /// Records that a process started with a different data directory.
-    pub fn moved(&mut self, place: usize) {
-        self.marks.push(Mark::Elsewhere(place));
+    pub fn moved(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::Elsewhere(member));
     }
 
     /// Records that a process started with `--force-new-cluster`.
-    pub fn forced(&mut self, place: usize) {
-        self.marks.push(Mark::Forced(place));
+    pub fn forced(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::Forced(member));
     }
 
     /// Records that a host lost power.
-    pub fn lost_power(&mut self, place: usize) {
-        self.marks.push(Mark::PowerLost(place));
+    pub fn lost_power(&mut self, member: MemberIndex) {
+        self.marks.push(Mark::PowerLost(member));
     }
 
     /// Records that a disk was copied to another host.
-    pub fn copied(&mut self, from: usize, to: usize) {
+    pub fn copied(&mut self, from: MemberIndex, to: MemberIndex) {
         self.marks.push(Mark::Copied { from, to });
     }
 
     /// Records the start or end of a disk fault.
-    pub fn disk(&mut self, place: usize, fault: &DiskFault, before: EffectCounts) {
-        let subject = Subject::Member(place);
+    pub fn disk(&mut self, member: MemberIndex, fault: &DiskFault, before: EffectCounts) {
+        let subject = Subject::Member(member);
         let what = match fault {
             DiskFault::Hang => ActiveFault::Hang,
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) => ActiveFault::OperationTime,
@@ -377,8 +377,8 @@ impl ActiveFaults {
     }
 
     /// Records the start or end of a clock fault.
-    pub fn clock(&mut self, place: usize, fault: ClockFault, before: EffectCounts) {
-        let subject = Subject::Member(place);
+    pub fn clock(&mut self, member: MemberIndex, fault: ClockFault, before: EffectCounts) {
+        let subject = Subject::Member(member);
         match fault {
             ClockFault::JumpWall { by_ms } => self.jump(subject, by_ms, before),
             ClockFault::Drift { ppm: 0 } => self.end(subject, ActiveFault::is_drift),
@@ -386,7 +386,7 @@ impl ActiveFaults {
                 self.end(subject, ActiveFault::is_drift);
                 self.begin(ActiveFault::Rate(ppm), subject, before);
             }
-            ClockFault::Freeze => self.clock(place, ClockFault::Drift { ppm: -1_000_000 }, before),
+            ClockFault::Freeze => self.clock(member, ClockFault::Drift { ppm: -1_000_000 }, before),
             ClockFault::DriftWall { ppm: 0 } => self.end(subject, |it| it == ActiveFault::WallRate),
             ClockFault::DriftWall { .. } | ClockFault::FreezeWall => {
                 self.begin(ActiveFault::WallRate, subject, before);
@@ -465,7 +465,7 @@ impl Lasting {
     fn felt_until(&self, world: &dyn World) -> Option<Time> {
         let is_disk = matches!(self.what, ActiveFault::OperationTime | ActiveFault::Hang);
         let busy = self.over.iter().filter(|_| is_disk).filter_map(|(subject, _)| match subject {
-            Subject::Member(place) => world.simulation().map(|it| it.disk(*place).busy_until),
+            Subject::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
             Subject::Link(..) => None,
         });
         busy.max().filter(|until| *until > world.now())
@@ -492,7 +492,7 @@ impl Lasting {
         let (mut members, mut links) = (Vec::new(), Vec::new());
         for subject in &self.begun {
             match subject {
-                Subject::Member(place) => members.push(*place),
+                Subject::Member(member) => members.push(*member),
                 Subject::Link(from, to) => links.push((link_end(*from), link_end(*to))),
             }
         }
@@ -506,39 +506,39 @@ impl Lasting {
 
 const fn link_end(end: End) -> LinkEnd {
     match end {
-        End::Member(place) => Some(place),
+        End::Member(member) => Some(member),
         End::Clients => None,
     }
 }
 
 impl Runner<'_> {
     /// A member's process is frozen.
-    pub(in crate::run) fn is_paused(&self, place: usize) -> bool {
-        self.active_faults.has(place, ActiveFault::Pause)
+    pub(in crate::run) fn is_paused(&self, member: MemberIndex) -> bool {
+        self.active_faults.has(member, ActiveFault::Pause)
     }
 
     /// The member is running and not paused.
-    pub(in crate::run) fn is_awake(&self, place: usize) -> bool {
-        self.members[place].is_up && !self.is_paused(place)
+    pub(in crate::run) fn is_awake(&self, member: MemberIndex) -> bool {
+        self.members[member].is_up && !self.is_paused(member)
     }
 
     /// The member is awake, is not stopping, and has an unimpaired disk.
-    pub(in crate::run) fn is_healthy(&self, place: usize) -> bool {
-        self.is_awake(place)
-            && !self.members[place].is_stopping
-            && !self.active_faults.has_any(place, ActiveFault::impairs_disk)
+    pub(in crate::run) fn is_healthy(&self, member: MemberIndex) -> bool {
+        self.is_awake(member)
+            && !self.members[member].is_stopping
+            && !self.active_faults.has_any(member, ActiveFault::impairs_disk)
     }
 
     /// The member is healthy, has its synced data safe, and has finished joining.
-    pub(super) fn is_reliable(&self, place: usize) -> bool {
-        let member = &self.members[place];
+    pub(super) fn is_reliable(&self, index: MemberIndex) -> bool {
+        let member = &self.members[index];
         let is_new = member.is_joining || member.has_new_identity;
-        self.is_healthy(place) && !member.has_failed_permanently() && !is_new
+        self.is_healthy(index) && !member.has_failed_permanently() && !is_new
     }
 
     /// Begins a fault on a member.
-    pub(in crate::run) fn begin_member_fault(&mut self, what: ActiveFault, place: usize) {
-        self.begin_subject_fault(what, Subject::Member(place));
+    pub(in crate::run) fn begin_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
+        self.begin_subject_fault(what, Subject::Member(member));
     }
 
     /// Begins a fault on a member or link.
@@ -548,7 +548,7 @@ impl Runner<'_> {
     }
 
     /// Ends a fault on a member.
-    pub(super) fn end_member_fault(&mut self, what: ActiveFault, place: usize) {
-        self.active_faults.end(Subject::Member(place), |it| it == what);
+    pub(super) fn end_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
+        self.active_faults.end(Subject::Member(member), |it| it == what);
     }
 }

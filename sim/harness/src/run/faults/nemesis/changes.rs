@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use detsim_record::DowngradeAction;
+use detsim_record::{DowngradeAction, MemberIndex};
 
 use super::Parts;
 use super::view::View;
@@ -29,13 +29,13 @@ pub fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: 
     let mut spare = view.spare.clone();
     stream.shuffle(&mut spare);
     match (change.as_str(), spare.first()) {
-        ("grow", Some(&place)) => {
-            let member = view.names[place].clone();
+        ("grow", Some(&index)) => {
+            let member = view.names[index].clone();
             let add = ask(Request::MemberAdd { member, learner: false, urls: None });
-            vec![(now, add), (late, join(view, place))]
+            vec![(now, add), (late, join(view, index))]
         }
-        ("learner", Some(&place)) => {
-            let member = view.names[place].clone();
+        ("learner", Some(&index)) => {
+            let member = view.names[index].clone();
             let add = ask(Request::MemberAdd { member: member.clone(), learner: true, urls: None });
             let promote = ask(Request::MemberPromote { member });
             let mut parts = vec![(now, add)];
@@ -43,29 +43,29 @@ pub fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: 
                 // Promoting a learner that has not started must be rejected.
                 parts.push((late, promote.clone()));
             }
-            parts.extend([(late, join(view, place)), (lasts, promote)]);
+            parts.extend([(late, join(view, index)), (lasts, promote)]);
             parts
         }
         ("shrink", _) if view.voters > VOTERS_MIN => {
-            let Some(place) = leaver(settings, view, stream) else { return Vec::new() };
-            let member = view.names[place].clone();
+            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
+            let member = view.names[index].clone();
             vec![
                 (now, ask(Request::MemberRemove { member })),
-                (lasts, Action::Kill(view.named(&[place]))),
+                (lasts, Action::Kill(view.named(&[index]))),
                 // Restarts the member if its removal failed.
-                (lasts, Action::Start(StartAction::plain(view.named(&[place])))),
+                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
             ]
         }
         ("replace", _) => {
-            let Some(place) = leaver(settings, view, stream) else { return Vec::new() };
-            let member = view.names[place].clone();
+            let Some(index) = leaver(settings, view, stream) else { return Vec::new() };
+            let member = view.names[index].clone();
             let add = Request::MemberAdd { member: member.clone(), learner: false, urls: None };
             vec![
                 (now, ask(Request::MemberRemove { member })),
-                (late, Action::Kill(view.named(&[place]))),
+                (late, Action::Kill(view.named(&[index]))),
                 (late, ask(add)),
-                (lasts, join(view, place)),
-                (lasts, Action::Start(StartAction::plain(view.named(&[place])))),
+                (lasts, join(view, index)),
+                (lasts, Action::Start(StartAction::plain(view.named(&[index])))),
             ]
         }
         _ => Vec::new(),
@@ -116,8 +116,8 @@ pub fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
 fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
     let mut members = view.healthy.clone();
     stream.shuffle(&mut members);
-    let update = |place: &usize| {
-        let member = view.names[*place].clone();
+    let update = |index: &MemberIndex| {
+        let member = view.names[*index].clone();
         let urls = format!("${{{member}.peer}}");
         Request::MemberUpdate { member, urls }
     };
@@ -125,7 +125,7 @@ fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
 }
 
 /// The member to remove, preferring one that has lost synced data.
-fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<usize> {
+fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<MemberIndex> {
     let drawn = view.targets(settings, stream);
     view.lost.first().or(drawn.first()).copied()
 }
@@ -138,7 +138,7 @@ fn ask(request: Request) -> Action {
     Action::Ask(Box::new(operation(request, None)))
 }
 
-fn join(view: &View, place: usize) -> Action {
-    let (targets, flags) = (view.named(&[place]), vec![Flag::existing()]);
+fn join(view: &View, member: MemberIndex) -> Action {
+    let (targets, flags) = (view.named(&[member]), vec![Flag::existing()]);
     Action::Start(StartAction { targets, wipe: true, flags })
 }

@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use detsim_record::MemberIndex;
+
 use super::kinds::{FILE_DAMAGES, MISSING, OTHER_FLAGS};
 use super::view::View;
 use super::{Parts, drawn, to_and_fro};
@@ -45,13 +47,13 @@ pub fn draw(
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
-    let places = match kind {
+    let members = match kind {
         "sync-error" | "rot" | "lies" | "roll-back" | "lost-files" | "damaged-files" => {
             view.expendable(settings, stream)
         }
         _ => view.targets(settings, stream),
     };
-    let whom = view.named(&places);
+    let whom = view.named(&members);
     if whom.is_empty() {
         return Vec::new();
     }
@@ -65,8 +67,8 @@ pub fn draw(
                 several => stream.pick(several),
             };
             match OTHER_FLAGS.iter().find(|(name, ..)| name == what) {
-                Some(flag) => reflag(flag, &places, view, stream, lasts),
-                None => reconfigure(&places, view, stream, lasts),
+                Some(flag) => reflag(flag, &members, view, stream, lasts),
+                None => reconfigure(&members, view, stream, lasts),
             }
         }
         "clock" | "drift" | "strobe" | "freeze" => on_clock(kind, settings, &whom, stream, lasts),
@@ -161,19 +163,24 @@ fn trap(settings: &Settings, stream: &mut Stream) -> Trap {
 }
 
 /// Temporarily changes heartbeat and election timing, keeping the minimum lease TTL they imply.
-fn reconfigure(places: &[usize], view: &View, stream: &mut Stream, lasts: Duration) -> Parts {
+fn reconfigure(
+    members: &[MemberIndex],
+    view: &View,
+    stream: &mut Stream,
+    lasts: Duration,
+) -> Parts {
     let ttl_s = |(heartbeat, election): (u64, u64)| {
         (election / heartbeat * 3 / 2 * heartbeat).div_ceil(1_000)
     };
     let mut parts = Vec::new();
-    for &place in places {
-        let before = view.timing[place];
+    for &member in members {
+        let before = view.timing[member];
         let like = |other: &(u64, u64)| *other != before && ttl_s(*other) == ttl_s(before);
         let choices: Vec<(u64, u64)> = TIMING.into_iter().filter(like).collect();
         if choices.is_empty() {
             continue;
         }
-        let targets = view.named(&[place]);
+        let targets = view.named(&[member]);
         for (at, (heartbeat, election)) in
             [(Duration::ZERO, *stream.pick(&choices)), (lasts, before)]
         {
@@ -191,17 +198,17 @@ fn reconfigure(places: &[usize], view: &View, stream: &mut Stream, lasts: Durati
 /// Temporarily changes one flag, drawing a value for each member.
 fn reflag(
     (name, default, values): &(&str, &str, &[&str]),
-    places: &[usize],
+    members: &[MemberIndex],
     view: &View,
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
     let mut parts = Vec::new();
-    for &place in places {
-        let given = view.flags[place].iter().find(|(flag, _)| flag == name);
+    for &member in members {
+        let given = view.flags[member].iter().find(|(flag, _)| flag == name);
         let before = given.map_or(*default, |(_, value)| value.as_str());
         let others: Vec<&str> = values.iter().copied().filter(|value| *value != before).collect();
-        let targets = view.named(&[place]);
+        let targets = view.named(&[member]);
         for (at, value) in [(Duration::ZERO, *stream.pick(&others)), (lasts, before)] {
             let flags = vec![Flag::new(name, value)];
             let restart = StartAction { targets: targets.clone(), wipe: false, flags };

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use detsim_record::MemberIndex;
+
 use super::view::View;
 use super::{Parts, are_clients, drawn, to_and_fro};
 use crate::fault::MessageClass;
@@ -120,7 +122,7 @@ fn between(cuts: &[Sides], class: MessageClass, lasts: Duration) -> Parts {
 
 /// Which links a shape cuts.
 fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
-    let apart = |side: &[usize]| vec![view.sides(side, &view.others(side), Direction::Both)];
+    let apart = |side: &[MemberIndex]| vec![view.sides(side, &view.others(side), Direction::Both)];
     let mut order = view.healthy.clone();
     stream.shuffle(&mut order);
     let many = order.len();
@@ -129,7 +131,7 @@ fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
             // The leader and as many others as leave a majority on the other side.
             let leader = view.leader.filter(|leader| order.contains(leader));
             let Some(leader) = leader else { return Vec::new() };
-            order.retain(|place| *place != leader);
+            order.retain(|member| *member != leader);
             order.insert(0, leader);
             order.truncate(((view.members - 1) / 2).max(1));
             order.sort_unstable();

@@ -16,7 +16,7 @@ mod view;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::Time;
+use detsim_record::{MemberIndex, PerMember, Time};
 
 use super::actions::Source;
 use crate::fault::End;
@@ -194,9 +194,9 @@ impl Runner<'_> {
 
     /// Clears `is_joining` for members that have become ready.
     pub(super) fn note_joined(&mut self) {
-        for place in 0..self.members.len() {
-            if self.members[place].is_joining && self.world.status(place).ready {
-                self.members[place].is_joining = false;
+        for member in self.members.indices() {
+            if self.members[member].is_joining && self.world.status(member).ready {
+                self.members[member].is_joining = false;
             }
         }
     }
@@ -205,29 +205,29 @@ impl Runner<'_> {
     fn view(&mut self) -> View {
         let leader = self.leader();
         self.note_joined();
-        let places = |test: &dyn Fn(&Member) -> bool| -> Vec<usize> {
-            (0..self.members.len()).filter(|place| test(&self.members[*place])).collect()
+        let indices = |test: &dyn Fn(&Member) -> bool| -> Vec<MemberIndex> {
+            self.members.indices().filter(|index| test(&self.members[*index])).collect()
         };
         let is_clients = |(from, to): (End, End)| [from, to].contains(&End::Clients);
-        let inside = places(&Member::is_in_configuration);
+        let inside = indices(&Member::is_in_configuration);
         View {
             names: self.members.iter().map(|member| member.name.clone()).collect(),
             members: inside.len(),
-            healthy: inside.into_iter().filter(|place| self.is_healthy(*place)).collect(),
+            healthy: inside.into_iter().filter(|index| self.is_healthy(*index)).collect(),
             leader,
             has_cuts: !self.active_faults.impaired_links().all(is_clients),
             has_client_cuts: self.active_faults.impaired_links().any(is_clients),
-            voters: places(&|member| member.role == Role::Voter).len(),
-            lost: places(&|member| {
+            voters: indices(&|member| member.role == Role::Voter).len(),
+            lost: indices(&|member| {
                 member.role == Role::Voter
                     && (member.has_failed_permanently() || member.is_remembered)
             }),
-            joining: places(&|member| {
+            joining: indices(&|member| {
                 let is_new = member.is_joining || member.has_new_identity;
                 member.role == Role::Voter && is_new && !member.has_failed_permanently()
             })
             .len(),
-            spare: places(&|member| !member.is_in_configuration() && !member.is_up),
+            spare: indices(&|member| !member.is_in_configuration() && !member.is_up),
             is_config_uncertain: self.is_config_doubtful || !self.is_config_known,
             is_changing: self.is_changing(),
             timing: self.members.iter().map(timing).collect(),

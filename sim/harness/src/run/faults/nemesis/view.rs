@@ -1,5 +1,7 @@
 //! The cluster state that a nemesis sees when it begins a fault, and target selection.
 
+use detsim_record::MemberIndex;
+
 use crate::language::ast::{Direction, Sides, Target, Targets};
 use crate::language::value::Settings;
 use crate::seed::{Draw, Stream};
@@ -11,9 +13,9 @@ pub struct View {
     /// How many members are in the configuration.
     pub members: usize,
     /// Indices of the healthy members, ascending.
-    pub healthy: Vec<usize>,
+    pub healthy: Vec<MemberIndex>,
     /// The current leader.
-    pub leader: Option<usize>,
+    pub leader: Option<MemberIndex>,
     /// Some peer links are already cut or degraded.
     pub has_cuts: bool,
     /// Some client links are already cut or degraded.
@@ -21,11 +23,11 @@ pub struct View {
     /// How many members vote.
     pub voters: usize,
     /// Voters that have lost synced data, or will at a power loss or rollback.
-    pub lost: Vec<usize>,
+    pub lost: Vec<MemberIndex>,
     /// The number of other voters that are still joining.
     pub joining: usize,
     /// Hosts that are not in the configuration and run nothing.
-    pub spare: Vec<usize>,
+    pub spare: Vec<MemberIndex>,
     /// The configuration is not known for certain.
     pub is_config_uncertain: bool,
     /// A membership change is in flight.
@@ -38,32 +40,32 @@ pub struct View {
 
 impl View {
     /// Targets that name these members.
-    pub fn named(&self, places: &[usize]) -> Targets {
-        places.iter().map(|place| Target::Name(self.names[*place].clone())).collect()
+    pub fn named(&self, members: &[MemberIndex]) -> Targets {
+        members.iter().map(|member| Target::Name(self.names[*member].clone())).collect()
     }
 
     /// The links between two sets of members.
-    pub fn sides(&self, from: &[usize], to: &[usize], direction: Direction) -> Sides {
+    pub fn sides(&self, from: &[MemberIndex], to: &[MemberIndex], direction: Direction) -> Sides {
         Sides { from: self.named(from), to: self.named(to), direction }
     }
 
-    /// The healthy members not in `places`.
-    pub fn others(&self, places: &[usize]) -> Vec<usize> {
-        self.healthy.iter().copied().filter(|place| !places.contains(place)).collect()
+    /// The healthy members not in `members`.
+    pub fn others(&self, members: &[MemberIndex]) -> Vec<MemberIndex> {
+        self.healthy.iter().copied().filter(|member| !members.contains(member)).collect()
     }
 
     /// The healthy members for a role, chosen at random if several qualify.
-    pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<usize> {
+    pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
         let mut healthy = self.healthy.clone();
         stream.shuffle(&mut healthy);
-        let leads = |place: &usize| Some(*place) == self.leader;
+        let leads = |member: &MemberIndex| Some(*member) == self.leader;
         let many = match role {
             "leader" => {
                 healthy.retain(leads);
                 1
             }
             "follower" => {
-                healthy.retain(|place| !leads(place));
+                healthy.retain(|member| !leads(member));
                 1
             }
             "minority" => (self.members - 1) / 2,
@@ -77,16 +79,16 @@ impl View {
     }
 
     /// The members for a role drawn from `targets=`.
-    pub fn targets(&self, settings: &Settings, stream: &mut Stream) -> Vec<usize> {
+    pub fn targets(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
         let role = stream.pick(settings.words("targets")).clone();
         self.role(&role, stream)
     }
 
     /// Like `targets`, but limited to those that may lose synced data: together with failed and
     /// joining voters, they must remain a minority.
-    pub fn expendable(&self, settings: &Settings, stream: &mut Stream) -> Vec<usize> {
+    pub fn expendable(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
         let mut whom = self.targets(settings, stream);
-        whom.retain(|place| !self.lost.contains(place));
+        whom.retain(|member| !self.lost.contains(member));
         let may_fail = self.voters.saturating_sub(1) / 2;
         let left = if self.is_config_uncertain || self.is_changing {
             0

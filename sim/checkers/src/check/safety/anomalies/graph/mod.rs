@@ -99,17 +99,17 @@ impl<'a> Graph<'a> {
         moments.dedup();
         let first = self.edges.len();
         let why = EdgeReason::RealTime;
-        for place in 0..moments.len() {
-            let next = Edge { to: first + place + 1, why };
-            self.edges.push(if place + 1 < moments.len() { vec![next] } else { Vec::new() });
+        for index in 0..moments.len() {
+            let next = Edge { to: first + index + 1, why };
+            self.edges.push(if index + 1 < moments.len() { vec![next] } else { Vec::new() });
         }
         for &(at, operation) in returned {
-            let place = moments.partition_point(|moment| *moment < at);
-            self.edges[operation].push(Edge { to: first + place, why });
+            let index = moments.partition_point(|moment| *moment < at);
+            self.edges[operation].push(Edge { to: first + index, why });
         }
         for &(at, operation) in invoked {
-            if let Some(place) = moments.partition_point(|moment| *moment < at).checked_sub(1) {
-                self.edges[first + place].push(Edge { to: operation, why });
+            if let Some(index) = moments.partition_point(|moment| *moment < at).checked_sub(1) {
+                self.edges[first + index].push(Edge { to: operation, why });
             }
         }
     }

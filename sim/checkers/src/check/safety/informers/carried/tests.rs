@@ -1,6 +1,6 @@
 //! Handwritten histories of informers that resume on a restored cluster.
 
-use detsim_record::{Blob, Command, Event, KeyValue, RangeReply};
+use detsim_record::{Blob, Command, Event, KeyValue, MemberIndex, RangeReply};
 
 use super::*;
 use crate::check::script::{Script, kv, put, us};
@@ -164,7 +164,7 @@ fn a_refused_informer_that_never_relists_is_reported() {
         script.founded(101);
         watch(&mut script, 110, 4, 1002, &[gone(1002)]);
         script.history.healed = Some(us(105));
-        script.history.survivors = vec![0, 1, 2];
+        script.history.survivors = MemberIndex::below(3).collect();
         if lists {
             list(&mut script, 120, &[kv("p1", "a", 2, 2, 1)], 1002);
         }

@@ -90,9 +90,9 @@ fn a_watch_rules_out_unknown_writes() {
     let watch = Watch { key, range_end, start_revision: 1, ..Watch::default() };
     let watch = teller.script.invoke(0, Call::Watch(watch));
     let keys: Vec<(String, String)> =
-        (0..30).map(|place| (format!("u{place}"), format!("w{place}"))).collect();
-    for (place, (unwatched, watched)) in keys.iter().enumerate() {
-        let at = place as u64 * SECOND;
+        (0..30).map(|index| (format!("u{index}"), format!("w{index}"))).collect();
+    for (index, (unwatched, watched)) in keys.iter().enumerate() {
+        let at = index as u64 * SECOND;
         for (later, key) in [unwatched, watched].into_iter().enumerate() {
             let write = teller.script.invoke(at + later as u64, put(key, "1"));
             teller.script.unknown(write, at + 50);
@@ -104,8 +104,8 @@ fn a_watch_rules_out_unknown_writes() {
     let message =
         WatchMessage { revision: teller.revision, progress: true, ..WatchMessage::default() };
     teller.script.watched(watch, 40 * SECOND, message);
-    for (place, (_, watched)) in keys.iter().enumerate() {
-        let at = 41 * SECOND + place as u64 * 1_000;
+    for (index, (_, watched)) in keys.iter().enumerate() {
+        let at = 41 * SECOND + index as u64 * 1_000;
         teller.script.get(at, at + 10, watched, None, teller.revision);
     }
     assert!(teller.is_found_within(20_000));
@@ -114,12 +114,12 @@ fn a_watch_rules_out_unknown_writes() {
 #[test]
 fn a_read_rules_out_earlier_unknown_writes() {
     let mut teller = Teller::new();
-    for place in 0..30 {
-        let at = place * SECOND;
-        let key = format!("k{place}");
+    for index in 0..30 {
+        let at = index * SECOND;
+        let key = format!("k{index}");
         teller.put(at, &key, 0);
         let modified = teller.revision;
-        for (later, key) in [format!("u{place}"), key.clone()].iter().enumerate() {
+        for (later, key) in [format!("u{index}"), key.clone()].iter().enumerate() {
             let write = teller.script.invoke(at + 20 + later as u64, put(key, "2"));
             teller.script.unknown(write, at + 50);
         }
@@ -127,7 +127,7 @@ fn a_read_rules_out_earlier_unknown_writes() {
         teller.put(at + 100, "seen", 0);
         // The key is read much later, unchanged.
         let found = Some(kv(&key, "1", modified, modified, 1));
-        let late = 40 * SECOND + place * 1_000;
+        let late = 40 * SECOND + index * 1_000;
         let until = 2 + 30 * 3 - 1;
         teller.script.get(late, late + 10, &key, found, until);
     }
@@ -157,8 +157,8 @@ fn a_repeated_value_does_not_defeat_the_guided_search() {
     teller.put(10, "k", 0);
     teller.script.get(30, 40, "k", Some(kv("k", "1", 2, 2, 1)), 2);
     teller.put(50, "k", 0);
-    for (place, key) in ["u1", "u2"].into_iter().enumerate() {
-        let at = 70 + place as u64;
+    for (index, key) in ["u1", "u2"].into_iter().enumerate() {
+        let at = 70 + index as u64;
         let write = teller.script.invoke(at, put(key, "1"));
         teller.script.unknown(write, 80);
         teller.unseen();
@@ -183,9 +183,9 @@ fn no_timeline_is_returned_if_the_guided_search_runs_out_of_steps() {
     let watch = Watch { key, range_end, start_revision: 2, ..Watch::default() };
     let watch = teller.script.invoke(0, Call::Watch(watch));
     teller.put(10, "k", 0);
-    for place in 0..40 {
-        let key = format!("u{place}");
-        let write = teller.script.invoke(20 + place, put(&key, "1"));
+    for index in 0..40 {
+        let key = format!("u{index}");
+        let write = teller.script.invoke(20 + index, put(&key, "1"));
         teller.script.unknown(write, 80);
         teller.unseen();
         let kv = kv(&key, "1", teller.revision, teller.revision, 1);

@@ -1,7 +1,7 @@
 //! Disks, logs, quorums and configurations: a valid run of two terms with three voters and a
 //! learner, and a violation of each rule.
 
-use detsim_record::{Internals, RaftEvent, RaftFact, Time, VoteSent};
+use detsim_record::{Internals, MemberIndex, RaftEvent, RaftFact, Time, VoteSent};
 
 use super::rules;
 
@@ -12,7 +12,14 @@ const IDENTITIES: [u64; 4] = [10, 11, 12, 13];
 
 fn fact(at: u64, member: usize, event: RaftEvent) -> RaftFact {
     let identity = IDENTITIES[member];
-    RaftFact { at: Time(at), cluster: CLUSTER, member, identity, incarnation: 0, event }
+    RaftFact {
+        at: Time(at),
+        cluster: CLUSTER,
+        member: MemberIndex(member),
+        identity,
+        incarnation: 0,
+        event,
+    }
 }
 
 fn run(first: u64, term: u64, before: u64) -> RaftEvent {
@@ -34,7 +41,15 @@ fn committed(term: u64, index: u64) -> RaftEvent {
 fn vote(at: u64, member: usize, term: u64, candidate: u64) -> VoteSent {
     let durable = Some((term, candidate));
     let identity = IDENTITIES[member];
-    VoteSent { at: Time(at), cluster: CLUSTER, member, identity, term, candidate, durable }
+    VoteSent {
+        at: Time(at),
+        cluster: CLUSTER,
+        member: MemberIndex(member),
+        identity,
+        term,
+        candidate,
+        durable,
+    }
 }
 
 const ELECTED_FIRST: usize = 20;
@@ -150,7 +165,7 @@ fn a_learner_does_not_lead() {
 fn a_majority_of_voters_commits() {
     let nobody = broken(|run| run.facts[COMMITTED_LATER - 1].event = acknowledged(11, 3, 7));
     assert_eq!(nobody, ["commit-quorum"]);
-    let only_a_learner = broken(|run| run.facts[COMMITTED_FIRST - 1].member = 3);
+    let only_a_learner = broken(|run| run.facts[COMMITTED_FIRST - 1].member = MemberIndex(3));
     assert_eq!(only_a_learner, Vec::<String>::new(), "identities count, not places");
     let only_a_learner = broken(|run| run.facts[COMMITTED_FIRST - 1].identity = 13);
     assert_eq!(only_a_learner, ["commit-quorum"]);

@@ -10,7 +10,7 @@ fn state(at: u64, member: usize, term: u64, role: RaftRole) -> RaftState {
     RaftState {
         at: Time(at),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         identity: member as u64 + 10,
         incarnation: 0,
         term,
@@ -26,7 +26,7 @@ fn applied(at: u64, member: usize, index: u64, term: u64) -> Applied {
     Applied {
         at: Time(at),
         cluster: 1,
-        member,
+        member: MemberIndex(member),
         incarnation: 0,
         index,
         term,
@@ -42,7 +42,15 @@ fn committed(at: u64, index: u64, term: u64, command: Command) -> Committed {
 fn vote(member: usize, term: u64, candidate: u64) -> VoteSent {
     let identity = member as u64 + 10;
     let durable = Some((term, candidate));
-    VoteSent { at: Time(1), cluster: 1, member, identity, term, candidate, durable }
+    VoteSent {
+        at: Time(1),
+        cluster: 1,
+        member: MemberIndex(member),
+        identity,
+        term,
+        candidate,
+        durable,
+    }
 }
 
 /// `n1` leads term 2, `n2` term 3; three entries are applied by both.

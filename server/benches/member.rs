@@ -66,17 +66,17 @@ impl Transport for Network {
 
 impl Cluster {
     fn new(size: usize) -> Cluster {
-        let url = |place: usize| format!("http://10.0.0.{}:2380", place + 1);
+        let url = |index: usize| format!("http://10.0.0.{}:2380", index + 1);
         let listed: Vec<String> =
-            (0..size).map(|place| format!("n{}={}", place + 1, url(place))).collect();
+            (0..size).map(|index| format!("n{}={}", index + 1, url(index))).collect();
         let mut cluster =
             Cluster { nodes: Vec::new(), network: Network::default(), now: 0, next_request: 1 };
-        for place in 0..size {
+        for index in 0..size {
             let config = Config {
-                name: format!("n{}", place + 1),
+                name: format!("n{}", index + 1),
                 data_dir: "data".to_owned(),
                 initial_cluster: listed.join(","),
-                initial_advertise_peer_urls: vec![url(place)],
+                initial_advertise_peer_urls: vec![url(index)],
                 ..Config::default()
             };
             let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
@@ -85,7 +85,7 @@ impl Cluster {
             let Opened { image, log, .. } =
                 open(&disk, &config, &settings, &mut Vec::new()).expect("an empty disk");
             let mut node = Node::new(config);
-            node.opened(Ok(image), [place as u8 + 1; 32], cluster.time());
+            node.opened(Ok(image), [index as u8 + 1; 32], cluster.time());
             cluster.nodes.push((node, log));
         }
         cluster.settle();
@@ -108,7 +108,7 @@ impl Cluster {
         self.settle();
     }
 
-    fn put(&mut self, place: usize, key: u64) {
+    fn put(&mut self, index: usize, key: u64) {
         let request = Request::Put(pb::PutRequest {
             key: format!("key-{key:08}").into_bytes().into(),
             value: vec![b'v'; 64].into(),
@@ -117,14 +117,14 @@ impl Cluster {
         let id = RequestId(self.next_request);
         self.next_request += 1;
         let (request, options) = (Box::new(request), CallOptions::default());
-        self.nodes[place].0.submit(Input::Request { id, request, options });
+        self.nodes[index].0.submit(Input::Request { id, request, options });
         self.settle();
     }
 
     /// Steps the nodes until none has anything to do now.
     fn settle(&mut self) {
         let now = self.time();
-        let is_due = |node: &Node| node.has_work(0) || node.next_deadline_ns() <= self.now;
+        let is_due = |node: &Node| node.has_work(0) || node.next_deadline() <= now.monotonic;
         while let Some((node, log)) = self.nodes.iter_mut().find(|(node, _)| is_due(node)) {
             node.step(now, &mut self.network);
             for action in std::mem::take(&mut node.queues.actions) {

@@ -1,9 +1,9 @@
-//! A 64-bit digest of pieces of state, for comparing members. Sums of digests do not depend on the
-//! order in which the pieces were changed. Not cryptographically secure.
+//! A 64-bit digest of parts of state, for comparing members. Sums of digests do not depend on the
+//! order in which the parts were changed. Not cryptographically secure.
 
 use std::array;
 
-/// Digests one piece: feed its fields in a fixed order, then `finish`.
+/// Digests one part: feed its fields in a fixed order, then `finish`.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest(u64);
 
@@ -17,7 +17,7 @@ fn fold(a: u64, b: u64) -> u64 {
 }
 
 impl Digest {
-    /// An empty digest, seeded with the kind of piece.
+    /// An empty digest, seeded with the kind of part.
     pub fn of(kind: u64) -> Digest {
         Digest(fold(kind ^ FIRST, SECOND))
     }

@@ -170,6 +170,10 @@ impl RaftMessage {
     }
 
     /// Converts from etcd's `raftpb.Message`.
+    ///
+    /// # Errors
+    ///
+    /// If the message is of a type that members do not send to each other.
     pub fn from_raftpb(message: raftpb::Message) -> Result<RaftMessage, MessageError> {
         let mut result = eraftpb::Message::default();
         result.msg_type = message_type(message.r#type())?;
@@ -198,6 +202,11 @@ impl RaftMessage {
     }
 
     /// Decodes a message in etcd's wire format.
+    ///
+    /// # Errors
+    ///
+    /// If the bytes are not a `raftpb.Message`, or its type is not one that members send to each
+    /// other.
     pub fn decode(bytes: Bytes) -> Result<RaftMessage, MessageError> {
         RaftMessage::from_raftpb(raftpb::Message::decode(bytes)?)
     }

@@ -10,6 +10,9 @@ impl Monotonic {
     /// The clock's origin.
     pub const ZERO: Monotonic = Monotonic(0);
 
+    /// Later than any reading: the deadline of what is never due.
+    pub const NEVER: Monotonic = Monotonic(u64::MAX);
+
     /// From nanoseconds.
     pub const fn from_nanos(nanos: u64) -> Monotonic {
         Monotonic(nanos)
@@ -21,6 +24,7 @@ impl Monotonic {
     }
 
     /// Adds a duration, saturating on overflow.
+    #[inline]
     #[must_use]
     pub const fn after(self, by: Duration) -> Monotonic {
         Monotonic(self.0.saturating_add(by.as_nanos() as u64))

@@ -40,6 +40,10 @@ impl Version {
     }
 
     /// Reads a version.
+    ///
+    /// # Errors
+    ///
+    /// If the text does not start with three numbers separated by dots.
     pub fn parse(text: &str) -> Result<Version, VersionError> {
         let (rest, build) = text.split_once('+').unwrap_or((text, ""));
         let (numbers, pre_release) = rest.split_once('-').unwrap_or((rest, ""));

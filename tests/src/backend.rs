@@ -10,7 +10,7 @@ use detcd::id::CallId;
 use detcd::membership::Membership;
 use detcd::message::SnapshotMark;
 use detcd::proto::raftpb::ConfState;
-use detcd::storage::backend::{self, BoltEngine, Engine, Layout, Opened, Piece};
+use detcd::storage::backend::{self, BoltEngine, Chunk, Engine, Layout, Opened};
 use detcd::storage::bolt::{self, BoltOptions};
 use detcd::storage::database::{BucketChange, DatabaseNumber, DatabaseTask, DatabaseWrite, PinId};
 use detcd::storage::disk::Disk;
@@ -50,7 +50,7 @@ fn layout() -> Layout {
 }
 
 fn open(disk: Arc<dyn Disk>) -> Result<Opened, String> {
-    let engine: Rc<dyn Engine> = Rc::new(BoltEngine::new(PAGES).in_pieces_of(PIECE_BYTES));
+    let engine: Rc<dyn Engine> = Rc::new(BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES));
     let mut lines = Vec::new();
     let opened = backend::open(&disk, &engine, layout(), WAL, &mut lines);
     opened.map_err(|failure| format!("{}: {failure}, after {lines:?}", failure.message))
@@ -133,7 +133,7 @@ impl Life {
     fn install(&mut self, index: u64) {
         let image = body(index)
             .into_iter()
-            .find_map(|piece| self.opened.backend.receive(CallId(index), index, &piece).unwrap());
+            .find_map(|chunk| self.opened.backend.receive(CallId(index), index, &chunk).unwrap());
         assert_eq!(image.unwrap().consistent_index().unwrap(), Some(index));
         self.opened.store.write_snapshot(&mark(index), &members(index)).unwrap();
         let hard_state = Some(HardState { term: 1, vote: 1, commit: index });
@@ -169,17 +169,17 @@ impl Life {
 }
 
 /// Another member's database, as the chunks of a transfer.
-fn body(index: u64) -> Vec<Piece> {
+fn body(index: u64) -> Vec<Chunk> {
     let mut other = open(Arc::new(MemoryDisk::new())).unwrap();
     other.backend.commit(vec![write(index)]).unwrap();
     assert_eq!(other.backend.pin(PinId(1)).unwrap().index, index);
-    let mut pieces: Vec<Piece> = Vec::new();
-    while pieces.last().is_none_or(|piece| !piece.is_last) {
-        let offset = pieces.iter().map(|piece| piece.bytes.len() as u64).sum();
-        pieces.push(other.backend.piece(PinId(1), offset).unwrap().unwrap());
+    let mut chunks: Vec<Chunk> = Vec::new();
+    while chunks.last().is_none_or(|chunk| !chunk.is_last) {
+        let offset = chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
+        chunks.push(other.backend.chunk(PinId(1), offset).unwrap().unwrap());
     }
-    assert!(pieces.len() > 2);
-    pieces
+    assert!(chunks.len() > 2);
+    chunks
 }
 
 /// Restarts from a crashed disk and checks the recovered state.

@@ -134,7 +134,7 @@ impl Driven {
                 if holds(self) {
                     return Ok(());
                 }
-                self.now = self.now.max(self.node.next_deadline_ns());
+                self.now = self.now.max(self.node.next_deadline().as_nanos());
             }
         }
         Err(Refusal::Stalls)

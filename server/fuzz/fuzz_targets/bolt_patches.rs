@@ -31,7 +31,7 @@ fn sound() -> Vec<u8> {
     for round in 0..4u8 {
         let mut changes = vec![put("meta", b"consistent_index", &[round; 8])];
         changes.push(put("lease", &[round], &[round; 700]));
-        changes.extend((0..40).map(|place| put("key", &[round, place], &[place; 20])));
+        changes.extend((0..40).map(|index| put("key", &[round, index], &[index; 20])));
         bolt.commit(&changes).expect("memory takes it");
     }
     drop(bolt);

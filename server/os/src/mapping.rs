@@ -28,15 +28,15 @@ use rustix::param::page_size;
 
 use detcd::storage::disk::Mapped;
 
-/// A mapped prefix of a file. It is unmapped when its last `Piece` is dropped.
+/// A mapped prefix of a file. It is unmapped when its last `Chunk` is dropped.
 #[derive(Debug)]
 pub(super) struct Mapping {
     start: NonNull<c_void>,
     len: usize,
     page_bytes: usize,
-    /// The number of pieces that overlap each page.
-    pieces: Box<[AtomicU32]>,
-    /// Set once no more pieces can be created.
+    /// The number of chunks that overlap each page.
+    chunks: Box<[AtomicU32]>,
+    /// Set once no more chunks can be created.
     is_taken: AtomicBool,
     is_detached: AtomicBool,
 }
@@ -56,12 +56,12 @@ impl Mapping {
         let start =
             unsafe { mm::mmap(ptr::null_mut(), len, PROTECTION, MapFlags::PRIVATE, file, 0).ok()? };
         let page_bytes = page_size();
-        let pieces = (0..len.div_ceil(page_bytes)).map(|_| AtomicU32::new(0)).collect();
+        let chunks = (0..len.div_ceil(page_bytes)).map(|_| AtomicU32::new(0)).collect();
         let start = NonNull::new(start)?;
         let (is_taken, is_detached) = (AtomicBool::new(false), AtomicBool::new(false));
-        let mapping = Mapping { start, len, page_bytes, pieces, is_taken, is_detached };
+        let mapping = Mapping { start, len, page_bytes, chunks, is_taken, is_detached };
         // Prefault, so that a read failure is an error here and not a SIGBUS later.
-        mapping.advise(0..mapping.pieces.len(), Advice::LinuxPopulateRead).ok()?;
+        mapping.advise(0..mapping.chunks.len(), Advice::LinuxPopulateRead).ok()?;
         Some(Arc::new(mapping))
     }
 
@@ -71,7 +71,7 @@ impl Mapping {
             return Ok(());
         };
         let pages = self.pages(&(from..from.saturating_add(len).min(self.len)));
-        for run in self.runs(pages, |pieces| pieces > 0) {
+        for run in self.runs(pages, |chunks| chunks > 0) {
             self.advise(run, Advice::LinuxPopulateWrite)?;
         }
         Ok(())
@@ -79,7 +79,7 @@ impl Mapping {
 
     /// Moves all referenced pages to anonymous memory, so that nothing is shared with the file.
     pub(super) fn detach(&self) {
-        let is_empty = self.runs(0..self.pieces.len(), |pieces| pieces > 0).next().is_none();
+        let is_empty = self.runs(0..self.chunks.len(), |chunks| chunks > 0).next().is_none();
         if self.is_detached.swap(true, Ordering::Relaxed) || is_empty {
             return;
         }
@@ -89,7 +89,7 @@ impl Mapping {
         let moved = unsafe {
             mm::mmap_anonymous(ptr::null_mut(), self.len, PROTECTION, MapFlags::PRIVATE).and_then(
                 |fresh| {
-                    for run in self.runs(0..self.pieces.len(), |pieces| pieces > 0) {
+                    for run in self.runs(0..self.chunks.len(), |chunks| chunks > 0) {
                         let bytes = self.bytes(run);
                         let (from, to) =
                             (self.start.byte_add(bytes.start), fresh.byte_add(bytes.start));
@@ -99,8 +99,8 @@ impl Mapping {
                             bytes.len(),
                         );
                     }
-                    let (flags, place) = (MremapFlags::MAYMOVE, self.start.as_ptr());
-                    mm::mremap_fixed(fresh, self.len, self.len, flags, place)
+                    let (flags, address) = (MremapFlags::MAYMOVE, self.start.as_ptr());
+                    mm::mremap_fixed(fresh, self.len, self.len, flags, address)
                 },
             )
         };
@@ -117,17 +117,17 @@ impl Mapping {
         pages.start * self.page_bytes..(pages.end * self.page_bytes).min(self.len)
     }
 
-    /// Runs of consecutive pages whose piece counts satisfy `is_wanted`.
+    /// Runs of consecutive pages whose chunk counts satisfy `predicate`.
     fn runs(
         &self,
         pages: Range<usize>,
-        is_wanted: impl Fn(u32) -> bool,
+        predicate: impl Fn(u32) -> bool,
     ) -> impl Iterator<Item = Range<usize>> {
         let mut next = pages.start;
         std::iter::from_fn(move || {
-            let wanted = |page: &usize| is_wanted(self.pieces[*page].load(Ordering::SeqCst));
-            let from = (next..pages.end).find(wanted)?;
-            next = (from..pages.end).find(|page| !wanted(page)).unwrap_or(pages.end);
+            let matches = |page: &usize| predicate(self.chunks[*page].load(Ordering::SeqCst));
+            let from = (next..pages.end).find(matches)?;
+            next = (from..pages.end).find(|page| !matches(page)).unwrap_or(pages.end);
             Some(from..next)
         })
     }
@@ -160,30 +160,30 @@ const PROTECTION: ProtFlags = ProtFlags::READ.union(ProtFlags::WRITE);
 
 impl Drop for Mapping {
     fn drop(&mut self) {
-        // SAFETY: the mapping owns the range, and its last piece has been dropped.
+        // SAFETY: the mapping owns the range, and its last chunk has been dropped.
         let _ = unsafe { mm::munmap(self.start.as_ptr(), self.len) };
     }
 }
 
 /// A referenced byte range of a mapping.
-struct Piece {
+struct Chunk {
     mapping: Arc<Mapping>,
     range: Range<usize>,
 }
 
-impl AsRef<[u8]> for Piece {
+impl AsRef<[u8]> for Chunk {
     fn as_ref(&self) -> &[u8] {
         let start = self.mapping.start.cast::<u8>();
-        // SAFETY: the range is within the mapping, and this piece is counted on its pages, so their
+        // SAFETY: the range is within the mapping, and this chunk is counted on its pages, so their
         // contents do not change while it lives.
         unsafe { slice::from_raw_parts(start.add(self.range.start).as_ptr(), self.range.len()) }
     }
 }
 
-impl Drop for Piece {
+impl Drop for Chunk {
     fn drop(&mut self) {
         for page in self.mapping.pages(&self.range) {
-            let is_last = self.mapping.pieces[page].fetch_sub(1, Ordering::SeqCst) == 1;
+            let is_last = self.mapping.chunks[page].fetch_sub(1, Ordering::SeqCst) == 1;
             if is_last && self.mapping.is_taken.load(Ordering::SeqCst) {
                 self.mapping.release(page..page + 1);
             }
@@ -191,7 +191,7 @@ impl Drop for Piece {
     }
 }
 
-/// The handle that creates pieces of a mapping. Dropping it releases all unreferenced pages.
+/// The handle that creates chunks of a mapping. Dropping it releases all unreferenced pages.
 #[derive(Debug)]
 pub(super) struct MappedFile {
     mapping: Arc<Mapping>,
@@ -209,9 +209,9 @@ impl Mapped for MappedFile {
         assert!(range.start <= range.end && range.end <= mapping.len, "bytes of the mapping");
         assert!(!mapping.is_detached.load(Ordering::Relaxed), "its file is open");
         for page in mapping.pages(&range) {
-            mapping.pieces[page].fetch_add(1, Ordering::SeqCst);
+            mapping.chunks[page].fetch_add(1, Ordering::SeqCst);
         }
-        Bytes::from_owner(Piece { mapping: Arc::clone(mapping), range })
+        Bytes::from_owner(Chunk { mapping: Arc::clone(mapping), range })
     }
 }
 
@@ -219,7 +219,7 @@ impl Drop for MappedFile {
     fn drop(&mut self) {
         let mapping = &self.mapping;
         mapping.is_taken.store(true, Ordering::SeqCst);
-        for run in mapping.runs(0..mapping.pieces.len(), |pieces| pieces == 0) {
+        for run in mapping.runs(0..mapping.chunks.len(), |chunks| chunks == 0) {
             mapping.release(run);
         }
     }
@@ -276,19 +276,19 @@ mod tests {
         assert_eq!(late[..], [5, 5]);
         let clone = early.slice(page_size() - 1..page_size() + 1);
         drop(early);
-        assert_eq!(clone[..], [1, 2], "a page lives with the last piece of it");
+        assert_eq!(clone[..], [1, 2], "a page lives with the last chunk of it");
     }
 
     #[test]
-    fn pages_are_unreferenced_once_their_last_piece_is_dropped() {
+    fn pages_are_unreferenced_once_their_last_chunk_is_dropped() {
         let (file, path) = file("release");
         let (mapping, taken) = mapped(&file);
-        let counts = || mapping.runs(0..PAGES, |pieces| pieces > 0).collect::<Vec<_>>();
+        let counts = || mapping.runs(0..PAGES, |chunks| chunks > 0).collect::<Vec<_>>();
         let (first, second) = (taken.share(10..20), pages(&taken, 0..2));
         let third = taken.share(4 * page_size() - 1..4 * page_size() + 1);
         assert_eq!(counts(), [0..2, 3..5]);
         drop(second);
-        assert_eq!(counts(), [0..1, 3..5], "one is held by another piece");
+        assert_eq!(counts(), [0..1, 3..5], "one is held by another chunk");
         drop((first, third));
         assert!(counts().is_empty());
         mapping.keep(0, usize::MAX).unwrap();

@@ -27,7 +27,7 @@ fn main() -> io::Result<()> {
 fn serve(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(SILENCE))?;
     let mut connection = Connection::new(Limits { streams: 100, header_bytes: 1 << 16 });
-    let (mut input, mut events, mut asked) = (BytesMut::new(), Vec::new(), Vec::new());
+    let (mut input, mut events, mut requests) = (BytesMut::new(), Vec::new(), Vec::new());
     let mut buffer = [0; 4096];
     loop {
         stream.write_all(&std::mem::take(connection.output()))?;
@@ -41,7 +41,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
                 connection.receive(&mut input, &mut events);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                for stream in asked.drain(..) {
+                for stream in requests.drain(..) {
                     connection.respond(stream, &vec![(":status", "200".into())]);
                     connection.send(stream, [Bytes::from_static(b"an answer")], &mut events);
                     connection.end(stream, Vec::new(), &mut events);
@@ -49,7 +49,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
             }
             Err(error) => return Err(error),
         }
-        asked.extend(events.drain(..).filter_map(|event| match event {
+        requests.extend(events.drain(..).filter_map(|event| match event {
             Event::Request { stream, is_whole: true, .. }
             | Event::Data { stream, is_last: true, .. } => Some(stream),
             _ => None,

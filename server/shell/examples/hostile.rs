@@ -201,8 +201,8 @@ fn idle(server: &Server) -> Vec<TcpStream> {
     let mut streams: Vec<TcpStream> =
         (0..IDLE).map_while(|_| server.connect_http2().ok()).collect();
     // Each connection that is served receives the server's SETTINGS.
-    let told = streams.iter_mut().map_while(|stream| stream.read(&mut [0; 9]).ok()).count();
-    println!("  {told} of {IDLE} connections stand");
+    let answered = streams.iter_mut().map_while(|stream| stream.read(&mut [0; 9]).ok()).count();
+    println!("  {answered} of {IDLE} connections stand");
     streams
 }
 
@@ -308,8 +308,8 @@ fn flood(server: &Server, end: Instant, frames: impl Fn(u32) -> Vec<u8>) {
         connections += 1;
         let _ = stream.set_write_timeout(Some(Duration::from_secs(1)));
         for turn in 0.. {
-            let many: Vec<u8> = (turn * 100..turn * 100 + 100).flat_map(&frames).collect();
-            if stream.write_all(&many).is_err() || Instant::now() > end {
+            let burst: Vec<u8> = (turn * 100..turn * 100 + 100).flat_map(&frames).collect();
+            if stream.write_all(&burst).is_err() || Instant::now() > end {
                 break;
             }
         }

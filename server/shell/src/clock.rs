@@ -21,14 +21,14 @@ impl Clock {
         self.0.elapsed()
     }
 
-    /// Nanoseconds since the start.
-    pub fn nanos(self) -> u64 {
-        self.0.elapsed().as_nanos() as u64
+    /// The current monotonic time.
+    pub fn monotonic(self) -> Monotonic {
+        Monotonic::ZERO.after(self.elapsed())
     }
 
     /// The current monotonic and wall-clock time.
     pub fn now(self) -> Now {
-        Now { monotonic: Monotonic::from_nanos(self.nanos()), wall: wall() }
+        Now { monotonic: self.monotonic(), wall: wall() }
     }
 }
 

@@ -31,6 +31,6 @@ pub fn locate(path: &str) -> String {
 }
 
 /// Like `locate`, but also keeps the original path for messages.
-pub fn place(path: &str) -> NamedPath {
+pub fn named_path(path: &str) -> NamedPath {
     NamedPath::new(locate(path), path)
 }

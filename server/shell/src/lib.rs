@@ -37,10 +37,10 @@ fn exit_on_panic() {
 }
 
 /// Reports a flag error before the configured log exists, and returns the exit code.
-fn refuse(mut told: Vec<LogLine>, error: String) -> ExitCode {
-    told.push(LogLine::new(Level::Warn, "failed to verify flags").with("error", error));
+fn refuse(mut lines: Vec<LogLine>, error: String) -> ExitCode {
+    lines.push(LogLine::new(Level::Warn, "failed to verify flags").with("error", error));
     let mut log = Log::new(LogFormat::Json);
-    told.iter().for_each(|line| log.write(line));
+    lines.iter().for_each(|line| log.write(line));
     ExitCode::from(1)
 }
 
@@ -51,10 +51,11 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         eprintln!("{line}");
         return ExitCode::from(1);
     }
-    let mut told = Vec::new();
-    let config = match parse_arguments(arguments, environment, socket::default_host, &mut told) {
+    let mut log_lines = Vec::new();
+    let config = match parse_arguments(arguments, environment, socket::default_host, &mut log_lines)
+    {
         Ok(Command::Serve(config)) => Ok(*config),
-        Ok(Command::File(path, compat)) => arguments::from_file(&path, compat, &mut told),
+        Ok(Command::File(path, compat)) => arguments::from_file(&path, compat, &mut log_lines),
         Ok(Command::Help) => {
             print!("{}", arguments::help());
             return ExitCode::SUCCESS;
@@ -73,22 +74,22 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
                 eprintln!("{error}\n{}{}", arguments::USAGE, arguments::hint(&error.text));
             }
             let mut log = Log::new(LogFormat::Json);
-            told.iter().chain(&lines).for_each(|line| log.write(line));
+            log_lines.iter().chain(&lines).for_each(|line| log.write(line));
             return ExitCode::from(error.exit_code);
         }
     };
     let mut log = match Log::of(&config.flags) {
         Ok(log) => log,
-        Err(error) => return refuse(told, error),
+        Err(error) => return refuse(log_lines, error.to_string()),
     };
-    told.iter().chain(&warnings(&config)).for_each(|line| log.write(line));
+    log_lines.iter().chain(&warnings(&config)).for_each(|line| log.write(line));
     if let Err(refusal) = arguments::refuse_missing(&config) {
         log.write(&refusal);
         return ExitCode::from(1);
     }
-    let mut told = Vec::new();
-    let signer = signatures::signer(&config.auth_token, &mut told);
-    told.iter().for_each(|line| log.write(line));
+    let mut log_lines = Vec::new();
+    let signer = signatures::signer(&config.auth_token, &mut log_lines);
+    log_lines.iter().for_each(|line| log.write(line));
     config.signer = match signer {
         Ok(signer) => signer,
         Err(error) => {
@@ -97,7 +98,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
                     .with("flag", "auth-token"),
                 LogLine::new(Level::Fatal, "discovery failed"),
             ];
-            lines.into_iter().for_each(|line| log.write(&line.with("error", &*error)));
+            lines.into_iter().for_each(|line| log.write(&line.with("error", error.to_string())));
             return ExitCode::from(1);
         }
     };

@@ -73,6 +73,11 @@ fn reserved_slots(port: Port) -> usize {
 
 impl Process {
     /// Listens, and begins to open the data directory.
+    ///
+    /// # Errors
+    ///
+    /// The exit code, if the ports cannot be opened or the system gives no entropy; the cause is
+    /// logged.
     pub fn start(config: Config, mut log: Log) -> Result<Process, u8> {
         let opened = EventSources::open(&config, &mut log).and_then(|(poll, event_sources)| {
             let sockets = Sockets::new(poll.registry().try_clone()?);
@@ -146,8 +151,8 @@ impl Process {
         if self.sockets.has_more() || self.node.has_work() {
             return Duration::ZERO;
         }
-        let due = self.node.next_deadline_ns().min(self.sockets.next_deadline_ns());
-        let left = Duration::from_nanos(due.saturating_sub(self.clock.nanos()));
+        let due = self.node.next_deadline().min(self.sockets.next_deadline());
+        let left = due.since(self.clock.monotonic());
         self.accept_in.map_or(left, |time| time.min(left))
     }
 
@@ -162,8 +167,8 @@ impl Process {
         }
     }
 
-    fn accept_from(&mut self, place: usize) {
-        let port = self.event_sources.listeners[place].0;
+    fn accept_from(&mut self, index: usize) {
+        let port = self.event_sources.listeners[index].0;
         if !self.node.accepts(port) {
             return;
         }
@@ -172,7 +177,7 @@ impl Process {
                 self.accept_in.get_or_insert(ACCEPT_RETRY);
                 return;
             }
-            let listener = &mut self.event_sources.listeners[place].1;
+            let listener = &mut self.event_sources.listeners[index].1;
             let (stream, address) = match listener.accept() {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -187,7 +192,7 @@ impl Process {
             self.node.set_address(number, || address);
             let caller = || Caller::new(&self.config.flags, port, address);
             let undecided = (security == Security::Either).then(caller);
-            match self.sockets.add(number, stream, None, undecided, self.clock.nanos()) {
+            match self.sockets.add(number, stream, None, undecided, self.clock.monotonic()) {
                 Ok(()) if security == Security::Tls => self.secure(number, caller()),
                 Ok(()) => {}
                 Err(error) => self.give_up(number, &error),
@@ -201,7 +206,7 @@ impl Process {
         match self.event_sources.tls(Side::of(caller.port)).accept(caller.port) {
             Ok(session) => {
                 self.node.secured(number);
-                self.sockets.secure(number, session, caller, self.clock.nanos());
+                self.sockets.secure(number, session, caller, self.clock.monotonic());
             }
             Err(error) => self.give_up(number, &error),
         }
@@ -215,7 +220,7 @@ impl Process {
     }
 
     fn accept_all(&mut self) {
-        (0..self.event_sources.listeners.len()).for_each(|place| self.accept_from(place));
+        (0..self.event_sources.listeners.len()).for_each(|index| self.accept_from(index));
     }
 
     fn log_error(&mut self, level: Level, text: &str, error: &str) {
@@ -295,7 +300,7 @@ impl Process {
                 .is_secure
                 .then(|| self.event_sources.tls(Side::Peer).connect(&call.host))
                 .transpose()?;
-            self.sockets.add(call.connection, stream, tls, None, self.clock.nanos())
+            self.sockets.add(call.connection, stream, tls, None, self.clock.monotonic())
         });
         if let Err(error) = connected {
             self.node.closed(call.connection, &error.to_string(), self.clock.now());

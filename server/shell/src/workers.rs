@@ -111,6 +111,10 @@ pub struct Workers {
 
 impl Workers {
     /// Starts the threads and opens the data directory. The result arrives as `Message::Opened`.
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses a thread.
     pub fn start(config: Config, mailbox: &Mailbox) -> io::Result<Workers> {
         let (log, log_tasks) = channel();
         let (database, database_jobs) = channel();
@@ -164,7 +168,7 @@ fn run_collector(config: &Config, mailbox: &Mailbox) -> io::Result<SyncSender<By
             for spans in waiting {
                 if let Err(error) = collector.send(&spans) {
                     let line = LogLine::new(Level::Warn, "traces were not exported");
-                    own.send(Message::LogLine(line.with("error", error)));
+                    own.send(Message::LogLine(line.with("error", error.to_string())));
                 }
             }
         })?;
@@ -226,15 +230,17 @@ fn run_database(
         Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };
     let tell = |line| mailbox.send(Message::LogLine(line));
-    if srv::is_wanted(config, opened.image.log.is_some()) {
-        mailbox.send(Message::Founders(srv::members(config, &tell)));
+    if srv::is_needed(config, opened.image.log.is_some()) {
+        mailbox.send(Message::Founders(
+            srv::members(config, &tell).map_err(|error| error.to_string()),
+        ));
     }
-    if discovery::is_wanted(config, opened.image.log.is_some()) {
+    if discovery::is_needed(config, opened.image.log.is_some()) {
         lines.drain(..).for_each(tell);
         match discovery::founders(config, &tell) {
             Ok(founders) => mailbox.send(Message::Founders(Ok(founders))),
-            Err(reason) => {
-                let refused = OpenError::Refused(Stop { exit_code: 1, reason });
+            Err(error) => {
+                let refused = OpenError::Refused(Stop { exit_code: 1, reason: error.to_string() });
                 return mailbox.send(Message::Opened(Box::new(Err(refused)), lines));
             }
         }
@@ -277,7 +283,10 @@ fn help(waiting: &Mutex<Receiver<Box<Work>>>, mailbox: &Mailbox) {
 /// Takes a CPU profile for a client. The result arrives as `Message::Profile`.
 pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
     let own = mailbox.clone();
-    let watch = move || own.send(Message::Profile(connection, profile::take(time)));
+    let watch = move || {
+        let profile = profile::take(time).map_err(|error| error.to_string());
+        own.send(Message::Profile(connection, profile));
+    };
     if let Err(error) = Builder::new().name("profile".to_owned()).spawn(watch) {
         mailbox.send(Message::Profile(connection, Err(format!("{error}\n"))));
     }
@@ -287,13 +296,20 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
 /// thread so that a slow name blocks no other member. Only trusted certificates get this far.
 pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
     let own = mailbox.clone();
-    let ask = move || own.send(Message::LookedUp(connection, admission::look_up(&lookup)));
+    let ask = move || {
+        let verdict = admission::look_up(&lookup).map_err(|error| error.to_string());
+        own.send(Message::LookedUp(connection, verdict));
+    };
     if let Err(error) = Builder::new().name("caller".to_owned()).spawn(ask) {
         mailbox.send(Message::LookedUp(connection, Err(error.to_string())));
     }
 }
 
 /// Spawns a detached thread for blocking on something outside the process.
+///
+/// # Errors
+///
+/// If the system refuses another thread.
 pub fn spawn(name: &str, wait: impl FnOnce() + Send + 'static) -> io::Result<()> {
     Builder::new().name(name.to_owned()).spawn(wait).map(drop)
 }

@@ -23,6 +23,10 @@ pub const LEASE_GRANT_COST: u64 = 64;
 const PUT_OVERHEAD: u64 = 256;
 
 /// Checks a range.
+///
+/// # Errors
+///
+/// If the key is empty, or the sort order or target is unknown.
 pub fn range(request: &pb::RangeRequest) -> Result<(), ApiError> {
     required(&request.key)?;
     if SortOrder::try_from(request.sort_order).is_err()
@@ -34,6 +38,10 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), ApiError> {
 }
 
 /// Checks a streamed range, which must be in key order and have no revision filters.
+///
+/// # Errors
+///
+/// If `range` refuses it, or it has another order or a revision filter.
 pub fn range_stream(request: &pb::RangeRequest) -> Result<(), ApiError> {
     range(request)?;
     let by_key = request.sort_target() == SortTarget::Key;
@@ -55,6 +63,10 @@ pub fn range_stream(request: &pb::RangeRequest) -> Result<(), ApiError> {
 }
 
 /// Checks a put.
+///
+/// # Errors
+///
+/// If the key is empty, or a value or a lease is given that the put also says to ignore.
 pub fn put(request: &pb::PutRequest) -> Result<(), ApiError> {
     required(&request.key)?;
     if request.ignore_value && !request.value.is_empty() {
@@ -67,11 +79,19 @@ pub fn put(request: &pb::PutRequest) -> Result<(), ApiError> {
 }
 
 /// Checks a deletion.
+///
+/// # Errors
+///
+/// If the key is empty.
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), ApiError> {
     required(&request.key)
 }
 
 /// Checks a lease grant.
+///
+/// # Errors
+///
+/// If the TTL exceeds `TTL_SECONDS_MAX`.
 pub fn lease_grant(request: &pb::LeaseGrantRequest) -> Result<(), ApiError> {
     if request.ttl > TTL_SECONDS_MAX {
         return Err(ApiError::LeaseTtlTooLarge);
@@ -80,6 +100,10 @@ pub fn lease_grant(request: &pb::LeaseGrantRequest) -> Result<(), ApiError> {
 }
 
 /// Checks a transaction. Each of its lists may have up to `max_ops` items (`--max-txn-ops`).
+///
+/// # Errors
+///
+/// If it is too long or nested too deeply, has an invalid part, or changes a key twice.
 pub fn txn(request: &pb::TxnRequest, max_ops: usize) -> Result<(), ApiError> {
     txn_shape(request, max_ops, NESTED_MAX)?;
     // Look for duplicate keys only once the number of operations is known to be bounded.

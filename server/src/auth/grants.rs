@@ -52,7 +52,7 @@ impl Grants {
     /// Whether the grants cover the whole range. An empty range needs a grant for its start key.
     pub fn cover(&self, key: &[u8], range_end: &[u8]) -> bool {
         let behind = self.0.partition_point(|span| &span.start[..] <= key);
-        let Some(span) = behind.checked_sub(1).map(|place| &self.0[place]) else { return false };
+        let Some(span) = behind.checked_sub(1).map(|index| &self.0[index]) else { return false };
         let Some(end) = &span.end else { return true };
         match KeyRange::new(key, range_end) {
             KeyRange::From(_) => false,
@@ -76,14 +76,14 @@ mod tests {
         (Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(end.as_bytes()))
     }
 
-    fn covered<'a>(granted: &str, asked: &'a str) -> Vec<&'a str> {
+    fn covered<'a>(granted: &str, requested: &'a str) -> Vec<&'a str> {
         let granted: Vec<_> = granted.split_whitespace().map(fields).collect();
         let grants: Grants = granted.iter().map(|(key, end)| (key, end)).collect();
         let covers = |range: &&str| {
             let (key, range_end) = fields(range);
             grants.cover(&key, &range_end)
         };
-        asked.split_whitespace().filter(covers).collect()
+        requested.split_whitespace().filter(covers).collect()
     }
 
     #[test]

@@ -12,6 +12,10 @@ const COSTS: std::ops::RangeInclusive<u64> = 4..=31;
 const DEFAULT_COST: u32 = 10;
 
 /// Hashes a password. Each increment of `cost` doubles the work.
+///
+/// # Errors
+///
+/// If the password is longer than bcrypt takes.
 pub fn hash(password: &str, cost: u64, salt: [u8; 16]) -> Result<String, ApiError> {
     if password.len() > BYTES_MAX {
         return Err(ApiError::PasswordTooLong);

@@ -18,6 +18,38 @@ use crate::time::Wall;
 /// Expired tokens are not swept while the cache is smaller than this.
 const KEPT_MIN: usize = 1_024;
 
+/// Why a signed token is rejected. The text goes to the log; the client is not told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// The token does not have three parts.
+    #[error("token is malformed: token contains an invalid number of segments")]
+    Segments,
+    /// The first part cannot be decoded.
+    #[error("token is malformed: its header is not JSON in base64")]
+    Header,
+    /// The second part cannot be decoded.
+    #[error("token is malformed: its claims are not JSON in base64")]
+    Claims,
+    /// The header names another algorithm than the configured one.
+    #[error("token is unverifiable: error while executing keyfunc: invalid signing method")]
+    Method,
+    /// Another key signed it, or it was altered.
+    #[error("token signature is invalid")]
+    Signature,
+    /// The claims lack the user or the auth revision.
+    #[error("failed to obtain user or revision claims")]
+    NoCaller,
+    /// `nbf` or `exp` has another type.
+    #[error("token has invalid claims: a date is not a number")]
+    Date,
+    /// `exp` has passed.
+    #[error("token has invalid claims: token is expired")]
+    Expired,
+    /// `nbf` is in the future.
+    #[error("token has invalid claims: token is not valid yet")]
+    NotYetValid,
+}
+
 /// Issues and verifies tokens. Verified tokens are cached, because checking a signature costs more
 /// than serving the request.
 #[derive(Debug)]
@@ -40,13 +72,13 @@ struct Claims {
 }
 
 impl Claims {
-    fn check(&self, now: Wall) -> Result<(), &'static str> {
+    fn check(&self, now: Wall) -> Result<(), TokenError> {
         let now = now.unix_seconds();
         if self.until.is_some_and(|until| until <= now) {
-            return Err("token has invalid claims: token is expired");
+            return Err(TokenError::Expired);
         }
         if self.from.is_some_and(|from| from > now) {
-            return Err("token has invalid claims: token is not valid yet");
+            return Err(TokenError::NotYetValid);
         }
         Ok(())
     }
@@ -60,6 +92,10 @@ impl SignedTokens {
     }
 
     /// Issues a token to an authenticated user.
+    ///
+    /// # Errors
+    ///
+    /// `VerifyOnly` if this member has no key to sign with.
     pub fn issue(&self, caller: &Caller, now: Wall) -> Result<String, ApiError> {
         let part = |value: Value| BASE64.encode(value.to_string());
         let header = json!({"alg": self.signer.signatures.method(), "typ": "JWT"});
@@ -74,8 +110,13 @@ impl SignedTokens {
         Ok(format!("{message}.{}", BASE64.encode(signature)))
     }
 
-    /// Validates a token presented by a client. The error text is for logging.
-    pub fn touch(&mut self, token: &[u8], now: Wall) -> Result<(), &'static str> {
+    /// Validates a token presented by a client.
+    ///
+    /// # Errors
+    ///
+    /// If the token is malformed, is not signed with the configured method and key, or is not valid
+    /// at `now`.
+    pub fn touch(&mut self, token: &[u8], now: Wall) -> Result<(), TokenError> {
         if let Some(claims) = self.checked.get(token) {
             let checked = claims.check(now);
             if checked.is_err() {
@@ -93,7 +134,11 @@ impl SignedTokens {
         Ok(())
     }
 
-    /// The token's owner. Fails if the token was invalid at the last `touch`, or is revoked.
+    /// The token's owner.
+    ///
+    /// # Errors
+    ///
+    /// If the token was invalid at the last `touch`, or is revoked.
     pub fn caller(&self, token: &[u8]) -> Result<Caller, ApiError> {
         let caller = &self.checked.get(token).ok_or(ApiError::InvalidAuthToken)?.caller;
         if self.revision_min.get(&caller.user).is_some_and(|min| caller.revision < *min) {
@@ -107,29 +152,28 @@ impl SignedTokens {
         self.revision_min.insert(user.to_owned(), revision);
     }
 
-    fn read(&self, token: &[u8]) -> Result<Claims, &'static str> {
+    fn read(&self, token: &[u8]) -> Result<Claims, TokenError> {
         let token = std::str::from_utf8(token).unwrap_or_default();
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, signature] = parts[..] else {
-            return Err("token is malformed: token contains an invalid number of segments");
+            return Err(TokenError::Segments);
         };
         let read = |part| serde_json::from_slice::<Value>(&BASE64.decode(part).ok()?).ok();
-        let header = read(header).ok_or("token is malformed: its header is not JSON in base64")?;
-        let claims = read(claims).ok_or("token is malformed: its claims are not JSON in base64")?;
+        let header = read(header).ok_or(TokenError::Header)?;
+        let claims = read(claims).ok_or(TokenError::Claims)?;
         // The configuration determines the algorithm; the client must not choose it.
         if header["alg"] != self.signer.signatures.method() {
-            return Err("token is unverifiable: error while executing keyfunc: invalid signing \
-                        method");
+            return Err(TokenError::Method);
         }
         let message = &token[..token.len() - signature.len() - 1];
         let signature = BASE64.decode(signature).unwrap_or_default();
         if !self.signer.signatures.verify(message.as_bytes(), &signature) {
-            return Err("token signature is invalid");
+            return Err(TokenError::Signature);
         }
         let user = claims["username"].as_str();
         let revision = claims["revision"].as_f64();
         let (Some(user), Some(revision)) = (user, revision) else {
-            return Err("failed to obtain user or revision claims");
+            return Err(TokenError::NoCaller);
         };
         let caller = Caller { user: user.to_owned(), revision: revision as u64 };
         Ok(Claims { caller, from: seconds(&claims["nbf"])?, until: seconds(&claims["exp"])? })
@@ -137,11 +181,11 @@ impl SignedTokens {
 }
 
 /// Parses a time claim. A missing or zero claim sets no limit.
-fn seconds(date: &Value) -> Result<Option<i64>, &'static str> {
+fn seconds(date: &Value) -> Result<Option<i64>, TokenError> {
     match date {
         Value::Null => Ok(None),
         Value::Number(date) => Ok(date.as_f64().map(|date| date as i64).filter(|date| *date != 0)),
-        _ => Err("token has invalid claims: a date is not a number"),
+        _ => Err(TokenError::Date),
     }
 }
 
@@ -199,20 +243,20 @@ pub(crate) mod tests {
             assert_eq!(other.caller(token).ok(), None, "nobody has brought it");
             assert_eq!(other.touch(token, at(159)), Ok(()));
             assert_eq!(other.caller(token).ok(), Some(anna()));
-            let expired = Err("token has invalid claims: token is expired");
+            let expired = Err(TokenError::Expired);
             assert_eq!(other.touch(token, at(160)), expired, "use does not make it last longer");
             assert_eq!(other.touch(token, at(161)), expired);
             assert_eq!(other.caller(token).ok(), None);
         }
         let mut stranger = tokens("b", true);
-        assert_eq!(stranger.touch(token, at(100)), Err("token signature is invalid"));
+        assert_eq!(stranger.touch(token, at(100)), Err(TokenError::Signature));
         assert_eq!(tokens("a", false).issue(&anna(), at(100)), Err(ApiError::VerifyOnly));
     }
 
     #[test]
     fn external_tokens_need_valid_claims_and_the_configured_algorithm() {
         let mut tokens = tokens("a", true);
-        let mut check = |header: &str, claims: &str, expected: Result<(), &str>| {
+        let mut check = |header: &str, claims: &str, expected: Result<(), TokenError>| {
             let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
             let signature = BASE64.encode(Secret("a", true).sign(message.as_bytes()).unwrap());
             let token = format!("{message}.{signature}");
@@ -222,16 +266,15 @@ pub(crate) mod tests {
         let header = r#"{"alg":"HS256"}"#;
         let whole = r#"{"username":"anna","revision":7}"#;
         assert_eq!(check(header, whole, Ok(())), Some(anna()));
-        let invalid =
-            "token is unverifiable: error while executing keyfunc: invalid signing method";
+        let invalid = TokenError::Method;
         check(r#"{"alg":"none"}"#, whole, Err(invalid));
         check("{}", whole, Err(invalid));
-        check(header, r#"{"revision":7}"#, Err("failed to obtain user or revision claims"));
+        check(header, r#"{"revision":7}"#, Err(TokenError::NoCaller));
         let early = r#"{"username":"anna","revision":7,"nbf":101}"#;
-        check(header, early, Err("token has invalid claims: token is not valid yet"));
+        check(header, early, Err(TokenError::NotYetValid));
         let odd = r#"{"username":"anna","revision":7,"exp":"101"}"#;
-        check(header, odd, Err("token has invalid claims: a date is not a number"));
-        let segments = "token is malformed: token contains an invalid number of segments";
+        check(header, odd, Err(TokenError::Date));
+        let segments = TokenError::Segments;
         assert_eq!(tokens.touch(b"word.17", at(0)), Err(segments));
         assert_eq!(tokens.touch(b"\xff", at(0)), Err(segments));
     }

@@ -142,6 +142,10 @@ impl AuthStore {
     }
 
     /// The password hash to authenticate a user against.
+    ///
+    /// # Errors
+    ///
+    /// If auth is disabled, or the user is unknown or has no password.
     pub fn password(&self, name: &str) -> Result<&Bytes, ApiError> {
         if !self.is_enabled {
             return Err(ApiError::AuthNotEnabled);
@@ -161,6 +165,10 @@ impl AuthStore {
     }
 
     /// Checks that a user whose password was just verified may still log in.
+    ///
+    /// # Errors
+    ///
+    /// If auth is disabled, or the user is unknown or has no password.
     pub fn may_log_in(&self, name: &str) -> Result<(), ApiError> {
         self.password(name).map(drop).map_err(|error| match error {
             ApiError::NoPasswordUser => ApiError::AuthFailed,
@@ -169,6 +177,10 @@ impl AuthStore {
     }
 
     /// Checks that the caller is authenticated, if auth is enabled.
+    ///
+    /// # Errors
+    ///
+    /// `UserEmpty` if auth is enabled and the caller is anonymous.
     pub fn require_user(&self, caller: &Caller) -> Result<(), ApiError> {
         if self.is_enabled && caller.user.is_empty() {
             return Err(ApiError::UserEmpty);
@@ -177,6 +189,10 @@ impl AuthStore {
     }
 
     /// Checks that the caller has the root role, if auth is enabled.
+    ///
+    /// # Errors
+    ///
+    /// If auth is enabled, and the caller is anonymous or lacks the role.
     pub fn require_root(&self, caller: &Caller) -> Result<(), ApiError> {
         self.require_user(caller)?;
         let account = self.users.get(caller.user.as_bytes());
@@ -187,11 +203,21 @@ impl AuthStore {
     }
 
     /// Whether the caller may read all of a range.
+    ///
+    /// # Errors
+    ///
+    /// If auth is enabled, and the caller is anonymous, has an outdated auth revision or lacks the
+    /// permission.
     pub fn may_read(&self, caller: &Caller, key: &[u8], end: &[u8]) -> Result<(), ApiError> {
         self.check_permission(caller, |account| account.reads.cover(key, end))
     }
 
     /// Whether the caller may write all of a range.
+    ///
+    /// # Errors
+    ///
+    /// If auth is enabled, and the caller is anonymous, has an outdated auth revision or lacks the
+    /// permission.
     pub fn may_write(&self, caller: &Caller, key: &[u8], end: &[u8]) -> Result<(), ApiError> {
         self.check_permission(caller, |account| account.writes.cover(key, end))
     }
@@ -232,6 +258,11 @@ impl AuthStore {
     }
 
     /// Applies a request.
+    ///
+    /// # Errors
+    ///
+    /// If the request is invalid, names a user, role or grant that is missing or already exists, or
+    /// would leave auth enabled without root.
     pub fn apply(
         &mut self,
         request: AuthRequest,
@@ -392,8 +423,8 @@ impl AuthStore {
         if role != ROOT && !self.roles.contains_key(role.as_bytes()) {
             return Err(ApiError::RoleNotFound);
         }
-        let Err(place) = user.roles.binary_search(&role) else { return Ok(None) };
-        user.roles.insert(place, role);
+        let Err(index) = user.roles.binary_search(&role) else { return Ok(None) };
+        user.roles.insert(index, role);
         Ok(Some(self.user_changed(user, "granted a role to a user")))
     }
 

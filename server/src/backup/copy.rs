@@ -6,9 +6,13 @@ use super::restore::HashCheck;
 use super::{BackupError, HASH_BYTES, NamedPath, has_hash};
 use crate::storage::disk::{Disk, File, parent};
 
-const PIECE_BYTES: u64 = 1 << 16;
+const CHUNK_BYTES: u64 = 1 << 16;
 
 /// Verifies a snapshot against its trailing hash, as a restore does.
+///
+/// # Errors
+///
+/// If the snapshot ends in no hash, or in another one than its content has.
 pub fn verify(snapshot: &[u8]) -> Result<(), BackupError> {
     match snapshot.split_last_chunk() {
         Some((body, expected)) if has_hash(snapshot.len() as u64) => {
@@ -46,11 +50,11 @@ pub(super) fn copy(
     let mut hash = Sha256::new();
     let mut offset = 0;
     while offset < body_bytes {
-        let mut piece = vec![0; PIECE_BYTES.min(body_bytes - offset) as usize];
-        fill(&*source, from, offset, &mut piece)?;
-        hash.update(&piece);
-        target.write_at(offset, &piece).map_err(BackupError::io("write", to))?;
-        offset += piece.len() as u64;
+        let mut chunk = vec![0; CHUNK_BYTES.min(body_bytes - offset) as usize];
+        fill(&*source, from, offset, &mut chunk)?;
+        hash.update(&chunk);
+        target.write_at(offset, &chunk).map_err(BackupError::io("write", to))?;
+        offset += chunk.len() as u64;
     }
     target.sync_data().map_err(BackupError::io("fsync", to))?;
     disk.sync_dir(above).map_err(BackupError::io("fsync", to))?;
@@ -66,14 +70,14 @@ pub(super) fn copy(
 /// Fills the buffer. The file's size is already known, so a short read is an error.
 fn fill(
     file: &dyn File,
-    place: &NamedPath,
+    path: &NamedPath,
     offset: u64,
     buffer: &mut [u8],
 ) -> Result<(), BackupError> {
-    let read = file.read_at(offset, buffer).map_err(BackupError::io("read", place))?;
+    let read = file.read_at(offset, buffer).map_err(BackupError::io("read", path))?;
     if read < buffer.len() {
         let short = std::io::ErrorKind::UnexpectedEof.into();
-        return Err(BackupError::io("read", place)(short));
+        return Err(BackupError::io("read", path)(short));
     }
     Ok(())
 }

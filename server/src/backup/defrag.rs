@@ -9,6 +9,10 @@ use crate::storage::database::DatabaseSize;
 use crate::storage::disk::Disk;
 
 /// Rewrites the database of a data directory. The copy replaces the original once it is complete.
+///
+/// # Errors
+///
+/// If the database is missing or damaged, or its copy cannot be written.
 pub fn defragment(
     disk: &Arc<dyn Disk>,
     data_dir: &NamedPath,

@@ -7,6 +7,7 @@ use thiserror::Error;
 
 use super::NamedPath;
 use crate::config::quote::quote;
+use crate::member::bootstrap::RestoredClusterError;
 use crate::storage::bolt::{BoltError, Finding};
 use crate::storage::disk::go_error_text;
 use crate::storage::schema::SchemaError;
@@ -16,20 +17,20 @@ use crate::storage::wal::WalError;
 #[derive(Debug, Error)]
 pub enum BackupError {
     /// A disk operation failed.
-    #[error("{operation} {}: {}", place.named, go_error_text(source))]
+    #[error("{operation} {}: {}", path.named, go_error_text(source))]
     Io {
         /// The system call's name.
         operation: &'static str,
         /// The file or directory.
-        place: NamedPath,
+        path: NamedPath,
         /// The underlying error.
         source: io::Error,
     },
     /// The temporary `.part` file could not be created.
-    #[error("could not open {0} ({1})", .place.named, .cause)]
+    #[error("could not open {0} ({1})", .path.named, .cause)]
     Part {
         /// The file.
-        place: NamedPath,
+        path: NamedPath,
         /// The underlying error.
         cause: Box<BackupError>,
     },
@@ -103,7 +104,7 @@ pub enum BackupError {
     },
     /// The initial cluster configuration is invalid.
     #[error("{0}")]
-    Cluster(String),
+    Cluster(RestoredClusterError),
     /// The data directory is not empty.
     #[error("data-dir {} not empty or could not be read", quote(&.0.named))]
     DataDir(NamedPath),
@@ -141,9 +142,9 @@ impl BackupError {
     }
 
     /// Returns a function that adds the operation and the path to an I/O error.
-    pub fn io(operation: &'static str, place: &NamedPath) -> impl FnOnce(io::Error) -> BackupError {
-        let place = place.clone();
-        move |source| BackupError::Io { operation, place, source }
+    pub fn io(operation: &'static str, path: &NamedPath) -> impl FnOnce(io::Error) -> BackupError {
+        let path = path.clone();
+        move |source| BackupError::Io { operation, path, source }
     }
 }
 

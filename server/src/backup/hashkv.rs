@@ -41,6 +41,10 @@ struct Json {
 }
 
 /// Hashes the keys of a snapshot or a stopped member's database at a revision (0 for the latest).
+///
+/// # Errors
+///
+/// If the file is unreadable or damaged, or the revision is compacted or in the future.
 pub fn hash_keys(
     disk: &Arc<dyn Disk>,
     file: &NamedPath,

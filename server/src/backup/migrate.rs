@@ -15,6 +15,10 @@ use crate::storage::wal::{self, LogRecord};
 use crate::version::Version;
 
 /// Parses the target version.
+///
+/// # Errors
+///
+/// If the text is not of the form `X.Y`, or names a version before 3.5.
 pub fn target_version(text: &str) -> Result<Version, BackupError> {
     let wrong = |text: String| Err(BackupError::Target(text));
     if text.matches('.').count() != 1 {
@@ -31,6 +35,11 @@ pub fn target_version(text: &str) -> Result<Version, BackupError> {
 
 /// Migrates a data directory to `target`. With `is_forced`, its log may contain entries that the
 /// target version does not support.
+///
+/// # Errors
+///
+/// If the database or the log cannot be read or written, its version cannot be told, or the
+/// migration is unsupported and not forced.
 pub fn migrate(
     disk: &Arc<dyn Disk>,
     data_dir: &NamedPath,

@@ -43,6 +43,10 @@ fn has_hash(file_bytes: u64) -> bool {
 }
 
 /// The buckets of every etcd database that this one lacks.
+///
+/// # Errors
+///
+/// If a page cannot be read, or is damaged.
 pub fn missing_buckets(tx: &ReadTx) -> Result<Vec<&'static str>, BoltError> {
     let present = tx.buckets()?;
     let is_missing = |name: &&str| present.iter().all(|it| it != name.as_bytes());

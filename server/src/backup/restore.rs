@@ -77,6 +77,11 @@ pub struct RestoreSettings {
 
 /// Creates the data directory and appends the command's log output to `lines`. After an error,
 /// `lines` shows how far the restore got, and files already created are left in place.
+///
+/// # Errors
+///
+/// If the settings are inconsistent, the directories are not empty, the snapshot is damaged, or a
+/// file cannot be written.
 pub fn restore(
     disk: &Arc<dyn Disk>,
     settings: &RestoreSettings,
@@ -103,7 +108,7 @@ pub fn restore(
     let snap_dir = settings.data_dir.below("member/snap");
     let wal_dir = settings.wal_dir.clone();
     let wal_dir = wal_dir.unwrap_or_else(|| settings.data_dir.below("member/wal"));
-    let told = |text: &str| {
+    let log_line = |text: &str| {
         LogLine::new(Level::Info, text)
             .with("path", &*settings.snapshot.named)
             .with("wal-dir", &*wal_dir.named)
@@ -111,13 +116,13 @@ pub fn restore(
             .with("snap-dir", &*snap_dir.named)
             .with("initial-memory-map-size", settings.map_bytes.to_string())
     };
-    lines.push(told("restoring snapshot"));
+    lines.push(log_line("restoring snapshot"));
     let database = snap_dir.below("db");
     copy(&**disk, &settings.snapshot, &database, settings.hash_check)?;
     let mark = mark(&cluster, settings.compat);
     change_database(disk, &database, settings, &cluster, &mark, lines)?;
     write_log(disk, &wal_dir, &snap_dir, settings, &cluster, &mark)?;
-    lines.push(told("restored snapshot"));
+    lines.push(log_line("restored snapshot"));
     Ok(())
 }
 

@@ -15,6 +15,10 @@ pub struct Saved {
 
 /// Writes a snapshot to a temporary `.part` file, which is renamed on success and removed on
 /// failure.
+///
+/// # Errors
+///
+/// If the stream fails or ends without a hash, or the file cannot be written, synced or renamed.
 pub fn save(
     disk: &dyn Disk,
     file: &NamedPath,
@@ -44,8 +48,8 @@ fn receive(
 ) -> Result<Saved, BackupError> {
     let _ = disk.remove(&part.path);
     let opened = disk.create(&part.path).map_err(BackupError::io("open", part));
-    let mut file = opened
-        .map_err(|cause| BackupError::Part { place: part.clone(), cause: Box::new(cause) })?;
+    let mut file =
+        opened.map_err(|cause| BackupError::Part { path: part.clone(), cause: Box::new(cause) })?;
     let failed = |error| BackupError::Write(Box::new(error));
     let mut saved = Saved { size_bytes: 0, version: String::new() };
     for message in messages {

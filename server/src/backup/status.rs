@@ -33,6 +33,10 @@ pub struct Status {
 }
 
 /// Summarizes a snapshot or a stopped member's database.
+///
+/// # Errors
+///
+/// If the file is missing, empty or unreadable, or fails the integrity check.
 pub fn status(
     disk: &Arc<dyn Disk>,
     file: &NamedPath,

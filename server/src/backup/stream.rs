@@ -22,6 +22,10 @@ pub struct SnapshotStream {
 
 impl SnapshotStream {
     /// Streams the database as of `tx`, in the format of the given etcd version.
+    ///
+    /// # Errors
+    ///
+    /// If a page cannot be read, or is damaged.
     pub fn new(tx: ReadTx, compat: CompatVersion) -> Result<SnapshotStream, BoltError> {
         let version = match compat > CompatVersion::V3_5 {
             true => stored_version(&tx)?,
@@ -31,6 +35,10 @@ impl SnapshotStream {
     }
 
     /// The next message; none after the one with the hash.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or is shorter than its meta page claims.
     pub fn next_message(&mut self) -> Result<Option<SnapshotResponse>, BoltError> {
         let Some(hash) = &mut self.hash else { return Ok(None) };
         let left = self.tx.size_bytes() - self.sent;
@@ -38,11 +46,11 @@ impl SnapshotStream {
             let hash = self.hash.take().expect("it was just there");
             Bytes::copy_from_slice(&hash.finalize())
         } else {
-            let mut piece = vec![0; left.min(BLOB_BYTES as u64) as usize];
-            self.tx.read_body(self.sent, &mut piece)?;
-            hash.update(&piece);
-            self.sent += piece.len() as u64;
-            piece.into()
+            let mut chunk = vec![0; left.min(BLOB_BYTES as u64) as usize];
+            self.tx.read_body(self.sent, &mut chunk)?;
+            hash.update(&chunk);
+            self.sent += chunk.len() as u64;
+            chunk.into()
         };
         let remaining_bytes = self.tx.size_bytes() - self.sent;
         let version = self.version.clone();

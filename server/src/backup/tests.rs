@@ -123,11 +123,11 @@ fn a_corrupt_database_is_rejected_or_read_without_a_panic() {
         for _ in 0..=below(4) {
             // Most structural data is at the start of a page.
             let page = below(bytes.len() / 4096) * 4096;
-            let place = page + if below(2) == 0 { below(64) } else { below(4096) };
+            let offset = page + if below(2) == 0 { below(64) } else { below(4096) };
             match below(4) {
-                0 => bytes[place] ^= 1 << below(8),
-                1 => bytes[place..(place + 8).min(whole.len())].fill(0xff),
-                2 => bytes[place] = below(256) as u8,
+                0 => bytes[offset] ^= 1 << below(8),
+                1 => bytes[offset..(offset + 8).min(whole.len())].fill(0xff),
+                2 => bytes[offset] = below(256) as u8,
                 _ => bytes.copy_within(0..4096, page),
             }
         }
@@ -291,8 +291,8 @@ fn a_risky_restore_produces_warnings() {
     let saved = memory.read("one");
     let check = |settings: &RestoreSettings, expected: &[&str]| {
         let lines = warnings(&disk, settings);
-        let said = |line: &LogLine| format!("{} {:?}", line.message, line.fields);
-        let lines: Vec<String> = lines.iter().map(said).collect();
+        let render = |line: &LogLine| format!("{} {:?}", line.message, line.fields);
+        let lines: Vec<String> = lines.iter().map(render).collect();
         assert_eq!(lines.len(), expected.len(), "{lines:#?}");
         for (line, part) in lines.iter().zip(expected) {
             assert!(line.contains(part), "{line}");

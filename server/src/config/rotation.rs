@@ -5,6 +5,17 @@ use serde_json::Value;
 
 const MEGABYTE: u64 = 1 << 20;
 
+/// Why the flag cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RotationError {
+    /// It is not JSON.
+    #[error("improperly formatted log rotation config: {0}")]
+    Syntax(String),
+    /// A value does not have the type that is named second.
+    #[error("invalid log rotation config: {0} is not {1}")]
+    Type(String, &'static str),
+}
+
 /// When a log file is rotated, and how long rotated files are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
@@ -22,14 +33,17 @@ pub struct Rotation {
 
 impl Rotation {
     /// Parses the flag. As in Go, keys are case-insensitive and unknown keys are ignored.
-    pub fn parse(json: &str) -> Result<Rotation, String> {
-        let invalid =
-            |what: &str, kind| format!("invalid log rotation config: {what} is not {kind}");
-        let value: Value = serde_json::from_str(json)
-            .map_err(|error| format!("improperly formatted log rotation config: {error}"))?;
+    ///
+    /// # Errors
+    ///
+    /// If the text is not a JSON object, or a known key has a value of the wrong type.
+    pub fn parse(json: &str) -> Result<Rotation, RotationError> {
+        let invalid = |what: &str, kind| RotationError::Type(what.to_owned(), kind);
+        let value: Value =
+            serde_json::from_str(json).map_err(|error| RotationError::Syntax(error.to_string()))?;
         let fields = value.as_object().ok_or_else(|| invalid(json, "an object"))?;
-        let field = |wanted: &str| {
-            let mut found = fields.iter().filter(|(name, _)| name.eq_ignore_ascii_case(wanted));
+        let field = |sought: &str| {
+            let mut found = fields.iter().filter(|(name, _)| name.eq_ignore_ascii_case(sought));
             found.next_back().map(|(_, value)| value).filter(|value| !value.is_null())
         };
         let number = |name| match field(name) {
@@ -81,9 +95,9 @@ mod tests {
             (r#"{"maxage":"x"}"#, "invalid log rotation config: maxage is not a whole number"),
             (r#"{"compress":1}"#, "invalid log rotation config: compress is not true or false"),
         ] {
-            assert_eq!(Rotation::parse(json), Err(error.to_owned()));
+            assert_eq!(Rotation::parse(json).unwrap_err().to_string(), error);
         }
-        let error = Rotation::parse("junk").unwrap_err();
+        let error = Rotation::parse("junk").unwrap_err().to_string();
         assert!(error.starts_with("improperly formatted log rotation config: "), "{error}");
     }
 }

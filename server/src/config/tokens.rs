@@ -14,8 +14,12 @@ const METHODS: [&str; 13] = [
     "RS256", "RS384", "RS512",
 ];
 
-const INVALID: &str = "auth: invalid auth options";
 const LIFETIME: &str = "5m";
+
+/// The flag is invalid. As in etcd, only the log says why.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("auth: invalid auth options")]
+pub struct InvalidAuthOptions;
 
 /// Creates and verifies signatures. The driver implements this, because it reads the key files and
 /// has the entropy that some methods need.
@@ -108,12 +112,17 @@ impl SigningOptions {
     }
 }
 
-/// Parses the flag, loading key files with `read`. Details of an error are logged to `told`.
+/// Parses the flag, loading key files with `read`. Details of an error are logged to `lines`.
+///
+/// # Errors
+///
+/// If an option is malformed or repeated, the token type is unknown, or the JWT options cannot be
+/// loaded.
 pub fn parse(
     text: &str,
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
-    told: &mut Vec<LogLine>,
-) -> Result<TokenKind, String> {
+    lines: &mut Vec<LogLine>,
+) -> Result<TokenKind, InvalidAuthOptions> {
     let mut parts = text.split(',');
     let kind = parts.next().unwrap_or_default();
     let mut options: Vec<(&str, &str)> = Vec::new();
@@ -121,28 +130,28 @@ pub fn parse(
         let line = LogLine::new(Level::Error, "invalid token option").with("option", text);
         let Some((name, value)) = part.split_once('=').filter(|(_, value)| !value.contains('='))
         else {
-            told.push(line);
-            return Err(INVALID.to_owned());
+            lines.push(line);
+            return Err(InvalidAuthOptions);
         };
         if options.iter().any(|(known, _)| *known == name) {
-            told.push(line.with("duplicate-parameter", name));
-            return Err(INVALID.to_owned());
+            lines.push(line.with("duplicate-parameter", name));
+            return Err(InvalidAuthOptions);
         }
         options.push((name, value));
     }
     match kind {
         "simple" => Ok(TokenKind::Simple),
         "" => Ok(TokenKind::Disabled),
-        "jwt" => signing(&options, read, told).map(TokenKind::Signed).map_err(|error| {
-            told.push(
+        "jwt" => signing(&options, read, lines).map(TokenKind::Signed).map_err(|error| {
+            lines.push(
                 LogLine::new(Level::Error, "problem loading JWT options").with("error", error),
             );
-            INVALID.to_owned()
+            InvalidAuthOptions
         }),
         other => {
             let line = LogLine::new(Level::Warn, "unknown token type");
-            told.push(line.with("type", other).with("error", INVALID));
-            Err(INVALID.to_owned())
+            lines.push(line.with("type", other).with("error", InvalidAuthOptions.to_string()));
+            Err(InvalidAuthOptions)
         }
     }
 }
@@ -150,14 +159,14 @@ pub fn parse(
 fn signing(
     options: &[(&str, &str)],
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
-    told: &mut Vec<LogLine>,
+    lines: &mut Vec<LogLine>,
 ) -> Result<SigningOptions, String> {
     let option = |name: &str| {
         let found = options.iter().find(|(known, _)| *known == name);
         found.map_or("", |(_, value)| value)
     };
     let lifetime = Some(option("ttl")).filter(|text| !text.is_empty()).unwrap_or(LIFETIME);
-    let lifetime_nanos = parse_duration(lifetime)?;
+    let lifetime_nanos = parse_duration(lifetime).map_err(|error| error.to_string())?;
     let key =
         |name| Some(option(name)).filter(|path| !path.is_empty()).map_or(Ok(Vec::new()), &read);
     let (public_key, private_key) = (key("pub-key")?, key("priv-key")?);
@@ -173,7 +182,7 @@ fn signing(
         .collect();
     if !unknown.is_empty() {
         let keys = format!("[{}]", unknown.join(","));
-        told.push(LogLine::new(Level::Warn, "unknown JWT options").with("keys", keys));
+        lines.push(LogLine::new(Level::Warn, "unknown JWT options").with("keys", keys));
     }
     Ok(SigningOptions { method: method.to_owned(), public_key, private_key, lifetime_nanos })
 }
@@ -186,17 +195,17 @@ mod tests {
     #[test]
     fn the_flag_is_parsed_and_rejected_as_in_etcd() {
         let check = |text: &str, lines: &[&str]| {
-            let mut told = Vec::new();
+            let mut log_lines = Vec::new();
             let file = |path: &str| match path {
                 "a.pem" => Ok(b"a key".to_vec()),
                 _ => Err(format!("open {path}: no such file or directory")),
             };
-            let read = parse(text, file, &mut told);
-            let said = |line: &LogLine| {
+            let read = parse(text, file, &mut log_lines);
+            let render = |line: &LogLine| {
                 let fields = line.fields.iter().map(|(name, value)| format!("; {name} {value}"));
                 format!("{}{}", line.message, fields.collect::<String>())
             };
-            assert_eq!(told.iter().map(said).collect::<Vec<_>>(), lines, "{text}");
+            assert_eq!(log_lines.iter().map(render).collect::<Vec<_>>(), lines, "{text}");
             read
         };
         assert_eq!(check("simple", &[]), Ok(TokenKind::Simple));
@@ -226,7 +235,7 @@ mod tests {
             ),
             ("foo", "unknown token type; type foo; error auth: invalid auth options"),
         ] {
-            assert_eq!(check(text, &[line]), Err(INVALID.to_owned()));
+            assert_eq!(check(text, &[line]), Err(InvalidAuthOptions));
         }
     }
 }

@@ -61,6 +61,10 @@ pub struct Url {
 
 impl Url {
     /// Parses a URL of any scheme, accepting what Go accepts.
+    ///
+    /// # Errors
+    ///
+    /// If Go's `url.Parse` would refuse the text.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         let (body, fragment) = match text.split_once('#') {
             Some((body, fragment)) => (body, Some(fragment.to_owned())),
@@ -119,6 +123,11 @@ impl fmt::Display for Url {
 }
 
 /// Parses a list of listen or advertise URLs, and sorts them by their printed form.
+///
+/// # Errors
+///
+/// If there is no URL, or one is malformed, has an unsupported scheme, or is an HTTP URL with a
+/// path or without a port.
 pub fn parse_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Url>, UrlError> {
     let mut urls = Vec::new();
     for text in texts {
@@ -146,6 +155,11 @@ pub fn parse_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<Ur
 }
 
 /// Parses a flag's comma-separated list of URLs: sorted, without duplicates.
+///
+/// # Errors
+///
+/// If there is no URL, or one is malformed, has an unsupported scheme, or is an HTTP URL with a
+/// path or without a port.
 pub fn parse_set(list: &str) -> Result<Vec<Url>, UrlError> {
     let mut urls = parse_list(list.split(','))?;
     urls.dedup_by_key(|url| url.to_string());

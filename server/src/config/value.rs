@@ -4,9 +4,28 @@
 use super::quote::quote;
 use super::url;
 
+/// Why a text is not a value of its flag: the part of Go's message after the flag's name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ValueError(String);
+
+/// Why a text is not a duration, in the words of Go's `time` package. Each holds the whole text.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    /// It is malformed, or out of range.
+    #[error("time: invalid duration {}", quote(.0))]
+    Invalid(String),
+    /// A number has no unit.
+    #[error("time: missing unit in duration {}", quote(.0))]
+    MissingUnit(String),
+    /// The unit, which comes first, is not one of Go's.
+    #[error("time: unknown unit {} in duration {}", quote(.0), quote(.1))]
+    UnknownUnit(String, String),
+}
+
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueKind {
     /// Any string.
     Text,
     /// A boolean, in any of Go's spellings.
@@ -37,10 +56,10 @@ pub enum Kind {
     Ignored,
 }
 
-impl Kind {
+impl ValueKind {
     /// Whether the flag may be given without a value on a command line.
     pub fn is_bool(self) -> bool {
-        matches!(self, Kind::Bool | Kind::Ignored)
+        matches!(self, ValueKind::Bool | ValueKind::Ignored)
     }
 }
 
@@ -57,35 +76,41 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// Parses a value. `Ok(None)` leaves the flag unchanged. An error is the part of Go's message after
-/// the flag's name.
-pub fn parse(kind: Kind, text: &str) -> Result<Option<Value>, String> {
+/// Parses a value. `Ok(None)` leaves the flag unchanged.
+///
+/// # Errors
+///
+/// If the text is not a value of this kind.
+pub fn parse(kind: ValueKind, text: &str) -> Result<Option<Value>, ValueError> {
+    let refuse = |why: &str| ValueError(why.to_owned());
     let value = match kind {
-        Kind::Text | Kind::Gates => Value::Text(text.to_owned()),
-        Kind::Bool => Value::Bool(parse_bool(text).ok_or("parse error")?),
-        Kind::Ignored => return Ok(None),
-        Kind::Int => Value::Int(parse_int(text).map_err(|error| error.short().to_owned())?),
-        Kind::Uint => Value::Uint(parse_uint(text).map_err(|error| error.short().to_owned())?),
-        Kind::Uint32 => Value::Uint(parse_uint32(text)?),
-        Kind::Duration => Value::Duration(parse_duration(text).map_err(|_| "parse error")?),
-        Kind::Urls if text.is_empty() => return Ok(None),
-        Kind::UrlsOrAll if text == "*" => Value::List(vec![text.to_owned()]),
-        Kind::Urls | Kind::UrlsOrAll => {
-            let urls = url::parse_set(text).map_err(|error| error.to_string())?;
+        ValueKind::Text | ValueKind::Gates => Value::Text(text.to_owned()),
+        ValueKind::Bool => Value::Bool(parse_bool(text).ok_or_else(|| refuse("parse error"))?),
+        ValueKind::Ignored => return Ok(None),
+        ValueKind::Int => Value::Int(parse_int(text).map_err(|error| refuse(error.short()))?),
+        ValueKind::Uint => Value::Uint(parse_uint(text).map_err(|error| refuse(error.short()))?),
+        ValueKind::Uint32 => Value::Uint(parse_uint32(text).map_err(ValueError)?),
+        ValueKind::Duration => {
+            Value::Duration(parse_duration(text).map_err(|_| refuse("parse error"))?)
+        }
+        ValueKind::Urls if text.is_empty() => return Ok(None),
+        ValueKind::UrlsOrAll if text == "*" => Value::List(vec![text.to_owned()]),
+        ValueKind::Urls | ValueKind::UrlsOrAll => {
+            let urls = url::parse_set(text).map_err(|error| ValueError(error.to_string()))?;
             Value::List(url::print(&urls))
         }
-        Kind::List => Value::List(text.split(',').map(str::to_owned).collect()),
-        Kind::Set => {
+        ValueKind::List => Value::List(text.split(',').map(str::to_owned).collect()),
+        ValueKind::Set => {
             let mut texts: Vec<String> = text.split(',').map(str::to_owned).collect();
             texts.sort_unstable();
             texts.dedup();
             Value::List(texts)
         }
-        Kind::Choice(choices) if choices.contains(&text) => Value::Text(text.to_owned()),
-        Kind::Choice(_) => return Err("invalid value".to_owned()),
-        Kind::Choices(choices) => {
+        ValueKind::Choice(choices) if choices.contains(&text) => Value::Text(text.to_owned()),
+        ValueKind::Choice(_) => return Err(refuse("invalid value")),
+        ValueKind::Choices(choices) => {
             if let Some(bad) = text.split(',').find(|word| !choices.contains(word)) {
-                return Err(format!("invalid value {}", quote(bad)));
+                return Err(ValueError(format!("invalid value {}", quote(bad))));
             }
             Value::Text(text.to_owned())
         }
@@ -130,6 +155,10 @@ impl NumberError {
 }
 
 /// A signed number: decimal, or with the prefix of another base.
+///
+/// # Errors
+///
+/// If the text is not such a number, or does not fit into 64 bits.
 pub fn parse_int(text: &str) -> Result<i64, NumberError> {
     let (is_negative, digits) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
@@ -143,6 +172,10 @@ pub fn parse_int(text: &str) -> Result<i64, NumberError> {
 
 /// An unsigned number: decimal, or with the prefix of another base. Digits may be grouped by
 /// underscores, as in Go.
+///
+/// # Errors
+///
+/// If the text is not such a number, or does not fit into 64 bits.
 pub fn parse_uint(text: &str) -> Result<u64, NumberError> {
     let lower = text.to_ascii_lowercase();
     let prefixes = [("0x", 16), ("0b", 2), ("0o", 8)];
@@ -179,9 +212,13 @@ fn parse_uint32(text: &str) -> Result<u64, String> {
     value.map_err(|error| format!("strconv.ParseUint: parsing {}: {}", quote(text), error.long()))
 }
 
-/// A Go duration in nanoseconds: `1h2m3.5s`, `-300ms`, `0`. Errors are those of Go's package.
-pub fn parse_duration(text: &str) -> Result<i64, String> {
-    let invalid = || format!("time: invalid duration {}", quote(text));
+/// A Go duration in nanoseconds: `1h2m3.5s`, `-300ms`, `0`.
+///
+/// # Errors
+///
+/// If the text is malformed, lacks a unit or has an unknown one, or exceeds about 292 years.
+pub fn parse_duration(text: &str) -> Result<i64, DurationError> {
+    let invalid = || DurationError::Invalid(text.to_owned());
     let (is_negative, mut rest) = match text.as_bytes().first() {
         Some(b'-') => (true, &text[1..]),
         Some(b'+') => (false, &text[1..]),
@@ -206,11 +243,10 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
         let end = after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len());
         let (unit_name, after) = after.split_at(end);
         if unit_name.is_empty() {
-            return Err(format!("time: missing unit in duration {}", quote(text)));
+            return Err(DurationError::MissingUnit(text.to_owned()));
         }
-        let unit = unit_nanos(unit_name).ok_or_else(|| {
-            format!("time: unknown unit {} in duration {}", quote(unit_name), quote(text))
-        })?;
+        let unit = unit_nanos(unit_name)
+            .ok_or_else(|| DurationError::UnknownUnit(unit_name.to_owned(), text.to_owned()))?;
         let whole: u128 =
             if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
         nanos = whole
@@ -277,7 +313,7 @@ mod tests {
             (".s", "time: invalid duration \".s\""),
             ("1s-2s", "time: unknown unit \"s-\" in duration \"1s-2s\""),
         ] {
-            assert_eq!(parse_duration(text).unwrap_err(), error);
+            assert_eq!(parse_duration(text).unwrap_err().to_string(), error);
         }
     }
 

@@ -17,7 +17,7 @@ use crate::message::{RaftMessage, SnapshotMark};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::{Level, LogLine};
 use crate::state::Recovered;
-use crate::storage::backend::Piece;
+use crate::storage::backend::Chunk;
 use crate::storage::database::{
     DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseTask, DatabaseTaskId, DatabaseWrite,
     PinId, SnapshotTask,
@@ -125,7 +125,7 @@ pub enum DatabaseJob {
         /// The raft snapshot message.
         message: RaftMessage,
         /// The chunk.
-        piece: Piece,
+        chunk: Chunk,
     },
     /// Discard a partially received database.
     Abandon(CallId),
@@ -165,7 +165,7 @@ pub enum DatabaseDone {
     /// A state was pinned at this log position.
     Pinned(PinId, SnapshotMark),
     /// The next chunk for a client, or the read error.
-    Piece(PinId, Result<SnapshotResponse, String>),
+    Chunk(PinId, Result<SnapshotResponse, String>),
     /// A state is ready to send, if it is still pinned.
     Sendable {
         /// The peer.
@@ -178,7 +178,7 @@ pub enum DatabaseDone {
         size_bytes: Option<u64>,
     },
     /// The next chunk for a peer; `None` if the state is no longer pinned.
-    PieceForPeer(PinId, Option<Piece>),
+    ChunkForPeer(PinId, Option<Chunk>),
     /// A whole-database task finished.
     Answered(DatabaseTaskId, DatabaseAnswer),
     /// A chunk of an incoming database was written, and more are expected.
@@ -217,7 +217,7 @@ pub enum DiskEvent {
         database: SentDatabase,
     },
     /// The next chunk for a peer; `None` if the state is no longer pinned.
-    Piece(PinId, Option<Piece>),
+    Chunk(PinId, Option<Chunk>),
     /// A chunk of an incoming database was written, so the next may be queued.
     Taken(CallId),
     /// Respond to the sender of a snapshot.
@@ -370,11 +370,11 @@ impl DiskQueue {
 
     /// Queues the next chunk of an incoming database. A caller that waits for `DiskEvent::Taken`
     /// after each chunk has at most one in memory.
-    pub fn receive_piece(&mut self, id: CallId, piece: Piece) {
+    pub fn receive_chunk(&mut self, id: CallId, chunk: Chunk) {
         // After an error, the remaining chunks are dropped.
         if let Some(incoming) = self.arriving.get(&id) {
             let message = incoming.message.clone();
-            self.database.push_back(DatabaseJob::Receive { id, message, piece });
+            self.database.push_back(DatabaseJob::Receive { id, message, chunk });
         }
     }
 
@@ -504,8 +504,8 @@ impl DiskQueue {
             DatabaseDone::Pinned(pin, mark) if self.held.contains(&pin) => {
                 Input::SnapshotPinned { pin, mark: Box::new(mark) }
             }
-            DatabaseDone::Piece(pin, piece) if self.held.contains(&pin) => {
-                Input::SnapshotRead { pin, piece: Box::new(piece) }
+            DatabaseDone::Chunk(pin, chunk) if self.held.contains(&pin) => {
+                Input::SnapshotRead { pin, chunk: Box::new(chunk) }
             }
             DatabaseDone::Sendable { to, message, pin, size_bytes } if self.held.contains(&pin) => {
                 let Some(size_bytes) = size_bytes else {
@@ -515,16 +515,16 @@ impl DiskQueue {
                 let database = SentDatabase { pin, size_bytes };
                 return events.push(DiskEvent::Send { to, message, database });
             }
-            DatabaseDone::PieceForPeer(pin, piece) if self.held.contains(&pin) => {
-                return events.push(DiskEvent::Piece(pin, piece));
+            DatabaseDone::ChunkForPeer(pin, chunk) if self.held.contains(&pin) => {
+                return events.push(DiskEvent::Chunk(pin, chunk));
             }
             DatabaseDone::Taken(id) if self.arriving.contains_key(&id) => {
                 return events.push(DiskEvent::Taken(id));
             }
             DatabaseDone::Pinned(..)
-            | DatabaseDone::Piece(..)
+            | DatabaseDone::Chunk(..)
             | DatabaseDone::Sendable { .. }
-            | DatabaseDone::PieceForPeer(..)
+            | DatabaseDone::ChunkForPeer(..)
             | DatabaseDone::Taken(_)
             | DatabaseDone::Purged
             | DatabaseDone::CleanedUp => return,

@@ -15,7 +15,7 @@ use crate::member::{DiskImage, Member};
 use crate::report::{Level, LogLine, Stop};
 use crate::storage::backend::Failure;
 use crate::storage::database::{PinId, SnapshotTask};
-use crate::time::Now;
+use crate::time::{Monotonic, Now};
 
 /// How often `Node::step` lets a member go on with work of its own before the host has its turn.
 const ROUNDS_MAX: usize = 8;
@@ -61,8 +61,8 @@ pub enum NodeAction {
 pub struct Queues {
     /// Inputs for the member.
     pub inputs: Vec<Input>,
-    /// Inputs that follow the others of their round: a confirmed read index starts the next round of
-    /// reads, which those that came at the same time would otherwise just miss.
+    /// Inputs that follow the others of their round: a confirmed read index starts the next round
+    /// of reads, which those that came at the same time would otherwise just miss.
     pub peer_inputs: Vec<Input>,
     /// Jobs for the disk.
     pub disk: DiskQueue,
@@ -80,7 +80,8 @@ pub struct Context<'a> {
     pub queues: &'a mut Queues,
 }
 
-/// A node's connections to clients and peers. It also sees all that the member takes in and puts out.
+/// A node's connections to clients and peers. It also sees all that the member takes in and puts
+/// out.
 pub trait Transport {
     /// Delivers an output that is addressed to a client, to a peer, or to the transport.
     fn send(&mut self, output: Output, node: &mut Context<'_>);
@@ -120,7 +121,7 @@ pub trait Transport {
 enum Phase {
     Running,
     /// Clients may finish their open requests until this time.
-    Draining(u64),
+    Draining(Monotonic),
     /// The member is transferring leadership.
     Leaving,
     /// Pending disk writes are being flushed.
@@ -231,12 +232,13 @@ impl Node {
     }
 
     /// The reading of the monotonic clock at which `step` is due if no event occurs, apart from the
-    /// transport's timers; `u64::MAX` for never.
+    /// transport's timers; `Monotonic::NEVER` for never.
     #[inline]
-    pub fn next_deadline_ns(&self) -> u64 {
+    pub fn next_deadline(&self) -> Monotonic {
         let member = self.member.as_ref().and_then(Member::next_deadline);
-        let drained = if let Phase::Draining(until_ns) = self.phase { until_ns } else { u64::MAX };
-        member.map_or(drained, |at| at.as_nanos().min(drained))
+        let drained =
+            if let Phase::Draining(until) = self.phase { until } else { Monotonic::NEVER };
+        member.map_or(drained, |at| at.min(drained))
     }
 
     /// Runs due timers, steps the member with all queued inputs, and starts disk jobs.
@@ -269,8 +271,8 @@ impl Node {
     /// Steps the member with the queued inputs, and then with its deadline if that is due. Returns
     /// false if there was nothing to do.
     fn round(&mut self, now: Now, transport: &mut impl Transport) -> bool {
-        if let Phase::Draining(until_ns) = self.phase
-            && (until_ns <= now.monotonic.as_nanos() || transport.clients() == 0)
+        if let Phase::Draining(until) = self.phase
+            && (until <= now.monotonic || transport.clients() == 0)
         {
             self.phase = Phase::Leaving;
             self.submit(Input::Shutdown);
@@ -395,7 +397,7 @@ impl Node {
         if self.phase == Phase::Running {
             transport.shut_down();
             let until = now.monotonic.after(self.config.request_timeout());
-            self.phase = Phase::Draining(until.as_nanos());
+            self.phase = Phase::Draining(until);
         }
     }
 

@@ -68,6 +68,11 @@ pub fn layout(config: &Config, locate: fn(&str) -> String) -> Layout {
 
 /// Opens a member's data directory; a new one gets an empty database. Log messages are appended to
 /// `lines`, even on failure.
+///
+/// # Errors
+///
+/// If the directory's content is refused, or its log or database is unreadable, damaged or cannot
+/// be repaired.
 pub fn open(
     disk: &Arc<dyn Disk>,
     config: &Config,

@@ -26,10 +26,10 @@ const POSTS_MAX: u32 = 4;
 const PIPELINE_MAX: usize = 64;
 
 /// The timeout for reading from a stream, and for the response to a request.
-pub const READ_TIMEOUT_NS: u64 = 5_000_000_000;
+pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The interval between keep-alives on an idle stream.
-pub const KEEP_ALIVE_NS: u64 = READ_TIMEOUT_NS / 3;
+pub const KEEP_ALIVE: Duration = Duration::from_nanos(READ_TIMEOUT.as_nanos() as u64 / 3);
 
 /// The kind of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

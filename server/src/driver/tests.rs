@@ -7,7 +7,7 @@ use crate::id::{CallId, MemberId};
 use crate::member::io::{DialRefusal, Input, PeerChange};
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::state::Recovered;
-use crate::storage::backend::Piece;
+use crate::storage::backend::Chunk;
 use crate::storage::database::{
     DatabaseNumber, DatabaseSize, DatabaseTask, DatabaseTaskId, DatabaseWrite, PinId, SnapshotTask,
 };
@@ -78,7 +78,7 @@ fn with_arrived(index: u64) -> DiskQueue {
     let message = RaftMessage(Box::new(message));
     let (id, from) = (CallId(1), MemberId(2));
     queue.receive(super::disk::Incoming { id, from, message });
-    queue.receive_piece(id, Piece { bytes: bytes::Bytes::new(), is_last: true });
+    queue.receive_chunk(id, Chunk { bytes: bytes::Bytes::new(), is_last: true });
     let next = queue.next_database();
     let Some(DatabaseJob::Receive { message, .. }) = next else { panic!("{next:?}") };
     assert_eq!(message.snapshot_index(), index);
@@ -95,19 +95,19 @@ fn remaining_chunks_are_dropped_after_a_failed_receive() {
     let mut queue = DiskQueue::default();
     let (id, from) = (CallId(1), MemberId(2));
     let message = RaftMessage(Box::default());
-    let piece = || Piece { bytes: bytes::Bytes::new(), is_last: false };
+    let chunk = || Chunk { bytes: bytes::Bytes::new(), is_last: false };
     queue.receive(super::disk::Incoming { id, from, message });
     let mut events = Vec::new();
-    queue.receive_piece(id, piece());
+    queue.receive_chunk(id, chunk());
     queue.next_database().expect("it waits");
     queue.database_done(DatabaseDone::Taken(id), &mut events);
     assert!(matches!(events[..], [DiskEvent::Taken(CallId(1))]));
-    queue.receive_piece(id, piece());
-    queue.receive_piece(id, piece());
+    queue.receive_chunk(id, chunk());
+    queue.receive_chunk(id, chunk());
     queue.next_database().expect("it waits");
     queue.database_done(DatabaseDone::Received(id, Err("full".to_owned())), &mut events);
     assert!(matches!(events[2], DiskEvent::Answer { is_saved: false, .. }));
-    queue.receive_piece(id, piece());
+    queue.receive_chunk(id, chunk());
     queue.abandon(id);
     assert!(queue.next_database().is_none());
 }
@@ -168,12 +168,12 @@ fn after(
 }
 
 /// The inputs that `actions` deliver. Panics on any other action.
-fn told(actions: &[PeerAction<u32>]) -> Vec<&Input> {
-    let told = actions.iter().map(|action| match action {
+fn inputs(actions: &[PeerAction<u32>]) -> Vec<&Input> {
+    let inputs = actions.iter().map(|action| match action {
         PeerAction::Deliver(input) => &**input,
         other => panic!("{other:?}"),
     });
-    told.collect()
+    inputs.collect()
 }
 
 fn added() -> (Peers<u32>, Vec<Attempt>) {
@@ -213,7 +213,7 @@ fn a_removed_member_stops_dialing() {
     let (mut peers, attempts) = added();
     let refused = Dialed::Refused(DialRefusal::Removed);
     let actions = after(&mut peers, |it, out| it.dialed(attempts[0], refused, out));
-    assert!(matches!(told(&actions)[..], [Input::DialRefused { .. }]));
+    assert!(matches!(inputs(&actions)[..], [Input::DialRefused { .. }]));
 }
 
 #[test]
@@ -230,14 +230,14 @@ fn each_message_uses_the_best_available_stream() {
     };
     assert_eq!(way(&mut peers, MsgAppend), None, "a request of its own");
     let active = after(&mut peers, |it, out| it.accepted(PEER, Stream::Message, 1, out));
-    assert!(matches!(told(&active)[..], [Input::PeerActive(PEER)]));
+    assert!(matches!(inputs(&active)[..], [Input::PeerActive(PEER)]));
     assert_eq!(way(&mut peers, MsgAppend), Some(1));
     assert!(after(&mut peers, |it, out| it.accepted(PEER, Stream::Append, 2, out)).is_empty());
     assert_eq!((way(&mut peers, MsgAppend), way(&mut peers, MsgHeartbeat)), (Some(2), Some(1)));
     let replaced = after(&mut peers, |it, out| it.accepted(PEER, Stream::Append, 3, out));
     assert!(matches!(replaced[..], [PeerAction::Close(2)]));
     let lost = after(&mut peers, |it, out| it.broken(3, out));
-    assert!(matches!(told(&lost)[..], [Input::PeerUnreachable(PEER)]));
+    assert!(matches!(inputs(&lost)[..], [Input::PeerUnreachable(PEER)]));
     assert_eq!(way(&mut peers, MsgAppend), Some(1));
 }
 
@@ -255,10 +255,10 @@ fn four_messages_are_posted_at_a_time_and_64_wait() {
         assert!(send(&mut peers).is_empty());
     }
     let dropped = send(&mut peers);
-    assert!(matches!(told(&dropped)[..], [Input::PeerUnreachable(PEER)]));
+    assert!(matches!(inputs(&dropped)[..], [Input::PeerUnreachable(PEER)]));
     let next = after(&mut peers, |it, out| assert!(it.posted(numbers[0], Ok(()), out)));
     assert!(matches!(next[0], PeerAction::Post { .. }));
-    assert!(matches!(told(&next[1..])[..], [Input::PeerActive(PEER)]));
+    assert!(matches!(inputs(&next[1..])[..], [Input::PeerActive(PEER)]));
     assert!(!peers.is_posting(numbers[0]));
 }
 
@@ -275,9 +275,9 @@ fn a_stale_failed_post_does_not_deactivate_a_reconnected_peer() {
     after(&mut peers, |it, out| it.dialed(attempts[0], Dialed::Up(1), out));
     let later = send(&mut peers);
     let lost = after(&mut peers, |it, out| assert!(it.posted(before, Err(None), out)));
-    assert!(matches!(told(&lost)[..], [Input::MessageLost(PEER)]));
+    assert!(matches!(inputs(&lost)[..], [Input::MessageLost(PEER)]));
     let lost = after(&mut peers, |it, out| assert!(it.posted(later, Err(None), out)));
-    assert!(matches!(told(&lost)[..], [Input::PeerUnreachable(PEER)]));
+    assert!(matches!(inputs(&lost)[..], [Input::PeerUnreachable(PEER)]));
 }
 
 #[test]
@@ -290,5 +290,5 @@ fn a_post_may_end_after_its_peer_was_removed_and_added_again() {
     let urls = vec!["http://a:2380".to_owned()];
     after(&mut peers, |it, out| it.change(PeerChange::Remote { id: PEER, urls }, out));
     let ended = after(&mut peers, |it, out| assert!(it.posted(number, Ok(()), out)));
-    assert!(matches!(told(&ended)[..], [Input::PeerActive(PEER)]));
+    assert!(matches!(inputs(&ended)[..], [Input::PeerActive(PEER)]));
 }

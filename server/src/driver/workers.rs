@@ -11,13 +11,17 @@ use crate::message::RaftMessage;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
 use crate::state::{RaftRecord, Recovered, Repair};
-use crate::storage::backend::{Backend, Cause, Failure, LogStore, Piece};
+use crate::storage::backend::{Backend, Cause, Chunk, Failure, LogStore};
 use crate::storage::database::{DatabaseSize, PinId};
 use crate::storage::log::Staged;
 use crate::storage::snap::V2Store;
 
 impl LogStore {
     /// Runs a log job.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written, synced or removed; the member must then stop.
     pub fn perform(&mut self, job: LogJob) -> Result<LogDone, Failure> {
         match job {
             LogJob::Write { staged, arrived } => {
@@ -67,20 +71,25 @@ impl DatabaseWorker {
     }
 
     /// Runs a database job.
+    ///
+    /// # Errors
+    ///
+    /// If the database or its folder cannot be read or written; the member must then stop. A failed
+    /// transfer is a result and no error.
     pub fn perform(&mut self, job: DatabaseJob) -> Result<DatabaseDone, Failure> {
         let backend = &mut self.backend;
         Ok(match job {
             DatabaseJob::Commit(writes) => DatabaseDone::Committed(backend.commit(writes)?),
             DatabaseJob::Pin(pin) => DatabaseDone::Pinned(pin, backend.pin(pin)?),
-            DatabaseJob::Read(pin) => DatabaseDone::Piece(pin, self.read_piece(pin)),
+            DatabaseJob::Read(pin) => DatabaseDone::Chunk(pin, self.read_chunk(pin)),
             DatabaseJob::Send { to, message, pin } => {
                 DatabaseDone::Sendable { to, message, pin, size_bytes: backend.pinned_bytes(pin) }
             }
             DatabaseJob::ReadForPeer(pin) => {
                 let sent = self.sent.entry(pin).or_default();
-                let piece = backend.piece(pin, *sent)?;
-                *sent += piece.as_ref().map_or(0, |piece| piece.bytes.len() as u64);
-                DatabaseDone::PieceForPeer(pin, piece)
+                let chunk = backend.chunk(pin, *sent)?;
+                *sent += chunk.as_ref().map_or(0, |chunk| chunk.bytes.len() as u64);
+                DatabaseDone::ChunkForPeer(pin, chunk)
             }
             DatabaseJob::Unpin(pin) => {
                 backend.unpin(pin);
@@ -89,8 +98,8 @@ impl DatabaseWorker {
                 DatabaseDone::CleanedUp
             }
             DatabaseJob::Whole(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
-            DatabaseJob::Receive { id, message, piece } => {
-                match self.receive(id, &message, &piece).transpose() {
+            DatabaseJob::Receive { id, message, chunk } => {
+                match self.receive(id, &message, &chunk).transpose() {
                     None => DatabaseDone::Taken(id),
                     Some(state) => DatabaseDone::Received(id, state.map_err(|it| it.to_string())),
                 }
@@ -121,15 +130,15 @@ impl DatabaseWorker {
         &mut self,
         id: CallId,
         message: &RaftMessage,
-        piece: &Piece,
+        chunk: &Chunk,
     ) -> Result<Option<Box<Recovered>>, Cause> {
         let index = message.snapshot_index();
-        let v2_members = if piece.is_last {
+        let v2_members = if chunk.is_last {
             self.v2_members(message).inspect_err(|_| drop(self.backend.abandon(id)))?
         } else {
             None
         };
-        let Some(mut image) = self.backend.receive(id, index, piece)? else { return Ok(None) };
+        let Some(mut image) = self.backend.receive(id, index, chunk)? else { return Ok(None) };
         let snapshot = &message.snapshot().unwrap_or_default();
         let record = RaftRecord { snapshot, v2_members: v2_members.as_ref(), entries: &[] };
         if let Some(repair) = Repair::of(&image, record, &self.config) {
@@ -149,7 +158,7 @@ impl DatabaseWorker {
     }
 
     /// Reads the next message of a client's snapshot stream.
-    fn read_piece(&mut self, pin: PinId) -> Result<SnapshotResponse, String> {
+    fn read_chunk(&mut self, pin: PinId) -> Result<SnapshotResponse, String> {
         let none = || "there is no file to read".to_owned();
         if !self.exports.contains_key(&pin) {
             let pages = self.backend.pages(pin).ok_or_else(none)?;

@@ -87,6 +87,10 @@ impl Lessor {
 
     /// Grants a lease and returns its TTL, which may have been raised to the minimum. `id` was
     /// chosen before the grant was proposed, and is not 0.
+    ///
+    /// # Errors
+    ///
+    /// If `id` is 0 or taken, or the TTL exceeds `TTL_SECONDS_MAX`.
     pub fn grant(&mut self, id: LeaseId, ttl: i64, now: Monotonic) -> Result<i64, ApiError> {
         if id == 0 {
             return Err(ApiError::LeaseNotFound);
@@ -133,6 +137,10 @@ impl Lessor {
     }
 
     /// Removes a lease and returns its keys, ascending.
+    ///
+    /// # Errors
+    ///
+    /// `LeaseNotFound` if there is no such lease.
     pub fn revoke(&mut self, id: LeaseId) -> Result<Vec<Bytes>, ApiError> {
         let lease = self.leases.remove(&id).ok_or(ApiError::LeaseNotFound)?;
         self.digest = self.digest.wrapping_sub(lease.digest(id));
@@ -163,6 +171,10 @@ impl Lessor {
     }
 
     /// Extends a lease by its granted TTL, which it returns in seconds.
+    ///
+    /// # Errors
+    ///
+    /// If this lessor is not the primary, or the lease is unknown or has expired.
     pub fn renew(&mut self, id: LeaseId, now: Monotonic) -> Result<i64, RenewError> {
         if !self.is_primary {
             return Err(RenewError::NotPrimary);

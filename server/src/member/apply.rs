@@ -280,7 +280,7 @@ impl Server {
             ProposalWaiter::Publish => self.published(now, out),
             ProposalWaiter::NoSpace(client) => self.no_space(client, out),
             ProposalWaiter::Compactor => self.auto_compacted(answer.map(|_| ()), now, out),
-            ProposalWaiter::Downgrade(asked) => self.downgrade_set(&asked, out),
+            ProposalWaiter::Downgrade(pending) => self.downgrade_set(&pending, out),
             ProposalWaiter::Login(login) => self.logged_in(login, answer, now, out),
             ProposalWaiter::ContenderStep(purpose) => self.step_done(purpose, answer, now, out),
             ProposalWaiter::Unawaited => {}

@@ -308,7 +308,7 @@ pub enum Input {
         /// The ID from the output.
         pin: PinId,
         /// What `Maintenance.Snapshot` sends next.
-        piece: Box<Result<pb::SnapshotResponse, String>>,
+        chunk: Box<Result<pb::SnapshotResponse, String>>,
     },
     /// A peer's snapshot and its database have been fully received.
     SnapshotArrived {

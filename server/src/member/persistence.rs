@@ -281,8 +281,8 @@ impl Server {
         persistence.on_the_way.push_back((number, consistent.0, load));
         let (index, term) = consistent;
         // The next write will be about as large.
-        let room = Vec::with_capacity(persistence.collected.len() + 3);
-        let mut changes = std::mem::replace(&mut persistence.collected, room);
+        let empty = Vec::with_capacity(persistence.collected.len() + 3);
+        let mut changes = std::mem::replace(&mut persistence.collected, empty);
         if is_partial {
             persistence.collected = changes.split_off(persistence.last_entry_at.min(changes.len()));
             persistence.last_entry_at = 0;

@@ -409,7 +409,7 @@ impl Server {
                 self.snapshot_pinned(pin, &mark, out);
                 self.export_held(pin, out);
             }
-            Input::SnapshotRead { pin, piece } => self.export_read(pin, *piece, out),
+            Input::SnapshotRead { pin, chunk } => self.export_read(pin, *chunk, out),
             Input::SnapshotArrived { from, message, state } => {
                 self.snapshot_arrived(from, message, *state, now, out);
             }
@@ -603,7 +603,7 @@ impl Server {
                         true => self.identity.member.0,
                         false => self.ids.next_id(),
                     };
-                    self.waiting.reads.asked(context);
+                    self.waiting.reads.requested(context);
                     out.push(Output::Note(Note::ReadAsked { context }));
                     self.consensus.read_index(context, now.monotonic);
                 }
@@ -708,7 +708,7 @@ impl Server {
             ProposalWaiter::Publish => self.publish_failed(error, now, out),
             ProposalWaiter::NoSpace(client) => self.no_space(client, out),
             ProposalWaiter::Compactor => self.auto_compacted(Err(error), now, out),
-            ProposalWaiter::Downgrade(asked) => self.downgrade_refused(asked, error, out),
+            ProposalWaiter::Downgrade(pending) => self.downgrade_refused(pending, error, out),
             ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
             ProposalWaiter::ContenderStep(purpose) => {
                 self.contender_fail(purpose.client(), error, out)

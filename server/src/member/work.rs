@@ -11,11 +11,11 @@ use crate::auth::password;
 use crate::mvcc::View;
 use crate::proto::etcdserverpb as pb;
 
-/// Names a piece of work; chosen by the member.
+/// Names a unit of work; chosen by the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkId(pub u64);
 
-/// A piece of work.
+/// A unit of work.
 #[derive(Debug)]
 pub struct Work {
     /// Identifies the result.
@@ -53,7 +53,7 @@ pub enum Job {
     },
 }
 
-/// The result of a piece of work.
+/// The result of a unit of work.
 #[derive(Debug)]
 pub struct WorkDone {
     /// The ID of the `Work`.

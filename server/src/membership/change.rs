@@ -83,6 +83,10 @@ impl MemberChange {
     }
 
     /// Reads a committed configuration change.
+    ///
+    /// # Errors
+    ///
+    /// If its type is unknown, or its context is not a member's JSON or names another member.
     pub fn decode(change: &ConfChange) -> Result<MemberChange, ChangeError> {
         let entry = MemberId(change.node_id.unwrap_or_default());
         let kind = change.r#type.unwrap_or_default();

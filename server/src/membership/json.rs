@@ -58,6 +58,10 @@ pub fn encode_member(member: &MemberInfo) -> String {
 }
 
 /// Parses a member's JSON. Unknown fields are ignored.
+///
+/// # Errors
+///
+/// If the text is not JSON in the shape of a member.
 pub fn decode_member(text: &[u8]) -> Result<MemberInfo, serde_json::Error> {
     Ok(decode(text)?.0)
 }
@@ -69,6 +73,10 @@ pub fn encode_members<'a>(members: impl IntoIterator<Item = &'a MemberInfo>) -> 
 }
 
 /// Reads a JSON array of members, in the order in which they are given.
+///
+/// # Errors
+///
+/// If the text is not a JSON array of members.
 pub fn decode_members(text: &[u8]) -> Result<Vec<MemberInfo>, serde_json::Error> {
     let members: Vec<Read> = serde_json::from_slice(text)?;
     Ok(members.into_iter().map(|read| member(read).0).collect())

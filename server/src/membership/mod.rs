@@ -177,6 +177,11 @@ impl Membership {
     }
 
     /// Whether a change may take effect in this state.
+    ///
+    /// # Errors
+    ///
+    /// If the member is removed, is unknown or would be added twice, a peer URL is taken, there
+    /// would be too many learners, or a voter would be promoted.
     pub fn validate(
         &self,
         change: &MemberChange,
@@ -214,6 +219,10 @@ impl Membership {
     }
 
     /// Checks that adding `more` learners stays within the limit.
+    ///
+    /// # Errors
+    ///
+    /// `TooManyLearners` if they would exceed `max_learners`.
     pub fn check_learners(&self, max_learners: usize, more: usize) -> Result<(), MembershipError> {
         let learners = self.members().filter(|member| member.is_learner).count();
         if learners + more > max_learners {
@@ -272,7 +281,11 @@ impl Membership {
     }
 
     /// Applies a member's published name and client URLs. For a removed member, it only returns a
-    /// warning. An unknown member is fatal, because the log cannot belong to this cluster.
+    /// warning.
+    ///
+    /// # Errors
+    ///
+    /// If the member is unknown: the log then cannot belong to this cluster.
     pub fn set_attributes(
         &mut self,
         id: MemberId,
@@ -296,6 +309,10 @@ impl Membership {
     }
 
     /// Sets the cluster version. A member with an older version must stop.
+    ///
+    /// # Errors
+    ///
+    /// If this member's version is older than the cluster's.
     pub fn set_cluster_version(
         &mut self,
         version: Version,
@@ -347,6 +364,10 @@ impl Membership {
 
 /// Checks that the local version is not older than the cluster's. On failure, etcd 3.5 logs a fatal
 /// error and later versions panic.
+///
+/// # Errors
+///
+/// If this member's version is older than the cluster's.
 pub fn check_downgrade(local: CompatVersion, cluster: &Version) -> Result<(), Stop> {
     let server = Version::parse(local.cluster_version()).expect("a constant of ours");
     if server >= *cluster {
@@ -372,7 +393,7 @@ fn removed_line(identity: Identity, id: MemberId, member: Option<&MemberInfo>) -
         .with("removed-remote-peer-is-learner", member.is_learner.to_string())
 }
 
-/// FNV-1a over length-prefixed pieces.
+/// FNV-1a over length-prefixed fields.
 struct Digest(u64);
 
 impl Default for Digest {
@@ -382,9 +403,9 @@ impl Default for Digest {
 }
 
 impl Digest {
-    fn add(&mut self, piece: &[u8]) {
-        let length = (piece.len() as u64).to_be_bytes();
-        for byte in length.iter().chain(piece) {
+    fn add(&mut self, field: &[u8]) {
+        let length = (field.len() as u64).to_be_bytes();
+        for byte in length.iter().chain(field) {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         }
     }

@@ -55,6 +55,10 @@ const fn quorum(members: usize) -> usize {
 
 impl Membership {
     /// Whether a voter or learner may be added.
+    ///
+    /// # Errors
+    ///
+    /// If too few voters have started, or are connected, for a quorum of the larger cluster.
     pub fn may_add(
         &self,
         member: &MemberInfo,
@@ -89,6 +93,10 @@ impl Membership {
     }
 
     /// Whether a member may be removed.
+    ///
+    /// # Errors
+    ///
+    /// If too few of the remaining voters have started, or are connected, for a quorum.
     pub fn may_remove(
         &self,
         id: MemberId,
@@ -126,6 +134,10 @@ impl Membership {
     }
 
     /// Whether a learner may be promoted, as far as quorum goes.
+    ///
+    /// # Errors
+    ///
+    /// If too few voters have started for a quorum that counts the learner.
     pub fn may_promote(&self, id: MemberId, identity: Identity) -> Result<(), Refused> {
         let voters: Vec<&MemberInfo> = self.voters().collect();
         if started(&voters) + 1 >= quorum(voters.len() + 1) {

@@ -37,6 +37,10 @@ struct Execution {
 
 impl Store {
     /// Applies a put.
+    ///
+    /// # Errors
+    ///
+    /// If the lease does not exist, or the put keeps the value or lease of a key that does not.
     pub fn put(
         &mut self,
         request: &pb::PutRequest,
@@ -55,6 +59,10 @@ impl Store {
     }
 
     /// Applies a delete.
+    ///
+    /// # Errors
+    ///
+    /// Never: the result has the type that all writes have.
     pub fn delete_range(
         &mut self,
         request: &pb::DeleteRangeRequest,
@@ -65,6 +73,11 @@ impl Store {
     }
 
     /// Applies a transaction atomically.
+    ///
+    /// # Errors
+    ///
+    /// If an operation of the chosen branch is invalid in this state, such as a put with an unknown
+    /// lease; nothing is changed then.
     pub fn txn(
         &mut self,
         request: &pb::TxnRequest,
@@ -75,6 +88,11 @@ impl Store {
 
     /// Applies a transaction that no client of this member is waiting for. Its effect and its error
     /// are the same as with `txn`, but its ranges are not read.
+    ///
+    /// # Errors
+    ///
+    /// If an operation of the chosen branch is invalid in this state, such as a put with an unknown
+    /// lease; nothing is changed then.
     pub fn txn_unanswered(
         &mut self,
         request: &pb::TxnRequest,

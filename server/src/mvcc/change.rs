@@ -57,8 +57,8 @@ impl Change {
         if !(1..=PACKED_KEY_MAX).contains(&pair.key.len()) || pair.value.len() > PACKED_VALUE_MAX {
             return None;
         }
-        let room = ROW_AT + ROW_OVERHEAD_MAX + pair.key.len() + pair.value.len();
-        let mut bytes = Vec::with_capacity(room);
+        let capacity = ROW_AT + ROW_OVERHEAD_MAX + pair.key.len() + pair.value.len();
+        let mut bytes = Vec::with_capacity(capacity);
         bytes.extend_from_slice(&revision.main.to_le_bytes());
         bytes.extend_from_slice(&sub.to_le_bytes());
         bytes.extend_from_slice(&digest.to_le_bytes());

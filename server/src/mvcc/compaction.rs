@@ -9,7 +9,7 @@ use std::ops::Bound;
 use super::change::Change;
 use super::hash::{CompactionHash, KeyHasher};
 use super::revision::Revision;
-use super::state::State;
+use super::state::StoreState;
 use crate::planted::{Defect, Planted};
 
 /// A compaction that was applied and is not finished.
@@ -20,11 +20,11 @@ pub(super) struct Compaction {
     /// Whether all changes since the previous compaction were present at the start. Otherwise the
     /// hash is invalid.
     is_whole: bool,
-    stage: Stage,
+    stage: CompactionStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum CompactionStage {
     /// In `base`, after this revision.
     Base(Revision),
     /// At the front of `log`.
@@ -37,7 +37,12 @@ enum Stage {
 impl Compaction {
     pub(super) fn new(previous: i64, revision: i64) -> Compaction {
         let hasher = KeyHasher::new(previous, revision);
-        Compaction { revision, hasher, is_whole: true, stage: Stage::Base(Revision::new(-1, 0)) }
+        Compaction {
+            revision,
+            hasher,
+            is_whole: true,
+            stage: CompactionStage::Base(Revision::new(-1, 0)),
+        }
     }
 
     /// A compaction that was interrupted by a restart.
@@ -53,7 +58,7 @@ impl Compaction {
     /// visited, and whether the compaction is finished.
     pub(super) fn advance(
         &mut self,
-        state: &mut State,
+        state: &mut StoreState,
         budget: u64,
         defect: Planted,
         removed: &mut dyn FnMut(&Change),
@@ -61,16 +66,16 @@ impl Compaction {
         let mut spent = 0;
         while spent < budget {
             let is_done = match self.stage {
-                Stage::Base(after) => {
+                CompactionStage::Base(after) => {
                     spent += self.advance_base(state, after, budget - spent, removed);
                     false
                 }
-                Stage::Log => {
+                CompactionStage::Log => {
                     spent += 1;
                     self.visit_log_front(state, removed);
                     false
                 }
-                Stage::Edge(position) => {
+                CompactionStage::Edge(position) => {
                     spent += 1;
                     self.visit_edge(state, position, defect, removed)
                 }
@@ -84,7 +89,7 @@ impl Compaction {
 
     fn advance_base(
         &mut self,
-        state: &mut State,
+        state: &mut StoreState,
         after: Revision,
         budget: u64,
         removed: &mut dyn FnMut(&Change),
@@ -99,16 +104,16 @@ impl Compaction {
             }
         }
         self.stage = match changes.last() {
-            Some(last) if changes.len() == slice => Stage::Base(last.revision()),
-            _ => Stage::Log,
+            Some(last) if changes.len() == slice => CompactionStage::Base(last.revision()),
+            _ => CompactionStage::Log,
         };
         (changes.len() as u64).max(1)
     }
 
-    fn visit_log_front(&mut self, state: &mut State, removed: &mut dyn FnMut(&Change)) {
+    fn visit_log_front(&mut self, state: &mut StoreState, removed: &mut dyn FnMut(&Change)) {
         let front = state.log.front().filter(|front| front.revision().main < self.revision);
         let Some(change) = front.cloned() else {
-            self.stage = Stage::Edge(0);
+            self.stage = CompactionStage::Edge(0);
             return;
         };
         state.log.pop_front();
@@ -122,7 +127,7 @@ impl Compaction {
     /// change is kept; otherwise it has been removed from the key's history.
     fn visit(
         &mut self,
-        state: &mut State,
+        state: &mut StoreState,
         change: &Change,
         removed: &mut dyn FnMut(&Change),
     ) -> bool {
@@ -145,7 +150,7 @@ impl Compaction {
 
     fn visit_edge(
         &mut self,
-        state: &mut State,
+        state: &mut StoreState,
         position: usize,
         defect: Planted,
         removed: &mut dyn FnMut(&Change),
@@ -159,7 +164,7 @@ impl Compaction {
                     removed(&remove_edge(state, position));
                     return false;
                 }
-                self.stage = Stage::Edge(position + 1);
+                self.stage = CompactionStage::Edge(position + 1);
                 false
             }
             _ => true,
@@ -173,7 +178,7 @@ impl Compaction {
 }
 
 /// Removes a tombstone at exactly the compacted revision, for a planted defect.
-fn remove_edge(state: &mut State, position: usize) -> Change {
+fn remove_edge(state: &mut StoreState, position: usize) -> Change {
     let change = state.log.remove(position);
     let history = state.keys.get_mut(change.key()).expect("a change stands under its key");
     if !history.remove_oldest() {

@@ -4,7 +4,7 @@
 use std::sync::PoisonError;
 
 use super::change::Change;
-use super::state::State;
+use super::state::StoreState;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
 
@@ -70,8 +70,8 @@ impl KeyHasher {
             return;
         }
         let is_old = main <= self.compact_revision;
-        let is_asked = is_old || matches!(self.keep, Keep::Nothing(_));
-        let is_kept = is_asked && !change.is_delete() && is_newest();
+        let is_requested = is_old || matches!(self.keep, Keep::Nothing(_));
+        let is_kept = is_requested && !change.is_delete() && is_newest();
         if is_kept {
             self.keep = Keep::Something;
         }
@@ -106,7 +106,7 @@ impl KeyHasher {
 
 /// Hash of the key space at `revision`, 0 for the newest. Compacted changes are excluded, whether
 /// or not they have been physically removed.
-pub(super) fn hash_kv(state: &State, revision: i64) -> Result<pb::HashKvResponse, ApiError> {
+pub(super) fn hash_kv(state: &StoreState, revision: i64) -> Result<pb::HashKvResponse, ApiError> {
     let stored = state.hashes.iter().find(|stored| revision > 0 && stored.revision == revision);
     let found = match stored {
         Some(stored) => *stored,
@@ -120,7 +120,7 @@ pub(super) fn hash_kv(state: &State, revision: i64) -> Result<pb::HashKvResponse
     })
 }
 
-fn compute(state: &State, revision: i64) -> Result<CompactionHash, ApiError> {
+fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError> {
     if revision > 0 && revision < state.compact_revision {
         return Err(ApiError::Compacted);
     }

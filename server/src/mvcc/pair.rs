@@ -75,9 +75,9 @@ impl<'a> Pair<'a> {
 pub(super) fn digests_of<const N: usize>(pairs: [(Pair<'_>, bool); N]) -> [u64; N] {
     let keys = pairs.map(|(kv, is_delete)| Digest::of(if is_delete { 3 } else { 2 }).bytes(kv.key));
     let digests = Digest::bytes_each(keys, pairs.map(|(kv, _)| kv.value));
-    array::from_fn(|place| {
-        let (kv, _) = pairs[place];
-        let digest = digests[place].i64(kv.create_revision).i64(kv.mod_revision);
+    array::from_fn(|index| {
+        let (kv, _) = pairs[index];
+        let digest = digests[index].i64(kv.create_revision).i64(kv.mod_revision);
         digest.i64(kv.version).i64(kv.lease).finish()
     })
 }

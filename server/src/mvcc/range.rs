@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use super::change::Change;
 use super::keys::KeyRange;
-use super::state::State;
+use super::state::StoreState;
 use crate::api::ApiError;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -76,7 +76,7 @@ fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
 
 /// Answers a range request, adding the keys it visits to `units`.
 pub(super) fn range(
-    state: &State,
+    state: &StoreState,
     request: &pb::RangeRequest,
     units: &mut u64,
 ) -> Result<pb::RangeResponse, ApiError> {
@@ -107,7 +107,7 @@ pub(super) fn range(
 }
 
 fn fill(
-    state: &State,
+    state: &StoreState,
     request: &pb::RangeRequest,
     (sort, range, revision): (Sort, KeyRange<'_>, i64),
     response: &mut pb::RangeResponse,
@@ -141,7 +141,7 @@ fn fill(
 
 /// Checks a range in a transaction before anything is executed. Unlike in a standalone range, a
 /// negative revision is compared literally.
-pub(super) fn check_in_txn(state: &State, request: &pb::RangeRequest) -> Result<(), ApiError> {
+pub(super) fn check_in_txn(state: &StoreState, request: &pb::RangeRequest) -> Result<(), ApiError> {
     Sort::of(request)?;
     match request.revision {
         0 => Ok(()),

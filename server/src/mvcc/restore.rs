@@ -84,6 +84,11 @@ impl Restore {
     }
 
     /// Adds a pair without copying its value. An empty value is legal: a revision bump writes one.
+    ///
+    /// # Errors
+    ///
+    /// If the key is no revision, is too high or is not above the last one, or the value is not a
+    /// `KeyValue`.
     pub fn pair(&mut self, key: &[u8], value: Bytes) -> Result<(), RestoreError> {
         let (revision, is_delete) =
             Revision::from_bucket_key(key).ok_or(RestoreError::Key(key.len()))?;

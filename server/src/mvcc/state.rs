@@ -17,7 +17,7 @@ use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
 
 #[derive(Clone)]
-pub(super) struct State {
+pub(super) struct StoreState {
     pub(super) keys: Index,
     pub(super) base: OrdMap<Revision, Change>,
     pub(super) log: Vector<Change>,
@@ -31,7 +31,7 @@ pub(super) struct State {
     pub(super) defect: Planted,
 }
 
-impl fmt::Debug for State {
+impl fmt::Debug for StoreState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("State")
             .field("revision", &self.revision)
@@ -41,9 +41,9 @@ impl fmt::Debug for State {
     }
 }
 
-impl State {
-    pub(super) fn empty() -> State {
-        State {
+impl StoreState {
+    pub(super) fn empty() -> StoreState {
+        StoreState {
             keys: Index::default(),
             base: OrdMap::new(),
             log: Vector::new(),

@@ -13,7 +13,7 @@ use super::footprint::Footprint;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
 use super::range;
-use super::state::State;
+use super::state::StoreState;
 use super::txn;
 use super::view::View;
 use super::written::{Written, WrittenLog};
@@ -25,7 +25,7 @@ use crate::proto::etcdserverpb as pb;
 /// All keys with their uncompacted history.
 #[derive(Debug)]
 pub struct Store {
-    pub(super) state: State,
+    pub(super) state: StoreState,
     /// The changes of the newest request that made any.
     pub(super) last: Vec<Change>,
     pub(super) compactions: VecDeque<Compaction>,
@@ -52,7 +52,7 @@ impl Store {
     /// An empty store, at revision 1.
     pub fn new() -> Store {
         Store {
-            state: State::empty(),
+            state: StoreState::empty(),
             last: Vec::new(),
             compactions: VecDeque::new(),
             finished_compact_revision: -1,
@@ -102,6 +102,10 @@ impl Store {
     }
 
     /// Serves a range request from the current state; the header has only the revision.
+    ///
+    /// # Errors
+    ///
+    /// If the revision is compacted or in the future, or the sort option is unknown.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
         let mut units = 0;
         self.counts.add_range();
@@ -111,6 +115,11 @@ impl Store {
     }
 
     /// Serves a read-only transaction from the current state.
+    ///
+    /// # Errors
+    ///
+    /// If a range of the chosen branch has a compacted or future revision, or an unknown sort
+    /// option.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         let mut units = 0;
         let response = txn::read(&self.state, request, &mut units);
@@ -124,6 +133,10 @@ impl Store {
     }
 
     /// Makes everything older than `revision` unreadable; `compact_slice` removes it.
+    ///
+    /// # Errors
+    ///
+    /// If the revision is already compacted, or in the future.
     pub fn compact(&mut self, revision: i64) -> Result<pb::CompactionResponse, ApiError> {
         let previous = self.state.compact_revision;
         if revision <= previous {

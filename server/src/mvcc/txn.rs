@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use super::keys::KeyRange;
 use super::pair::Pair;
 use super::range;
-use super::state::State;
+use super::state::StoreState;
 use crate::api::ApiError;
 use crate::api::check::is_read_only;
 use crate::lease::Lessor;
@@ -24,13 +24,13 @@ pub(super) struct Path {
 
 impl Path {
     /// All comparisons are made against the state before the transaction.
-    pub(super) fn evaluate(state: &State, request: &pb::TxnRequest, units: &mut u64) -> Path {
+    pub(super) fn evaluate(state: &StoreState, request: &pb::TxnRequest, units: &mut u64) -> Path {
         let mut path = Path::default();
         path.add(state, request, units);
         path
     }
 
-    fn add(&mut self, state: &State, request: &pb::TxnRequest, units: &mut u64) {
+    fn add(&mut self, state: &StoreState, request: &pb::TxnRequest, units: &mut u64) {
         let succeeded = request.compare.iter().all(|compare| holds(state, compare, units));
         self.outcomes.push(succeeded);
         for op in branch(request, succeeded) {
@@ -57,7 +57,7 @@ pub(super) fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::Request
     if succeeded { &request.success } else { &request.failure }
 }
 
-fn holds(state: &State, compare: &pb::Compare, units: &mut u64) -> bool {
+fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> bool {
     let holds_for = |kv: Pair<'_>| satisfies(compare, ordering(compare, kv));
     // A missing key compares as zeros, except that every comparison of its value fails.
     let missing =
@@ -107,7 +107,7 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
 
 /// Checks everything on the taken path that could fail, against the state before the transaction.
 pub(super) fn check(
-    state: &State,
+    state: &StoreState,
     request: &pb::TxnRequest,
     path: &mut Path,
     lessor: &Lessor,
@@ -123,7 +123,11 @@ pub(super) fn check(
     Ok(())
 }
 
-fn check_put(state: &State, request: &pb::PutRequest, lessor: &Lessor) -> Result<(), ApiError> {
+fn check_put(
+    state: &StoreState,
+    request: &pb::PutRequest,
+    lessor: &Lessor,
+) -> Result<(), ApiError> {
     let needs_previous = request.ignore_value || request.ignore_lease;
     if needs_previous && state.live(&request.key).is_none() {
         return Err(ApiError::KeyNotFound);
@@ -136,7 +140,7 @@ fn check_put(state: &State, request: &pb::PutRequest, lessor: &Lessor) -> Result
 
 /// Serves a read-only transaction.
 pub(super) fn read(
-    state: &State,
+    state: &StoreState,
     request: &pb::TxnRequest,
     units: &mut u64,
 ) -> Result<pb::TxnResponse, ApiError> {

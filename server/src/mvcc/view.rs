@@ -2,7 +2,7 @@
 
 use super::hash;
 use super::range;
-use super::state::State;
+use super::state::StoreState;
 use super::txn;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb as pb;
 /// An immutable view of the store, pinned at the revision at which it was taken.
 #[derive(Clone, Debug)]
 pub struct View {
-    pub(super) state: State,
+    pub(super) state: StoreState,
 }
 
 impl View {
@@ -25,17 +25,30 @@ impl View {
     }
 
     /// Serves a range request; the header has only the revision.
+    ///
+    /// # Errors
+    ///
+    /// If the revision is compacted or in the future, or the sort option is unknown.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
         range::range(&self.state, request, &mut 0)
     }
 
     /// Serves a read-only transaction.
+    ///
+    /// # Errors
+    ///
+    /// If a range of the chosen branch has a compacted or future revision, or an unknown sort
+    /// option.
     pub fn read_txn(&self, request: &pb::TxnRequest) -> Result<pb::TxnResponse, ApiError> {
         txn::read(&self.state, request, &mut 0)
     }
 
     /// Hash of the key space at a revision, 0 for the newest. The hashes of the last ten
     /// compactions stay available even though their revisions are compacted.
+    ///
+    /// # Errors
+    ///
+    /// If the revision is in the future, or is compacted and its hash was not kept.
     pub fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, ApiError> {
         hash::hash_kv(&self.state, revision)
     }

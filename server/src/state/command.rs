@@ -71,6 +71,10 @@ impl From<Unreadable> for Stop {
 
 impl Proposal {
     /// Decodes an entry's payload.
+    ///
+    /// # Errors
+    ///
+    /// If the payload is neither a v3 request with an ID nor a known v2 request.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
         let read = match pb::InternalRaftRequest::decode(data.clone()) {
             Ok(request) if request.v2.is_some() => None,
@@ -140,8 +144,8 @@ impl Command {
             Command::VersionTest(test.ver)
         } else if let Some(login) = request.authenticate {
             Command::Authenticate(*login)
-        } else if let Some(asked) = take_auth(&mut request) {
-            Command::Auth(Box::new(asked))
+        } else if let Some(auth) = take_auth(&mut request) {
+            Command::Auth(Box::new(auth))
         } else if request.range.is_some() {
             Command::NoOp
         } else {
@@ -204,7 +208,7 @@ impl Command {
                 request.downgrade_version_test = Some(Box::new(test));
             }
             Command::Authenticate(login) => request.authenticate = Some(Box::new(login)),
-            Command::Auth(asked) => put_auth(&mut request, *asked),
+            Command::Auth(auth) => put_auth(&mut request, *auth),
             Command::DeepTxn(_) | Command::NoOp | Command::Unknown => {}
         }
         request
@@ -243,15 +247,15 @@ macro_rules! auth_fields {
     ($($kind:ident $field:ident;)*) => {
         /// Extracts the Auth service request, if there is one.
         fn take_auth(request: &mut pb::InternalRaftRequest) -> Option<AuthRequest> {
-            $(if let Some(asked) = request.$field.take() {
-                return Some(AuthRequest::$kind(*asked));
+            $(if let Some(auth) = request.$field.take() {
+                return Some(AuthRequest::$kind(*auth));
             })*
             None
         }
 
-        fn put_auth(request: &mut pb::InternalRaftRequest, asked: AuthRequest) {
-            match asked {
-                $(AuthRequest::$kind(asked) => request.$field = Some(Box::new(asked)),)*
+        fn put_auth(request: &mut pb::InternalRaftRequest, auth: AuthRequest) {
+            match auth {
+                $(AuthRequest::$kind(auth) => request.$field = Some(Box::new(auth)),)*
             }
         }
     };

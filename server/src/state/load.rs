@@ -40,6 +40,10 @@ impl std::fmt::Debug for Recovered {
 
 impl Recovered {
     /// Reads all rows.
+    ///
+    /// # Errors
+    ///
+    /// If a row of any bucket is malformed.
     pub fn load(image: &DatabaseImage, config: &Config) -> Result<Recovered, SchemaError> {
         let lessor = Lessor::restore(LessorConfig::of(config), image)?;
         let mut lessor = lessor.with_defect(config.defect());
@@ -117,6 +121,10 @@ impl Recovered {
 
 impl Store {
     /// Restores an empty store from an image. An unfinished compaction is resumed.
+    ///
+    /// # Errors
+    ///
+    /// If a key's row or a compaction revision is malformed.
     pub fn restore(
         empty: Store,
         image: &DatabaseImage,
@@ -148,6 +156,10 @@ impl Store {
 
 impl Lessor {
     /// Restores a lessor from an image. It has no keys attached yet and is not primary.
+    ///
+    /// # Errors
+    ///
+    /// If a lease's row is malformed.
     pub fn restore(config: LessorConfig, image: &DatabaseImage) -> Result<Lessor, SchemaError> {
         let mut lessor = Lessor::new(config);
         for lease in image.leases() {
@@ -160,6 +172,10 @@ impl Lessor {
 
 impl Membership {
     /// Restores the membership from an image.
+    ///
+    /// # Errors
+    ///
+    /// If the row of a member, the cluster version or the downgrade is malformed.
     pub fn restore(image: &DatabaseImage) -> Result<Membership, SchemaError> {
         let members: Vec<_> = image.members().collect::<Result<_, _>>()?;
         let removed: Vec<_> = image.removed_members().collect::<Result<_, _>>()?;
@@ -170,6 +186,10 @@ impl Membership {
 
 impl AuthStore {
     /// Restores users and roles from an image.
+    ///
+    /// # Errors
+    ///
+    /// If the row of a user, a role or an auth setting is malformed.
     pub fn restore(image: &DatabaseImage) -> Result<AuthStore, SchemaError> {
         let users: Vec<_> = image.users().collect::<Result<_, _>>()?;
         let roles: Vec<_> = image.roles().collect::<Result<_, _>>()?;

@@ -42,10 +42,10 @@ struct Op {
 
 /// A transaction and all that are nested in it, each after its parent.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DeepTxn(Vec<Node>);
+pub struct DeepTxn(Vec<NestedNode>);
 
 #[derive(Clone, Debug, PartialEq)]
-struct Node {
+struct NestedNode {
     compare: Vec<pb::Compare>,
     success: Vec<Step>,
     failure: Vec<Step>,
@@ -76,7 +76,7 @@ impl DeepTxn {
             };
             let success = success.into_iter().map(&mut step).collect::<Option<_>>()?;
             let failure = failure.into_iter().map(&mut step).collect::<Option<_>>()?;
-            nodes.push(Node { compare, success, failure });
+            nodes.push(NestedNode { compare, success, failure });
         }
         Some((entry.header?, DeepTxn(nodes)))
     }
@@ -121,7 +121,7 @@ impl DeepTxn {
             match step {
                 Step::Leaf(op) => flat.success.push(op.clone()),
                 Step::Nested(position) => {
-                    let Node { compare, success, failure } = &self.0[*position];
+                    let NestedNode { compare, success, failure } = &self.0[*position];
                     let test = pb::TxnRequest { compare: compare.clone(), ..Default::default() };
                     let holds = store.read_txn(&test).is_ok_and(|response| response.succeeded);
                     pending.extend(if holds { success } else { failure }.iter().rev());

@@ -40,6 +40,10 @@ impl State {
     }
 
     /// Checks the caller's permissions for a transaction's comparisons and both of its branches.
+    ///
+    /// # Errors
+    ///
+    /// If the caller may not read or write one of the keys, or use one of the leases.
     pub fn allows_txn(&self, txn: &pb::TxnRequest, caller: &Caller) -> Result<(), ApiError> {
         for compare in &txn.compare {
             self.auth.may_read(caller, &compare.key, &compare.range_end)?;
@@ -81,6 +85,10 @@ impl State {
 
     /// Checks that the caller may revoke a lease, renew it or attach keys to it. This requires
     /// write permission on all of the lease's keys.
+    ///
+    /// # Errors
+    ///
+    /// If the caller is not root and may not write one of the keys.
     pub fn allows_use_of(&self, lease: LeaseId, caller: &Caller) -> Result<(), ApiError> {
         if self.auth.require_root(caller).is_ok() {
             return Ok(());

@@ -38,7 +38,7 @@ pub fn inspect(disk: &dyn Disk, path: &Path, data_dir: &str, compat: CompatVersi
                 .with("data-dir", data_dir),
         );
     }
-    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let has = |sought: &str| names.iter().any(|name| name == sought);
     match (has("member"), has("proxy")) {
         (true, true) => {
             let text = "invalid datadir; both member and proxy directories exist";
@@ -102,11 +102,11 @@ mod tests {
 
     #[test]
     fn an_empty_directory_is_logged_since_3_6() {
-        let told = "Initialize and start etcd server data-dir=/d dir-type=empty".to_owned();
+        let expected = "Initialize and start etcd server data-dir=/d dir-type=empty".to_owned();
         assert_eq!(inspect_names(&[], CompatVersion::V3_5), (vec![], None));
-        assert_eq!(inspect_names(&[], CompatVersion::V3_6), (vec![told.clone()], None));
+        assert_eq!(inspect_names(&[], CompatVersion::V3_6), (vec![expected.clone()], None));
         let invalid = "found invalid file under data directory filename=junk data-dir=/d";
-        let lines = vec![invalid.to_owned(), told];
+        let lines = vec![invalid.to_owned(), expected];
         assert_eq!(inspect_names(&["junk"], CompatVersion::V3_7), (lines, None));
     }
 

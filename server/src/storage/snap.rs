@@ -49,6 +49,10 @@ pub fn encode(mark: &SnapshotMark, members: &MembersImage) -> Vec<u8> {
 }
 
 /// Reads a `.snap` file: the snapshot's position, and the JSON of its v2 store.
+///
+/// # Errors
+///
+/// If the file is empty, is not protobuf, or fails its checksum.
 pub fn decode(bytes: &[u8]) -> Result<(SnapshotMark, Bytes), SnapError> {
     let file = match walpb::SnapFile::decode(bytes) {
         Ok(_) if bytes.is_empty() => return Err(SnapError::Empty),

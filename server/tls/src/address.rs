@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use crate::certificate::{self, hosts};
+use crate::error::CredentialError;
 use crate::names::check_host;
 
 /// A pending DNS check of whether an address belongs to one of these names.
@@ -12,8 +13,12 @@ pub struct Lookup {
     names: Vec<String>,
 }
 
-/// Checks an address. Returns the DNS lookup still needed, if any, or the reason for rejection.
-pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, String> {
+/// Checks an address. Returns the DNS lookup still needed, if any.
+///
+/// # Errors
+///
+/// If the certificate is malformed, or lists only addresses and not the caller's.
+pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
     let address = address.to_canonical();
     let shown = certificate::parse(shown)?;
     let (addresses, names) = hosts(&shown);
@@ -28,20 +33,24 @@ pub fn check(shown: &[u8], address: IpAddr) -> Result<Option<Lookup>, String> {
 
 impl Lookup {
     /// Completes the check with a resolver. Wildcards can match only the reverse lookup.
+    ///
+    /// # Errors
+    ///
+    /// If no DNS name of the certificate leads to the caller's address, or back from it.
     pub fn decide(
         &self,
         reverse: impl FnOnce(IpAddr) -> Option<String>,
         forward: impl Fn(&str) -> Vec<IpAddr>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CredentialError> {
         let Lookup { address, names } = self;
         let leads_there = |name: &String| !name.starts_with('*') && forward(name).contains(address);
         let is_listed = |own: String| names.iter().any(|name| covers(name, &own));
         match reverse(*address).is_some_and(is_listed) || names.iter().any(leads_there) {
             true => Ok(()),
-            false => Err(format!(
+            false => Err(CredentialError(format!(
                 "tls: \"{address}\" does not match any of DNSNames {names:?}; make one of them \
                  resolve to that address, or add it to the certificate's subjectAltName"
-            )),
+            ))),
         }
     }
 }

@@ -9,6 +9,7 @@ use x509_parser::asn1_rs::{Any, Class, FromDer, Oid, Tag, oid};
 use x509_parser::extensions::{DistributionPointName, NameConstraints};
 use x509_parser::prelude::{GeneralName, ParsedExtension, X509Extension, X509Name, X509Version};
 
+use crate::error::CredentialError;
 use crate::signature::KeyType;
 
 pub type Certificate<'a> = x509_parser::certificate::X509Certificate<'a>;
@@ -43,14 +44,20 @@ macro_rules! extension {
 }
 pub(crate) use extension;
 
-/// Parses one DER certificate. The error says what is malformed.
-pub fn parse(der: &[u8]) -> Result<Certificate<'_>, String> {
+/// Parses one DER certificate.
+///
+/// # Errors
+///
+/// If Go's `x509` package would find it malformed; the error says which part.
+pub fn parse(der: &[u8]) -> Result<Certificate<'_>, CredentialError> {
     let Ok(([], certificate)) = Certificate::from_der(der) else {
-        return Err("x509: malformed certificate".to_owned());
+        return Err(CredentialError("x509: malformed certificate".to_owned()));
     };
     match check_fields(&certificate).and_then(|()| check_extensions(&certificate)) {
         Ok(()) => Ok(certificate),
-        Err(why) => Err(format!("x509: {} is malformed: {why}", describe(&certificate))),
+        Err(why) => {
+            Err(CredentialError(format!("x509: {} is malformed: {why}", describe(&certificate))))
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, SubjectPublicKeyI
 use x509_parser::public_key::RSAPublicKey;
 
 use crate::certificate::{self, Certificate};
+use crate::error::CredentialError;
 use crate::policy::provider;
 use crate::signature::{KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
 
@@ -37,15 +38,22 @@ impl File {
     }
 
     /// All certificates of a PEM file.
-    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
         let text = self.relabeled(&["TRUSTED CERTIFICATE", "X509 CERTIFICATE"], "CERTIFICATE");
         CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|_| {
-            format!("{}: a PEM block is cut off or is not base64; write the file again", self.path)
+            CredentialError(format!(
+                "{}: a PEM block is cut off or is not base64; write the file again",
+                self.path
+            ))
         })
     }
 
     /// The first private key of a PEM file. As in Go, its encoding decides and not its label.
-    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
+    ///
+    /// # Errors
+    ///
+    /// If the file has no private key in a known encoding, or an encrypted one.
+    pub fn private_key(&self) -> Result<PrivateKeyDer<'static>, CredentialError> {
         let text = self.relabeled(&["ECDSA PRIVATE KEY", "ED25519 PRIVATE KEY"], "PRIVATE KEY");
         let labeled = PrivateKeyDer::from_pem_slice(&text).ok();
         let key = labeled.and_then(|key| PrivateKeyDer::try_from(key.secret_der().to_vec()).ok());
@@ -55,12 +63,16 @@ impl File {
             } else {
                 "failed to find a private key in PEM; name a file with a PKCS #1, PKCS #8 or SEC 1 key"
             };
-            format!("{}: {why}", self.path)
+            CredentialError(format!("{}: {why}", self.path))
         })
     }
 
     /// The type and the bits of the public key in a PEM file, which may be a certificate.
-    pub fn public_key(&self) -> Result<(KeyType, Vec<u8>), String> {
+    ///
+    /// # Errors
+    ///
+    /// If the file has neither a readable public key nor a certificate.
+    pub fn public_key(&self) -> Result<(KeyType, Vec<u8>), CredentialError> {
         let split = |key: &SubjectPublicKeyInfo<'_>| {
             Some((KeyType::of(key).ok()?, key.subject_public_key.data.to_vec()))
         };
@@ -75,11 +87,11 @@ impl File {
             || split(certificate::parse(self.certificates().ok()?.first()?).ok()?.public_key());
         let key = SubjectPublicKeyInfoDer::from_pem_slice(&text);
         key.map_or_else(|_| certified(), |der| bare(&der)).ok_or_else(|| {
-            format!(
+            CredentialError(format!(
                 "{}: failed to find a public key in PEM; name a file with a public key or a \
                  certificate",
                 self.path
-            )
+            ))
         })
     }
 }
@@ -93,13 +105,20 @@ pub struct Identity {
 
 impl Identity {
     /// Reads a chain, leaf first, and the leaf's key. Both may be in the same file.
-    pub fn parse(chain: &File, key: &File) -> Result<Identity, String> {
+    ///
+    /// # Errors
+    ///
+    /// If the leaf or the key is missing, malformed or of an unsupported type, or they do not
+    /// match.
+    pub fn parse(chain: &File, key: &File) -> Result<Identity, CredentialError> {
         let (certificates, path) = (chain.certificates()?, chain.path.clone());
         let leaf = certificates.first().ok_or_else(|| {
-            format!("{path}: failed to find a certificate in PEM; convert it with `openssl x509`")
+            CredentialError(format!(
+                "{path}: failed to find a certificate in PEM; convert it with `openssl x509`"
+            ))
         })?;
-        let leaf =
-            certificate::parse(leaf).map_err(|why| format!("{path}: {why}; issue it again"))?;
+        let leaf = certificate::parse(leaf)
+            .map_err(|why| CredentialError(format!("{path}: {why}; issue it again")))?;
         let signer =
             provider().key_provider.load_private_key(key.private_key()?).map_err(|_| {
                 let why = match KeyType::of(leaf.public_key()) {
@@ -108,14 +127,17 @@ impl Identity {
                     }
                     _ => "the private key is damaged, or of an unsupported type".to_owned(),
                 };
-                format!("{}: {why}; issue {path} again with a new key: {SUPPORTED_KEYS}", key.path)
+                CredentialError(format!(
+                    "{}: {why}; issue {path} again with a new key: {SUPPORTED_KEYS}",
+                    key.path
+                ))
             })?;
         if signer.public_key().is_none_or(|public| *public != *leaf.public_key().raw) {
-            return Err(format!(
+            return Err(CredentialError(format!(
                 "{}: private key does not match public key of the first certificate in {path}; \
                  name that certificate's key, and put its CAs after it",
                 key.path
-            ));
+            )));
         }
         Ok(Identity { path, certified: Arc::new(CertifiedKey::new(certificates, signer)) })
     }
@@ -131,8 +153,17 @@ pub struct Revoked {
 impl Revoked {
     /// Reads one revocation list in DER or several in PEM. As in etcd, their signatures and dates
     /// are not verified, since the operator configured the file.
-    pub fn parse(file: &File) -> Result<Revoked, String> {
-        let fail = || format!("{}: not a revocation list; write one in DER or PEM", file.path);
+    ///
+    /// # Errors
+    ///
+    /// If the file is no revocation list in either encoding.
+    pub fn parse(file: &File) -> Result<Revoked, CredentialError> {
+        let fail = || {
+            CredentialError(format!(
+                "{}: not a revocation list; write one in DER or PEM",
+                file.path
+            ))
+        };
         let lists = CertificateRevocationListDer::pem_slice_iter(&file.content);
         let mut lists = lists.collect::<Result<Vec<_>, _>>().map_err(|_| fail())?;
         if lists.is_empty() {

@@ -4,6 +4,7 @@
 mod address;
 mod certificate;
 mod chain;
+mod error;
 mod files;
 mod names;
 mod policy;
@@ -34,6 +35,7 @@ use rustls::{
 
 pub use self::address::{Lookup, check as check_address};
 pub use self::chain::{Rejection, Roots};
+pub use self::error::CredentialError;
 pub use self::files::{File, Identity, Revoked, SUPPORTED_KEYS};
 pub use self::names::Names;
 pub use self::policy::{CipherPolicy, lacks_ciphers, provider};
@@ -94,6 +96,10 @@ pub struct Session {
 
 impl Session {
     /// Creates a server session. Without `trust`, no client certificate is requested.
+    ///
+    /// # Errors
+    ///
+    /// If the policy leaves no cipher suite for its TLS versions.
     pub fn accept(
         port: Port,
         own: Identity,
@@ -118,6 +124,11 @@ impl Session {
     }
 
     /// Creates a client session to `host`. Without `trust`, the server is not verified.
+    ///
+    /// # Errors
+    ///
+    /// If the policy leaves no cipher suite for its TLS versions, or `host` is no valid server
+    /// name.
     pub fn connect(
         host: &str,
         own: Option<Identity>,
@@ -149,8 +160,12 @@ impl Session {
         self.connection.is_handshaking()
     }
 
-    /// Decrypts received bytes, split at any boundary. An error ends the session; `encrypt` may
-    /// then have an alert to send.
+    /// Decrypts received bytes, split at any boundary.
+    ///
+    /// # Errors
+    ///
+    /// If the remote end violates TLS, sends an alert or is rejected. That ends the session;
+    /// `encrypt` may then have an alert to send.
     pub fn decrypt(&mut self, mut ciphertext: &[u8], plaintext: &mut BytesMut) -> io::Result<()> {
         while !ciphertext.is_empty() {
             if self.connection.read_tls(&mut ciphertext)? == 0 {
@@ -209,6 +224,10 @@ impl Session {
 
     /// Appends pending TLS records and encrypts as much plaintext as fits. Returns the number of
     /// plaintext bytes consumed.
+    ///
+    /// # Errors
+    ///
+    /// If `rustls` refuses the plaintext or cannot hand over its records.
     pub fn encrypt(&mut self, plaintext: &[u8], ciphertext: &mut Vec<u8>) -> io::Result<usize> {
         let mut taken = 0;
         while ciphertext.len() < CIPHERTEXT_MAX {
@@ -246,7 +265,11 @@ impl Session {
 
     /// After the handshake, checks the client's certificate against its address. Returns the DNS
     /// lookup still needed, if any.
-    pub fn check_address(&self, address: IpAddr) -> Result<Option<Lookup>, String> {
+    ///
+    /// # Errors
+    ///
+    /// If the certificate is malformed, or lists only addresses and not the caller's.
+    pub fn check_address(&self, address: IpAddr) -> Result<Option<Lookup>, CredentialError> {
         self.certificate().map_or(Ok(None), |shown| address::check(shown, address))
     }
 }

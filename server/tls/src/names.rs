@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use detcd::config::flags::Settings;
 
 use crate::certificate::{Certificate, common_name, describe, hosts, quote};
+use crate::error::CredentialError;
 
 /// The names allowed in the remote certificate. If empty, any name is allowed.
 #[derive(Clone, Debug, Default)]
@@ -27,15 +28,19 @@ impl Names {
     }
 
     /// etcd takes common names or host names, but not both.
-    pub fn validate(&self) -> Result<(), String> {
+    ///
+    /// # Errors
+    ///
+    /// If both are given.
+    pub fn validate(&self) -> Result<(), CredentialError> {
         let Names { common, hosts, .. } = self;
         if common.is_empty() || hosts.is_empty() {
             return Ok(());
         }
-        Err(format!(
+        Err(CredentialError(format!(
             "AllowedCNs and AllowedHostnames are mutually exclusive \
              (cns={common:?}, hostnames={hosts:?})"
-        ))
+        )))
     }
 
     /// Checks that a certificate has an allowed name.
@@ -60,7 +65,11 @@ impl Names {
 
 /// Checks that a certificate is valid for a host name or an address (RFC 9525). The common name
 /// never counts.
-pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), String> {
+///
+/// # Errors
+///
+/// If no alternative name of the certificate matches `host`.
+pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), CredentialError> {
     let (addresses, names) = hosts(certificate);
     let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host);
     let is_valid = match bare.parse::<IpAddr>() {
@@ -72,11 +81,11 @@ pub fn check_host(certificate: &Certificate<'_>, host: &str) -> Result<(), Strin
     }
     let listed = addresses.iter().map(IpAddr::to_string).chain(names.into_iter().map(quote));
     let listed = Some(listed.take(16).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty());
-    Err(format!(
+    Err(CredentialError(format!(
         "x509: certificate is valid for {}, not {host}; add that to the subjectAltName of {}",
         listed.as_deref().unwrap_or("no host"),
         describe(certificate)
-    ))
+    )))
 }
 
 /// Whether a DNS name in a certificate stands for a host. `*` stands for the first label. What is

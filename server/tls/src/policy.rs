@@ -19,15 +19,15 @@ impl CipherPolicy {
     /// list applies to TLS 1.2 only.
     pub fn of(flags: &Settings) -> CipherPolicy {
         let mut provider = provider();
-        let wanted = flags.list("cipher-suites");
-        if !wanted.is_empty() {
+        let requested = flags.list("cipher-suites");
+        if !requested.is_empty() {
             provider.cipher_suites.retain(|suite| {
                 let name = suite.suite().as_str().unwrap_or_default();
-                let is_wanted = |wanted: &String| {
-                    name.strip_prefix(wanted.as_str())
+                let is_selected = |requested: &String| {
+                    name.strip_prefix(requested.as_str())
                         .is_some_and(|end| matches!(end, "" | "_SHA256"))
                 };
-                suite.tls13().is_some() || wanted.iter().any(is_wanted)
+                suite.tls13().is_some() || requested.iter().any(is_selected)
             });
         }
         let mut versions = vec![&TLS12, &TLS13];

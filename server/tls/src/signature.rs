@@ -18,6 +18,11 @@ pub const RSA_BITS_MIN: usize = 2048;
 /// The longest RSA key that may be presented, as in Go. A trusted CA's may be longer.
 pub const RSA_BITS_MAX: usize = 8192;
 
+/// Describes a signature algorithm that is not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct UnsupportedAlgorithm(&'static str);
+
 /// The type of a public key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
@@ -116,17 +121,24 @@ const ALGORITHMS: [(Oid<'static>, Result<Algorithm, &str>); 9] = [
 ];
 
 impl Algorithm {
-    /// The algorithm of a certificate's signature. The error describes one that is not accepted.
-    pub fn of(identifier: &AlgorithmIdentifier<'_>) -> Result<Algorithm, &'static str> {
+    /// The algorithm of a certificate's signature.
+    ///
+    /// # Errors
+    ///
+    /// If the algorithm, or its parameters, are not accepted.
+    pub fn of(identifier: &AlgorithmIdentifier<'_>) -> Result<Algorithm, UnsupportedAlgorithm> {
         let AlgorithmIdentifier { algorithm, parameters } = identifier;
         if *algorithm == oid!(1.2.840.113549.1.1.10) {
             let hash = parameters.as_ref().and_then(pss_hash);
-            hash.map(Algorithm::RsaPss).ok_or("RSA-PSS with an unsupported hash or salt length")
+            hash.map(Algorithm::RsaPss)
+                .ok_or(UnsupportedAlgorithm("RSA-PSS with an unsupported hash or salt length"))
         } else if *algorithm == oid!(1.3.101.112) && parameters.is_none() {
             Ok(Algorithm::Ed25519)
         } else {
             let known = ALGORITHMS.into_iter().find(|(known, _)| known == algorithm);
-            known.map_or(Err("an unsupported algorithm"), |(_, algorithm)| algorithm)
+            known.map_or(Err(UnsupportedAlgorithm("an unsupported algorithm")), |(_, algorithm)| {
+                algorithm.map_err(UnsupportedAlgorithm)
+            })
         }
     }
 

@@ -69,7 +69,7 @@ impl Setup {
             Session::connect(self.dialed, Some(client), trust(), policy, now[CLIENT]).unwrap(),
             Session::accept(Port::Peers, server, trust(), policy, now[SERVER]).unwrap(),
         ];
-        Pair { ends, heard: Default::default() }
+        Pair { ends, received: Default::default() }
     }
 
     /// Asserts that end `by` rejects the other, and neither sends nor receives plaintext.
@@ -79,16 +79,16 @@ impl Setup {
         assert!(end == by && error.to_string().contains(why), "{end}: {error}");
         let mut alert = Vec::new();
         assert_eq!(pair.ends[by].encrypt(b"secret", &mut alert).unwrap(), 0);
-        let told = pair.ends[1 - by].decrypt(&alert, &mut pair.heard[1 - by]).unwrap_err();
+        let outcome = pair.ends[1 - by].decrypt(&alert, &mut pair.received[1 - by]).unwrap_err();
         let rejected = ["rejects server.pem", "rejects client.pem"][by];
-        assert!(told.to_string().contains(rejected), "{told}");
-        assert_eq!(pair.heard, ["", ""]);
+        assert!(outcome.to_string().contains(rejected), "{outcome}");
+        assert_eq!(pair.received, ["", ""]);
     }
 }
 
 struct Pair {
     ends: [Session; 2],
-    heard: [BytesMut; 2],
+    received: [BytesMut; 2],
 }
 
 impl Pair {
@@ -98,15 +98,17 @@ impl Pair {
         pair.ends
     }
 
-    /// Both ends send `text`, delivered in pieces. An error says which end failed.
-    fn talk(&mut self, text: &[u8], piece: usize) -> Result<(), (usize, io::Error)> {
+    /// Both ends send `text`, delivered in chunks. An error says which end failed.
+    fn talk(&mut self, text: &[u8], chunk_bytes: usize) -> Result<(), (usize, io::Error)> {
         let mut sent = [0; 2];
         for (from, to) in [(CLIENT, SERVER), (SERVER, CLIENT)].repeat(8) {
             let mut ciphertext = Vec::new();
             sent[from] += self.ends[from].encrypt(&text[sent[from]..], &mut ciphertext).unwrap();
             assert!(ciphertext.len() < 2 * CIPHERTEXT_MAX);
-            for piece in ciphertext.chunks(piece) {
-                self.ends[to].decrypt(piece, &mut self.heard[to]).map_err(|error| (to, error))?;
+            for chunk in ciphertext.chunks(chunk_bytes) {
+                self.ends[to]
+                    .decrypt(chunk, &mut self.received[to])
+                    .map_err(|error| (to, error))?;
             }
         }
         Ok(())
@@ -114,13 +116,16 @@ impl Pair {
 }
 
 #[test]
-fn handshakes_and_data_arrive_in_pieces_of_any_size() {
+fn handshakes_and_data_arrive_in_chunks_of_any_size() {
     for version in VERSIONS {
-        for (length, piece) in [(20_000, 1), (20_000, 7), (1 << 20, usize::MAX)] {
-            let text: Vec<u8> = (0..length).map(|place| (place % 251) as u8).collect();
+        for (length, chunk_bytes) in [(20_000, 1), (20_000, 7), (1 << 20, usize::MAX)] {
+            let text: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();
             let mut pair = Setup::new(&[version]).pair();
-            pair.talk(&text, piece).unwrap();
-            assert!(pair.heard.iter().all(|heard| *heard == text), "{version:?} by {piece}");
+            pair.talk(&text, chunk_bytes).unwrap();
+            assert!(
+                pair.received.iter().all(|received| *received == text),
+                "{version:?} by {chunk_bytes}"
+            );
             assert_eq!(pair.ends.map(|end| end.common_name().unwrap()), ["server", "client"]);
         }
     }
@@ -130,18 +135,18 @@ fn handshakes_and_data_arrive_in_pieces_of_any_size() {
 fn records_may_be_split_at_every_byte() {
     for version in VERSIONS {
         let [mut client, mut server] = Pair::established(&[version]);
-        for place in 0.. {
-            let (mut records, mut heard) = (Vec::new(), BytesMut::new());
+        for index in 0.. {
+            let (mut records, mut received) = (Vec::new(), BytesMut::new());
             client.encrypt(b"one", &mut records).unwrap();
             let first = records.len();
             client.encrypt(b"two", &mut records).unwrap();
-            if place == records.len() {
+            if index == records.len() {
                 break;
             }
-            server.decrypt(&records[..place], &mut heard).unwrap();
-            assert_eq!(heard, if place < first { "" } else { "one" });
-            server.decrypt(&records[place..], &mut heard).unwrap();
-            assert_eq!(heard, "onetwo");
+            server.decrypt(&records[..index], &mut received).unwrap();
+            assert_eq!(received, if index < first { "" } else { "one" });
+            server.decrypt(&records[index..], &mut received).unwrap();
+            assert_eq!(received, "onetwo");
         }
     }
 }
@@ -149,23 +154,23 @@ fn records_may_be_split_at_every_byte() {
 #[test]
 fn a_damaged_record_is_answered_with_an_alert() {
     let [mut client, mut server] = Pair::established(&[]);
-    let (mut record, mut alert, mut heard) = (Vec::new(), Vec::new(), BytesMut::new());
+    let (mut record, mut alert, mut received) = (Vec::new(), Vec::new(), BytesMut::new());
     client.encrypt(b"hello", &mut record).unwrap();
     record[7] ^= 1;
-    server.decrypt(&record, &mut heard).unwrap_err();
+    server.decrypt(&record, &mut received).unwrap_err();
     server.encrypt(&[], &mut alert).unwrap();
-    let error = client.decrypt(&alert, &mut heard).unwrap_err();
-    assert!(heard.is_empty() && error.to_string().contains("BadRecordMac"), "{error}");
+    let error = client.decrypt(&alert, &mut received).unwrap_err();
+    assert!(received.is_empty() && error.to_string().contains("BadRecordMac"), "{error}");
 }
 
 #[test]
 fn data_after_close_notify_ends_the_connection() {
     let [mut client, mut server] = Pair::established(&[]);
-    let (mut record, mut heard) = (Vec::new(), BytesMut::new());
+    let (mut record, mut received) = (Vec::new(), BytesMut::new());
     client.close();
     client.encrypt(&[], &mut record).unwrap();
-    server.decrypt(&record, &mut heard).unwrap();
-    let error = server.decrypt(b"more", &mut heard).unwrap_err();
+    server.decrypt(&record, &mut received).unwrap();
+    let error = server.decrypt(b"more", &mut received).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
 }
 

@@ -32,6 +32,11 @@ pub struct Trust {
 impl Trust {
     /// Decides on certificates in DER, leaf first: of the server that was dialed at `host`, or else
     /// of a client.
+    ///
+    /// # Errors
+    ///
+    /// If a certificate is malformed or revoked, no valid path leads to a root, or the leaf's names
+    /// are not the required ones.
     pub fn verify(&self, chain: &[&[u8]], host: Option<&str>, now: Wall) -> Result<(), Rejection> {
         let parsed: Result<Vec<_>, _> = chain.iter().map(|der| certificate::parse(der)).collect();
         let presented = parsed.map_err(|why| format!("{why}; issue it again"))?;

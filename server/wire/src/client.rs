@@ -7,6 +7,7 @@ use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
+use detcd::time::Monotonic;
 
 use crate::grpc::{GrpcConnection, GrpcSettings, Handled, Health, SharedResponses, Traced};
 use crate::h2::PREFACE;
@@ -192,8 +193,10 @@ impl ClientConnection {
     }
 
     /// Returns the pending metrics request, only once.
-    pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
-        [false, true].into_iter().find_map(|for_profile| self.waiting(for_profile)?.take_wanted())
+    pub fn take_metrics_request(&mut self) -> Option<MetricsRequest> {
+        [false, true]
+            .into_iter()
+            .find_map(|for_profile| self.waiting(for_profile)?.take_metrics_request())
     }
 
     /// Answers the pending metrics request.
@@ -211,7 +214,7 @@ impl ClientConnection {
     }
 
     /// Processes received bytes.
-    pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         if let Protocol::Unknown(_) = self.speaks {
             let known = PREFACE.len().min(bytes.len());
             // No HTTP/1.1 request line starts like the HTTP/2 preface.
@@ -237,8 +240,8 @@ impl ClientConnection {
         }
         match &mut self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => {}
-            Protocol::Grpc(grpc) => grpc.receive(bytes, now_ns, inputs),
-            Protocol::Http(http) => http.receive(bytes, now_ns, inputs),
+            Protocol::Grpc(grpc) => grpc.receive(bytes, now, inputs),
+            Protocol::Http(http) => http.receive(bytes, now, inputs),
         }
         self.backlog = bytes.len();
         if bytes.is_empty() {
@@ -247,29 +250,29 @@ impl ClientConnection {
     }
 
     /// Resumes sending when the socket can accept more.
-    pub fn drained(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn drained(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         match &mut self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => {}
-            Protocol::Grpc(grpc) => grpc.drained(now_ns, inputs),
+            Protocol::Grpc(grpc) => grpc.drained(now, inputs),
             Protocol::Http(http) => http.drained(inputs),
         }
     }
 
     /// When `tick` is due, if ever.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
+    pub fn next_deadline(&self) -> Option<Monotonic> {
         match &self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => None,
-            Protocol::Grpc(grpc) => grpc.next_deadline_ns(),
-            Protocol::Http(http) => http.next_deadline_ns(),
+            Protocol::Grpc(grpc) => grpc.next_deadline(),
+            Protocol::Http(http) => http.next_deadline(),
         }
     }
 
     /// Handles expired deadlines.
-    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         match &mut self.speaks {
             Protocol::Unknown(_) | Protocol::Rejected(_) => {}
-            Protocol::Grpc(grpc) => grpc.tick(now_ns, inputs),
-            Protocol::Http(http) => http.tick(now_ns, inputs),
+            Protocol::Grpc(grpc) => grpc.tick(now, inputs),
+            Protocol::Http(http) => http.tick(now, inputs),
         }
     }
 

@@ -84,17 +84,17 @@ impl Head {
 
     fn has_token(&self, name: &str, word: &str) -> bool {
         let words = self.field(name).into_iter().flat_map(|value| value.split(','));
-        words.into_iter().any(|said| said.trim().eq_ignore_ascii_case(word))
+        words.into_iter().any(|given| given.trim().eq_ignore_ascii_case(word))
     }
 
     /// Whether the client prefers a body that is compressed with gzip to a plain one.
     pub fn prefers_gzip(&self) -> bool {
         let codings = || self.values("accept-encoding").flat_map(|value| value.split(','));
-        let weight = |wanted: &str| {
+        let weight = |sought: &str| {
             codings().find_map(|coding| {
                 let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
                 let weight = weight.trim().strip_prefix("q=")?.parse::<f32>().ok();
-                weight.filter(|_| name.trim() == wanted)
+                weight.filter(|_| name.trim() == sought)
             })
         };
         let weight = |name| weight(name).or_else(|| weight("*")).unwrap_or(0.0);
@@ -194,7 +194,11 @@ impl Reader {
         Reader { reads_requests: false, seen: 0, left: None, message: None, owes_continue: false }
     }
 
-    /// Returns the next message once it is complete. Fails if its body exceeds `body_max`.
+    /// Returns the next message once it is complete.
+    ///
+    /// # Errors
+    ///
+    /// If the message is not valid HTTP/1, its head is too long, or its body exceeds `body_max`.
     pub fn next(
         &mut self,
         input: &mut BytesMut,
@@ -219,6 +223,10 @@ impl Reader {
     }
 
     /// The head of the current message, parsing it first if necessary.
+    ///
+    /// # Errors
+    ///
+    /// If the head is too long or not valid HTTP/1, or has an unusable target or body length.
     pub fn begun(&mut self, input: &mut BytesMut) -> Result<Option<&Head>, Malformed> {
         if self.message.is_none() {
             let Some(head) = self.head(input)? else { return Ok(None) };
@@ -227,8 +235,11 @@ impl Reader {
         Ok(self.message.as_ref().map(|(head, _)| head))
     }
 
-    /// Returns the available part of the current body and whether it is the last. Use this to
-    /// stream bodies of any length.
+    /// Streams a body of any length: returns its available part, and whether that is the last.
+    ///
+    /// # Errors
+    ///
+    /// If the chunked encoding is malformed, or one of its lines is too long.
     pub fn part(&mut self, input: &mut BytesMut) -> Result<(Bytes, bool), Malformed> {
         let mut part = BytesMut::new();
         let is_whole = self.body(input, &mut part)?;
@@ -262,6 +273,10 @@ impl Reader {
     }
 
     /// Parses the next message's head. Its body must be read next.
+    ///
+    /// # Errors
+    ///
+    /// If the head is too long or not valid HTTP/1, or has an unusable target or body length.
     pub fn head(&mut self, input: &mut BytesMut) -> Result<Option<Head>, Malformed> {
         // Empty lines may precede a message.
         let empty = input.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
@@ -305,6 +320,10 @@ impl Reader {
     }
 
     /// Moves the available body bytes to `body`. Returns whether the body is complete.
+    ///
+    /// # Errors
+    ///
+    /// If the chunked encoding is malformed, or one of its lines is too long.
     pub fn body(&mut self, input: &mut BytesMut, body: &mut BytesMut) -> Result<bool, Malformed> {
         loop {
             let left = self.left.expect("a head comes before its body");

@@ -45,11 +45,11 @@ impl Tally {
 
     pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
         let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
-        let place = found.unwrap_or_else(|| {
+        let index = found.unwrap_or_else(|| {
             self.methods.push((path, MessageCounts::default()));
             self.methods.len() - 1
         });
-        &mut self.methods[place].1
+        &mut self.methods[index].1
     }
 
     pub fn add(&mut self, other: &Tally) {

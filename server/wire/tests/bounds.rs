@@ -3,6 +3,7 @@
 
 use std::alloc::System;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cap::Cap;
@@ -11,6 +12,7 @@ use detcd::config::CompatVersion;
 use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::{etcdserverpb as pb, mvccpb};
+use detcd::time::Monotonic;
 use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
 use detcd_wire::grpc::{GrpcSettings, STREAMS_MAX};
 use detcd_wire::h2::PREFACE;
@@ -50,7 +52,7 @@ impl Client {
             compat: CompatVersion::V3_6,
             message_bytes: MESSAGE_MAX,
             streams: STREAMS_MAX,
-            pings_apart_ns: 0,
+            pings_apart: Duration::ZERO,
             keep_alive: None,
             has_traces: false,
         };
@@ -74,7 +76,7 @@ impl Client {
             return false;
         }
         self.input.extend_from_slice(bytes);
-        self.server.receive(&mut self.input, 0, &mut self.inputs);
+        self.server.receive(&mut self.input, Monotonic::ZERO, &mut self.inputs);
         self.server.take_calls();
         self.most = self.most.max(ALLOCATOR.allocated());
         true
@@ -144,7 +146,7 @@ fn calls_that_are_given_up() -> Client {
         let stream = client.call("/etcdserverpb.KV/Range");
         client.frame(0, END_STREAM, stream, &[0; 5]);
         client.answer(vec![7; 100].into());
-        client.server.drained(0, &mut Vec::new());
+        client.server.drained(Monotonic::ZERO, &mut Vec::new());
         client.server.output().clear();
         client.frame(RESET, 0, stream, &[0; 4])
     })
@@ -279,10 +281,10 @@ fn memory_per_connection_is_bounded() {
         (a_body_without_end, MIB),
         (a_message_on_a_websocket_without_end, MIB),
     ];
-    for (place, (attack, max)) in attacks.into_iter().enumerate() {
+    for (index, (attack, max)) in attacks.into_iter().enumerate() {
         let client = attack();
         let kept = client.most - client.before;
-        println!("attack {place} takes {kept} bytes of {max}");
+        println!("attack {index} takes {kept} bytes of {max}");
         assert!(kept <= max);
     }
 }

@@ -55,17 +55,17 @@ impl Draws {
 
 /// The contents of a request or a response.
 #[derive(Debug)]
-struct Said {
+struct Message {
     fields: Vec<(&'static str, String)>,
     parts: Vec<Bytes>,
     trailers: Vec<(&'static str, String)>,
 }
 
-impl Said {
-    fn draw(draws: &mut Draws) -> Said {
+impl Message {
+    fn draw(draws: &mut Draws) -> Message {
         let (fields, parts) = (draws.fields(), draws.parts());
         let trailers = if draws.is_one_in(2) { draws.fields() } else { Vec::new() };
-        Said { fields, parts, trailers }
+        Message { fields, parts, trailers }
     }
 }
 
@@ -84,8 +84,8 @@ enum Ending {
 
 #[derive(Debug)]
 struct Call {
-    asked: Said,
-    told: Said,
+    sent: Message,
+    reply: Message,
     ending: Ending,
 }
 
@@ -93,7 +93,7 @@ impl Call {
     fn draw(draws: &mut Draws) -> Call {
         let endings = [Ending::Client, Ending::Server, Ending::Early];
         let ending = endings.get(draws.below(9)).copied().unwrap_or(Ending::Whole);
-        Call { asked: Said::draw(draws), told: Said::draw(draws), ending }
+        Call { sent: Message::draw(draws), reply: Message::draw(draws), ending }
     }
 }
 
@@ -102,13 +102,13 @@ fn text(bytes: &Bytes) -> String {
 }
 
 /// A request as the server received it.
-struct Heard {
+struct Received {
     head: Rc<Head>,
     body: Vec<u8>,
     is_whole: bool,
 }
 
-impl Heard {
+impl Received {
     fn number(&self) -> usize {
         text(&self.head.path)[1..].parse().expect("a path is a number")
     }
@@ -117,10 +117,9 @@ impl Heard {
         let fields = self.head.fields.iter().map(|field| (text(&field.name), text(&field.value)));
         let mut fields: Vec<_> = fields.collect();
         fields.sort();
-        let expected =
-            call.asked.fields.iter().map(|(name, value)| ((*name).into(), value.clone()));
+        let expected = call.sent.fields.iter().map(|(name, value)| ((*name).into(), value.clone()));
         assert_eq!(fields, expected.collect::<Vec<(String, String)>>());
-        let body = call.asked.parts.concat();
+        let body = call.sent.parts.concat();
         match call.ending {
             Ending::Whole => assert!(self.is_whole && self.body == body),
             _ => assert!(body.starts_with(&self.body)),
@@ -128,17 +127,17 @@ impl Heard {
     }
 }
 
-/// Tries one write and one read of at most `piece` bytes each. Returns false once closed.
+/// Tries one write and one read of at most `chunk_bytes` bytes each. Returns false once closed.
 fn exchange(
     io: &mut DuplexStream,
     output: &mut Vec<u8>,
     input: &mut BytesMut,
-    piece: usize,
+    chunk_bytes: usize,
     context: &mut Context<'_>,
 ) -> Poll<bool> {
     let mut has_moved = false;
     if !output.is_empty() {
-        let size = piece.min(output.len());
+        let size = chunk_bytes.min(output.len());
         match Pin::new(&mut *io).poll_write(context, &output[..size]) {
             Poll::Ready(Ok(size)) => {
                 output.drain(..size);
@@ -148,7 +147,7 @@ fn exchange(
             Poll::Pending => {}
         }
     }
-    let mut buffer = vec![0; piece];
+    let mut buffer = vec![0; chunk_bytes];
     let mut buffer = ReadBuf::new(&mut buffer);
     if let Poll::Ready(result) = Pin::new(io).poll_read(context, &mut buffer) {
         if result.is_err() || buffer.filled().is_empty() {
@@ -169,24 +168,24 @@ fn answer(connection: &mut Connection, stream: u32, call: &Call, events: &mut Ve
         return connection.reset(stream, ErrorCode::InternalError);
     }
     let mut fields: Fields = vec![(":status", "200".into())];
-    fields.extend(owned(&call.told.fields));
+    fields.extend(owned(&call.reply.fields));
     connection.respond(stream, &fields);
-    for part in &call.told.parts {
+    for part in &call.reply.parts {
         connection.send(stream, [part.clone()], events);
     }
-    connection.end(stream, owned(&call.told.trailers), events);
+    connection.end(stream, owned(&call.reply.trailers), events);
 }
 
 /// Serves until the client disconnects. Returns the requests received.
-async fn serve(mut io: DuplexStream, calls: Rc<Vec<Call>>, mut draws: Draws) -> Vec<Heard> {
+async fn serve(mut io: DuplexStream, calls: Rc<Vec<Call>>, mut draws: Draws) -> Vec<Received> {
     let streams = if draws.is_one_in(2) { 3 } else { 100 };
     let mut connection = Connection::new(Limits { streams, header_bytes: 1 << 20 });
     let (mut input, mut events) = (BytesMut::new(), Vec::new());
-    let mut heard: BTreeMap<u32, Heard> = BTreeMap::new();
+    let mut received: BTreeMap<u32, Received> = BTreeMap::new();
     loop {
-        let piece = 1 + draws.size(20_000);
+        let chunk_bytes = 1 + draws.size(20_000);
         let output = connection.output();
-        if !poll_fn(|context| exchange(&mut io, output, &mut input, piece, context)).await {
+        if !poll_fn(|context| exchange(&mut io, output, &mut input, chunk_bytes, context)).await {
             break;
         }
         connection.receive(&mut input, &mut events);
@@ -194,27 +193,27 @@ async fn serve(mut io: DuplexStream, calls: Rc<Vec<Call>>, mut draws: Draws) -> 
         for event in std::mem::take(&mut events) {
             let (stream, is_new) = match event {
                 Event::Request { stream, head, is_whole } => {
-                    heard.insert(stream, Heard { head, body: Vec::new(), is_whole });
+                    received.insert(stream, Received { head, body: Vec::new(), is_whole });
                     (stream, true)
                 }
                 Event::Data { stream, data, is_last } => {
-                    let heard = heard.get_mut(&stream).expect("a request comes first");
-                    heard.body.extend_from_slice(&data);
-                    heard.is_whole = is_last;
+                    let received = received.get_mut(&stream).expect("a request comes first");
+                    received.body.extend_from_slice(&data);
+                    received.is_whole = is_last;
                     (stream, false)
                 }
                 Event::Reset { .. } | Event::Sent { .. } | Event::Ping => continue,
             };
-            let heard = &heard[&stream];
-            let call = &calls[heard.number()];
-            if if call.ending == Ending::Early { is_new } else { heard.is_whole } {
+            let received = &received[&stream];
+            let call = &calls[received.number()];
+            if if call.ending == Ending::Early { is_new } else { received.is_whole } {
                 answer(&mut connection, stream, call, &mut events);
             }
         }
     }
     assert!(!connection.is_over(), "the client broke no rule");
     assert_eq!((connection.open_streams(), connection.unsent_bytes()), (0, 0));
-    heard.into_values().collect()
+    received.into_values().collect()
 }
 
 fn map(fields: &[(&'static str, String)]) -> HeaderMap {
@@ -247,33 +246,33 @@ async fn ask_once(
     calls: &[Call],
     number: usize,
 ) -> Result<(), h2::Error> {
-    let Call { asked, told, ending } = &calls[number];
+    let Call { sent, reply, ending } = &calls[number];
     let mut request =
         Request::post(format!("http://a/{number}")).body(()).expect("it is a request");
-    *request.headers_mut() = map(&asked.fields);
-    let is_whole = asked.parts.is_empty() && asked.trailers.is_empty();
+    *request.headers_mut() = map(&sent.fields);
+    let is_whole = sent.parts.is_empty() && sent.trailers.is_empty();
     let (response, mut stream) = sender.ready().await?.send_request(request, is_whole)?;
-    for (place, part) in asked.parts.iter().enumerate() {
-        let is_last = place + 1 == asked.parts.len() && asked.trailers.is_empty();
+    for (index, part) in sent.parts.iter().enumerate() {
+        let is_last = index + 1 == sent.parts.len() && sent.trailers.is_empty();
         // The server may have closed the stream already; the response reports why.
         let _ = stream.send_data(part.clone(), is_last);
         yield_now().await;
     }
-    if !asked.trailers.is_empty() {
-        let _ = stream.send_trailers(map(&asked.trailers));
+    if !sent.trailers.is_empty() {
+        let _ = stream.send_trailers(map(&sent.trailers));
     }
     if *ending == Ending::Client {
         stream.send_reset(Reason::CANCEL);
         return Ok(());
     }
     let response = response.await?;
-    assert_eq!(*response.headers(), map(&told.fields));
-    hear(response.into_body(), told, *ending).await;
+    assert_eq!(*response.headers(), map(&reply.fields));
+    hear(response.into_body(), reply, *ending).await;
     Ok(())
 }
 
-async fn hear(mut body: RecvStream, told: &Said, ending: Ending) {
-    let mut heard = Vec::new();
+async fn hear(mut body: RecvStream, reply: &Message, ending: Ending) {
+    let mut received = Vec::new();
     while let Some(part) = body.data().await {
         let part = match part {
             Ok(part) => part,
@@ -283,14 +282,17 @@ async fn hear(mut body: RecvStream, told: &Said, ending: Ending) {
                 break;
             }
         };
-        heard.extend_from_slice(&part);
+        received.extend_from_slice(&part);
         yield_now().await;
         let _ = body.flow_control().release_capacity(part.len());
     }
-    assert_eq!(heard, told.parts.concat());
+    assert_eq!(received, reply.parts.concat());
     let trailers = body.trailers().await;
     if ending == Ending::Whole {
-        assert_eq!(trailers.expect("the answer is whole").unwrap_or_default(), map(&told.trailers));
+        assert_eq!(
+            trailers.expect("the answer is whole").unwrap_or_default(),
+            map(&reply.trailers)
+        );
     }
 }
 
@@ -316,15 +318,15 @@ async fn converse(seed: u64) {
         Pin::new(&mut connection).poll(context)
     }));
     let ask = |number| spawn_local(ask(sender.clone(), Rc::clone(&calls), number));
-    let asked: Vec<_> = (0..calls.len()).map(ask).collect();
+    let sent: Vec<_> = (0..calls.len()).map(ask).collect();
     drop(sender);
-    for call in asked {
+    for call in sent {
         call.await.expect("it is answered");
     }
     connected.await.expect("it ends").expect("the server breaks no rule");
-    let heard = served.await.expect("the server ends with it");
-    heard.iter().for_each(|heard| heard.check(&calls[heard.number()]));
-    let whole = heard.iter().filter(|heard| calls[heard.number()].ending == Ending::Whole);
+    let received = served.await.expect("the server ends with it");
+    received.iter().for_each(|received| received.check(&calls[received.number()]));
+    let whole = received.iter().filter(|received| calls[received.number()].ending == Ending::Whole);
     let expected = calls.iter().filter(|call| call.ending == Ending::Whole);
     assert_eq!(whole.count(), expected.count());
 }

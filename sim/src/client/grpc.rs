@@ -18,7 +18,7 @@ use crate::convert::Shape;
 pub enum Unreadable {
     /// It is not HTTP/2, or not gRPC.
     #[error("a client cannot decode its input: {0}")]
-    Protocol(&'static str),
+    Protocol(detcd_wire::h2::Broken),
     /// A message is not of its method's type.
     #[error("a client cannot read its answer: {0}")]
     Message(#[from] DecodeError),

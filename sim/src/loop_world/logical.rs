@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use detcd::storage::backend::{Database, DatabaseError, Engine, Piece, Pinned};
+use detcd::storage::backend::{Chunk, Database, DatabaseError, Engine, Pinned};
 use detcd::storage::database::{BucketChange, DatabaseSize};
 use detcd::storage::disk::{Disk, File, Path};
 use detcd::storage::schema::DatabaseImage;
@@ -241,13 +241,13 @@ impl Pinned for PinnedState {
     }
 
     /// The file is padded to the database's size.
-    fn piece(&self, offset: u64) -> Result<Piece, DatabaseError> {
+    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
         let left = self.size_bytes().saturating_sub(offset) as usize;
         let mut bytes = vec![0; left.min(PIECE_BYTES)];
         if offset == 0 {
             bytes[..FILE_BYTES].copy_from_slice(&self.name);
         }
-        Ok(Piece { is_last: bytes.len() == left, bytes: bytes.into() })
+        Ok(Chunk { is_last: bytes.len() == left, bytes: bytes.into() })
     }
 }
 

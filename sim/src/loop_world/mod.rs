@@ -303,7 +303,7 @@ impl LoopWorld {
                 DatabaseKind::None => None,
                 DatabaseKind::Logical => Some(Rc::new(LogicalEngine::default())),
                 DatabaseKind::Pages => {
-                    Some(Rc::new(BoltEngine::new(PAGES).in_pieces_of(PIECE_BYTES)))
+                    Some(Rc::new(BoltEngine::new(PAGES).in_chunks_of(PIECE_BYTES)))
                 }
             },
             work: kernel.streams().stream("scheduler/work"),

@@ -288,7 +288,7 @@ impl Future for Process {
                 continue;
             }
             let done = self.done.iter().map(|(at, _)| *at).min().unwrap_or(u64::MAX);
-            let due = self.node.next_deadline_ns().min(done);
+            let due = self.node.next_deadline().as_nanos().min(done);
             let wait = Duration::from_nanos(due.saturating_sub(now().monotonic.as_nanos()));
             self.alarm = Box::pin(sleep(wait));
             if self.alarm.as_mut().poll(cx).is_pending() {

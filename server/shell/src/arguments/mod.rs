@@ -42,8 +42,8 @@ pub fn help() -> String {
     let compat = CompatVersion::NEWEST;
     let mut text = format!("{USAGE}\nOptions, with their defaults:\n\n");
     // Go's `test.*` flags are accepted, as in etcd, but are not worth listing.
-    let is_told = |name: &str| name != "compat-version" && !name.starts_with("test.");
-    for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_told(flag.name)) {
+    let is_listed = |name: &str| name != "compat-version" && !name.starts_with("test.");
+    for flag in TABLE.iter().filter(|flag| flag.is_in(compat) && is_listed(flag.name)) {
         writeln!(text, "  --{} '{}'", flag.name, flag.default).expect("a string grows");
         writeln!(text, "    {}", description(flag.name)).expect("a string grows");
     }
@@ -87,24 +87,32 @@ pub fn version(compat: CompatVersion) -> String {
 }
 
 /// Loads the configuration file.
+///
+/// # Errors
+///
+/// If the file cannot be read, is not YAML, or holds settings that etcd would refuse.
 pub fn from_file(
     path: &str,
     compat: CompatVersion,
-    told: &mut Vec<LogLine>,
+    lines: &mut Vec<LogLine>,
 ) -> Result<Config, ConfigError> {
     let unreadable = |text| ConfigError::unreadable(path, text);
     let bytes = std::fs::read(path)
         .map_err(|error| unreadable(format!("open {path}: {}", go_error_text(&error))))?;
     let file = yaml::to_json(&bytes)
         .map_err(|error| unreadable(format!("error converting YAML to JSON: yaml: {error}")))?;
-    let config = parse_file(path, &file, compat, default_host, told)?;
+    let config = parse_file(path, &file, compat, default_host, lines)?;
     let loaded = "loaded server configuration, other configuration command line flags and \
                   environment variables will be ignored if provided";
-    told.push(LogLine::new(Level::Info, loaded).with("path", path));
+    lines.push(LogLine::new(Level::Info, loaded).with("path", path));
     Ok(config)
 }
 
 /// Refuses to start if the configuration requests an unsupported feature, and would use it.
+///
+/// # Errors
+///
+/// The fatal log line, if it needs the v2 proxy, or TLS with none but unsupported ciphers.
 pub fn refuse_missing(config: &Config) -> Result<(), LogLine> {
     let refuse = |part, given: &str| {
         let line = LogLine::new(Level::Fatal, "this etcd feature is not supported");

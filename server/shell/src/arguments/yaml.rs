@@ -15,22 +15,31 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, Span};
 /// Aliases can multiply a small file. It may expand to this many bytes of JSON.
 const ALIASED_BYTES_MAX: usize = 4 << 20;
 
-/// Converts the content of a file. An error names the line.
-pub fn to_json(bytes: &[u8]) -> Result<Value, String> {
-    let text = space_comments(decode(bytes)?);
+/// Why a file is not YAML that etcd would read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct YamlError(String);
+
+/// Converts the content of a file.
+///
+/// # Errors
+///
+/// If the text cannot be decoded, is not valid YAML, or expands too many aliases.
+pub fn to_json(bytes: &[u8]) -> Result<Value, YamlError> {
+    let text = space_comments(decode(bytes).map_err(YamlError)?);
     let events = Parser::new_from_str(&text).map(|event| event.map_err(|error| error.to_string()));
     let is_open = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
     let open_end = is_open.then(|| text.chars().count());
     let mut reader = Reader { events, open_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
-    Ok(reader.node()?.unwrap_or_default())
+    Ok(reader.node().map_err(YamlError)?.unwrap_or_default())
 }
 
 /// Inserts the space that YAML requires, and etcd does not, between a quote or bracket and `#`.
 fn space_comments(mut text: String) -> String {
     loop {
         let error = Parser::new_from_str(&text).find_map(Result::err);
-        let place = error.and_then(|error| text.char_indices().nth(error.marker().index()));
-        match place {
+        let position = error.and_then(|error| text.char_indices().nth(error.marker().index()));
+        match position {
             Some((at, '#')) if text[..at].ends_with(['"', '\'', ']', '}', ',']) => {
                 text.insert(at, ' ')
             }
@@ -243,7 +252,7 @@ mod tests {
     #[test]
     fn errors_name_the_line() {
         for text in [&b"a: 1\nb: \xe9\n"[..], b"a: 1\nb: .inf", b"a: 1\n<<: 2", b"a: 1\nb: c: d"] {
-            let error = to_json(text).unwrap_err();
+            let error = to_json(text).unwrap_err().to_string();
             assert!(error.contains("line 2"), "{error}");
         }
     }
@@ -251,6 +260,6 @@ mod tests {
     #[test]
     fn aliases_expand_only_so_far() {
         let text = format!("a: &a {}\nb: [{}]", "x".repeat(1 << 16), "*a, ".repeat(100));
-        assert!(to_json(text.as_bytes()).unwrap_err().ends_with("excessive aliasing"));
+        assert!(to_json(text.as_bytes()).unwrap_err().to_string().ends_with("excessive aliasing"));
     }
 }

@@ -35,16 +35,25 @@ const V2_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a registry response.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
+/// Why discovery did not find this member among the initial members.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct DiscoveryError(String);
+
 /// Whether to run discovery. A member with a log already knows its cluster, and a joining member
 /// asks the existing ones.
-pub fn is_wanted(config: &Config, has_log: bool) -> bool {
+pub fn is_needed(config: &Config, has_log: bool) -> bool {
     let is_new = !has_log && config.initial_cluster_state == ClusterState::New;
     is_new && config.discovers()
 }
 
 /// Registers this member and waits for all initial members. Returns them in the format of
-/// `--initial-cluster`, or the reason why this member is not among them.
-pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, String> {
+/// `--initial-cluster`.
+///
+/// # Errors
+///
+/// If the service cannot be used, or the cluster is complete without this member.
+pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, DiscoveryError> {
     let mut registry = Registry::new(config, log);
     let joined = registry.join().map_err(|error| format!("discovery: {error}"));
     let line = match &joined {
@@ -61,7 +70,7 @@ pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, String
         log(registry.named(LogLine::new(Level::Warn, text)).with("error", error.as_str()));
         let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
         log(LogLine::new(Level::Warn, text));
-        error
+        DiscoveryError(error)
     })
 }
 
@@ -246,10 +255,12 @@ impl<'a> Registry<'a> {
         fields.extend(self.token.as_deref().map(|token| ("Authorization", token)));
         h1::request(&mut bytes, ("POST", path, &url.host), &fields, request.to_string().as_bytes());
         let answer = self.exchange(&url, &bytes)?;
-        let said: Value = serde_json::from_slice(&answer.body)?;
+        let reply: Value = serde_json::from_slice(&answer.body)?;
         match answer.head.start {
-            h1::Start::Response { status: 200 } => Ok(said),
-            _ => Err(io::Error::other(said["message"].as_str().unwrap_or("it refuses").to_owned())),
+            h1::Start::Response { status: 200 } => Ok(reply),
+            _ => {
+                Err(io::Error::other(reply["message"].as_str().unwrap_or("it refuses").to_owned()))
+            }
         }
     }
 
@@ -286,15 +297,15 @@ impl<T: Read + Write> Connection for T {}
 /// Reads one response.
 fn answer(stream: &mut dyn Connection) -> io::Result<h1::Message> {
     let mut reader = h1::Reader::of_responses();
-    let (mut input, mut piece) = (BytesMut::new(), [0; 4096]);
+    let (mut input, mut chunk) = (BytesMut::new(), [0; 4096]);
     loop {
         let whole = reader.next(&mut input, ANSWER_BYTES_MAX).map_err(io::Error::other)?;
         if let Some(message) = whole {
             return Ok(message);
         }
-        match stream.read(&mut piece)? {
+        match stream.read(&mut chunk)? {
             0 => return reader.finish().ok_or_else(|| ErrorKind::UnexpectedEof.into()),
-            read => input.extend_from_slice(&piece[..read]),
+            read => input.extend_from_slice(&chunk[..read]),
         }
     }
 }

@@ -11,6 +11,7 @@ use detcd::report::{Level, LogLine};
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 
+use super::DiscoveryError;
 use crate::net::socket::resolve;
 
 /// Peer URL schemes and their SRV service names.
@@ -26,15 +27,18 @@ const SETTINGS: &str = "/etc/resolv.conf";
 const DATAGRAM_MAX: usize = 4096;
 
 /// Whether to run SRV discovery. A member with a log already knows its cluster.
-pub fn is_wanted(config: &Config, has_log: bool) -> bool {
+pub fn is_needed(config: &Config, has_log: bool) -> bool {
     !has_log && !config.discovery_srv.is_empty()
 }
 
-/// Returns the members in the records, in the format of `--initial-cluster`, or the reason why this
-/// member is not among them.
-pub fn members(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, String> {
+/// Returns the members in the records, in the format of `--initial-cluster`.
+///
+/// # Errors
+///
+/// If the peer URLs do not resolve, no record is found, or none names this member.
+pub fn members(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, DiscoveryError> {
     let settings = std::fs::read_to_string(SETTINGS).unwrap_or_default();
-    members_by(config, &name_servers(&settings), log)
+    members_by(config, &name_servers(&settings), log).map_err(DiscoveryError)
 }
 
 /// The name servers in `resolv.conf`, or localhost if it has none.
@@ -231,13 +235,13 @@ mod tests {
         thread::spawn(move || {
             let mut question = [0; 512];
             while let Ok((size, from)) = socket.recv_from(&mut question) {
-                let asked = Packet::parse(&question[..size]).unwrap();
-                let name = asked.questions[0].qname.clone();
-                let mut answer = Packet::new_reply(asked.id());
-                for (place, (known, port)) in records.iter().enumerate() {
+                let query = Packet::parse(&question[..size]).unwrap();
+                let name = query.questions[0].qname.clone();
+                let mut answer = Packet::new_reply(query.id());
+                for (index, (known, port)) in records.iter().enumerate() {
                     if *known == name.to_string() {
                         let target = Name::new("localhost").unwrap();
-                        let (priority, weight, port) = (place as u16, 0, *port);
+                        let (priority, weight, port) = (index as u16, 0, *port);
                         let rdata = RData::SRV(SRV { priority, weight, port, target });
                         let record = ResourceRecord::new(name.clone(), CLASS::IN, 60, rdata);
                         answer.answers.push(record);
@@ -301,11 +305,11 @@ mod tests {
     fn no_damaged_answer_causes_a_panic() {
         let answer = ask(server(RECORDS), &question(RECORDS[0].0).unwrap()).unwrap();
         assert_eq!(hosts(&answer).unwrap().unwrap().len(), 3);
-        for place in 0..answer.len() {
-            assert!(hosts(&answer[..place]).is_err(), "cut at {place}");
+        for index in 0..answer.len() {
+            assert!(hosts(&answer[..index]).is_err(), "cut at {index}");
             let mut damaged = answer.clone();
             for byte in 0..=u8::MAX {
-                damaged[place] = byte;
+                damaged[index] = byte;
                 drop(hosts(&damaged));
             }
         }

@@ -81,6 +81,11 @@ fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<V
 
 impl EventSources {
     /// Binds the listeners, starts the workers and logs the startup lines.
+    ///
+    /// # Errors
+    ///
+    /// If a certificate cannot be generated or loaded, a port cannot be bound, or the system
+    /// refuses a thread or a poll.
     pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, EventSources)> {
         self_signed::make_missing(config, log)?;
         let tls = [Side::Client, Side::Peer].map(|side| Tls::of(config, side));

@@ -145,8 +145,8 @@ mod tests {
         let all = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
         let mut dials = Dials::default();
         let steps = [(0, false), (1, true), (1, false), (2, false), (0, true), (0, true)];
-        for (connection, (place, succeeds)) in (1..).zip(steps) {
-            assert_eq!(dials.choose(connection, &all), all[place], "dial {connection}");
+        for (connection, (index, succeeds)) in (1..).zip(steps) {
+            assert_eq!(dials.choose(connection, &all), all[index], "dial {connection}");
             if succeeds {
                 dials.succeeded(connection);
             }

@@ -63,6 +63,11 @@ enum Listening {
 
 impl Listener {
     /// Binds to a URL, with `SO_REUSEPORT` if `shares_port` is set.
+    ///
+    /// # Errors
+    ///
+    /// If the URL is malformed, its host does not resolve, or the address is in use or not
+    /// permitted.
     pub fn bind(url: &str, shares_port: bool) -> io::Result<Listener> {
         let parsed = Url::parse(url).map_err(|error| io::Error::other(error.to_string()))?;
         let security = Security::of(url);
@@ -87,6 +92,11 @@ impl Listener {
 
     /// Accepts a connection. For TCP, also returns the remote address, which could not be queried
     /// later if the connection is reset.
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock` if no connection waits, or the system's error, as when file descriptors run
+    /// out.
     pub fn accept(&mut self) -> io::Result<(Stream, Option<SocketAddr>)> {
         match &mut self.socket {
             Listening::Tcp(listener) => {
@@ -102,6 +112,10 @@ impl Listener {
     }
 
     /// Registers the listener with the event loop.
+    ///
+    /// # Errors
+    ///
+    /// If the poll refuses the socket.
     pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         match &mut self.socket {
             Listening::Tcp(listener) => listener.register(registry, token, Interest::READABLE),
@@ -142,11 +156,19 @@ fn listen(address: SocketAddr, shares_port: bool) -> io::Result<TcpListener> {
 }
 
 /// Resolves a host to one address, preferring IPv4 as Go does.
+///
+/// # Errors
+///
+/// If the port is not a number, or the host has no address.
 pub fn resolve(host: &str, port: &str) -> io::Result<SocketAddr> {
     resolve_all(host, port).map(|all| all[0])
 }
 
 /// All addresses of a host, IPv4 first; at least one.
+///
+/// # Errors
+///
+/// If the port is not a number, or the host has no address.
 pub fn resolve_all(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let host = &*if host.is_empty() { "0.0.0.0" } else { host }.replace("%25", "%");
@@ -170,6 +192,10 @@ pub enum Stream {
 
 impl Stream {
     /// Starts a non-blocking connect, from the address `local` if one is given.
+    ///
+    /// # Errors
+    ///
+    /// If no socket can be created or bound to `local`, or the connect fails at once.
     pub fn connect(address: SocketAddr, local: Option<IpAddr>) -> io::Result<Stream> {
         let socket = tcp_socket(address)?;
         if let Some(local) = local {
@@ -292,6 +318,10 @@ pub struct Socket {
 
 impl Socket {
     /// Registers a connection, with optional TLS, with the event loop.
+    ///
+    /// # Errors
+    ///
+    /// If TCP keepalive cannot be set, or the poll refuses the socket.
     pub fn new(
         mut stream: Stream,
         tls: Option<Session>,
@@ -351,6 +381,10 @@ impl Socket {
     }
 
     /// Admits the connection after the handshake, or returns the DNS lookup needed first.
+    ///
+    /// # Errors
+    ///
+    /// If the caller's certificate does not cover its address.
     pub fn admit(&mut self) -> io::Result<Option<Lookup>> {
         let (Some(caller), Some(tls)) = (&mut self.caller, &self.tls) else { return Ok(None) };
         if tls.is_handshaking() || caller.is_waiting {
@@ -380,6 +414,10 @@ impl Socket {
     }
 
     /// Reads available data through `buffer`, up to about `TURN_BYTES`.
+    ///
+    /// # Errors
+    ///
+    /// If the connection is broken, or the remote end violates TLS or is rejected.
     pub fn read(&mut self, buffer: &mut [u8]) -> io::Result<()> {
         let mut total = 0;
         while self.may_read() && total < TURN_BYTES {
@@ -414,6 +452,10 @@ impl Socket {
     }
 
     /// Takes `output` once earlier data is sent, and writes what it can. Returns the bytes written.
+    ///
+    /// # Errors
+    ///
+    /// If the connection is broken, or the TLS session takes no more data.
     pub fn write(&mut self, output: &mut Vec<u8>) -> io::Result<usize> {
         match &mut self.tls {
             None => self.sent.refill(output),
@@ -442,6 +484,10 @@ impl Socket {
 
     /// Shuts down the write side once all is written. The socket stays open: closing it while the
     /// remote end still sends would cause a reset and lose undelivered data.
+    ///
+    /// # Errors
+    ///
+    /// If the TLS close alert cannot be written, or the connection is already gone.
     pub fn linger(&mut self) -> io::Result<()> {
         if let Some(tls) = &mut self.tls {
             tls.close();

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use detcd::report::LogLine;
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 use detcd_tls::{Lookup, Session};
 use detcd_wire::client::MetricsRequest;
 use detcd_wire::node::{EOF, Node};
@@ -19,10 +19,10 @@ use crate::security::admission::Caller;
 use crate::telemetry::metrics::process_metrics;
 
 /// How long a TLS handshake may take, as in etcd.
-const HANDSHAKE_NS: u64 = 10_000_000_000;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the other end has to close, once all is written.
-const LINGER_NS: u64 = 1_000_000_000;
+const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// The event that a deadline waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ pub struct Sockets {
     /// Connections that may be writable.
     writable: BTreeSet<u32>,
     /// Deadline, connection and awaited event. Entries that were met stay until they are due.
-    deadlines: BTreeSet<(u64, u32, Awaited)>,
+    deadlines: BTreeSet<(Monotonic, u32, Awaited)>,
     buffer: Vec<u8>,
     /// Which addresses of peers are reachable.
     pub dials: Dials,
@@ -91,19 +91,23 @@ impl Sockets {
     }
 
     /// Registers a connection. `undecided` is set if its first byte decides whether it uses TLS.
+    ///
+    /// # Errors
+    ///
+    /// If TCP keepalive cannot be set, or the poll refuses the socket.
     pub fn add(
         &mut self,
         number: u32,
         stream: Stream,
         tls: Option<Session>,
         undecided: Option<Caller>,
-        now_ns: u64,
+        now: Monotonic,
     ) -> io::Result<()> {
         let token = Token(CONNECTIONS + number as usize);
         let mut socket = Socket::new(stream, tls, &self.registry, token)?;
         socket.undecided = undecided.map(Box::new);
         if socket.is_handshaking() {
-            self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+            self.deadlines.insert((now.after(HANDSHAKE_TIMEOUT), number, Awaited::Handshake));
         }
         self.sockets.insert(number, socket);
         self.writable.insert(number);
@@ -111,10 +115,10 @@ impl Sockets {
     }
 
     /// Begins TLS on an inbound connection, which is admitted after its handshake.
-    pub fn secure(&mut self, number: u32, tls: Session, caller: Caller, now_ns: u64) {
+    pub fn secure(&mut self, number: u32, tls: Session, caller: Caller, now: Monotonic) {
         let Some(socket) = self.sockets.get_mut(&number) else { return };
         socket.secure(tls, caller);
-        self.deadlines.insert((now_ns + HANDSHAKE_NS, number, Awaited::Handshake));
+        self.deadlines.insert((now.after(HANDSHAKE_TIMEOUT), number, Awaited::Handshake));
         self.readable.insert(number);
     }
 
@@ -143,13 +147,13 @@ impl Sockets {
     }
 
     /// When `expire` is due.
-    pub fn next_deadline_ns(&self) -> u64 {
-        self.deadlines.first().map_or(u64::MAX, |(at_ns, ..)| *at_ns)
+    pub fn next_deadline(&self) -> Monotonic {
+        self.deadlines.first().map_or(Monotonic::NEVER, |(at, ..)| *at)
     }
 
     /// Closes connections whose handshake or linger deadline has passed.
     fn expire(&mut self, node: &mut Node, now: Now) {
-        while self.next_deadline_ns() <= now.monotonic.as_nanos()
+        while self.next_deadline() <= now.monotonic
             && let Some((_, number, awaited)) = self.deadlines.pop_first()
         {
             let is_late = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
@@ -233,10 +237,10 @@ impl Sockets {
             let end = loop {
                 // Process input that was buffered while a response was pending.
                 deliver_input(node, number, socket, now);
-                match node.take_wanted(number) {
+                match node.take_metrics_request(number) {
                     Some(MetricsRequest::Profile(time)) => self.profiles.push((number, time)),
-                    Some(wanted) => {
-                        node.provide_metrics(number, wanted, &process_metrics(wanted), now)
+                    Some(request) => {
+                        node.provide_metrics(number, request, &process_metrics(request), now)
                     }
                     None => {}
                 }
@@ -261,8 +265,8 @@ impl Sockets {
             match end {
                 Some(why) => self.lost(node, number, &why, now),
                 None if socket.is_lingering => {
-                    let until_ns = now.monotonic.as_nanos() + LINGER_NS;
-                    self.deadlines.insert((until_ns, number, Awaited::Close));
+                    let until = now.monotonic.after(LINGER_TIME);
+                    self.deadlines.insert((until, number, Awaited::Close));
                     self.readable.insert(number);
                 }
                 None if socket.may_read() && node.wants_read(number) => {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use detcd::config::flags::Settings;
 use detcd::report::{Level, LogLine};
-use detcd_tls::{Lookup, Session, checks_address};
+use detcd_tls::{CredentialError, Lookup, Session, checks_address};
 use detcd_wire::node::Port;
 use dns_lookup::{lookup_addr, lookup_host};
 
@@ -30,8 +30,12 @@ impl Caller {
         Caller { port, address, checks_address, is_waiting: false }
     }
 
-    /// After the handshake, returns the DNS lookup still needed, or the reason for rejection.
-    pub fn verify(&self, session: &Session) -> Result<Option<Lookup>, String> {
+    /// After the handshake, returns the DNS lookup still needed.
+    ///
+    /// # Errors
+    ///
+    /// If the certificate is malformed, or lists only addresses and not the caller's.
+    pub fn verify(&self, session: &Session) -> Result<Option<Lookup>, CredentialError> {
         let address = self.address.filter(|_| self.checks_address);
         address.map_or(Ok(None), |address| session.check_address(address.ip()))
     }
@@ -49,7 +53,11 @@ impl Caller {
 }
 
 /// Runs the DNS check for a connection. May block for a long time.
-pub fn look_up(lookup: &Lookup) -> Result<(), String> {
+///
+/// # Errors
+///
+/// If no DNS name of the certificate leads to the caller's address, or back from it.
+pub fn look_up(lookup: &Lookup) -> Result<(), CredentialError> {
     let forward = |name: &str| lookup_host(name).into_iter().flatten().collect();
     lookup.decide(|address| lookup_addr(&address).ok(), forward)
 }

@@ -86,6 +86,11 @@ pub fn files(config: &Config, port: Side) -> Option<(String, String)> {
 }
 
 /// Generates missing certificates. Runs before the listeners are bound.
+///
+/// # Errors
+///
+/// If generated certificates are combined with flags that verify callers, or cannot be created or
+/// written.
 pub fn make_missing(config: &Config, log: &mut Log) -> io::Result<()> {
     for port in [Side::Client, Side::Peer] {
         let made = files(config, port);

@@ -113,6 +113,10 @@ impl Tls {
     }
 
     /// Loads the files for outbound connections, so that a wrong path fails at startup.
+    ///
+    /// # Errors
+    ///
+    /// If a configured certificate, key or CA file is unreadable or invalid.
     pub fn check_for_calls(&self) -> io::Result<()> {
         self.own.load_if_named()?;
         if !self.trusted.is_empty() {
@@ -122,6 +126,11 @@ impl Tls {
     }
 
     /// Like `check_for_calls`, but also checks what a listening port needs.
+    ///
+    /// # Errors
+    ///
+    /// If no certificate or key is configured, a file is unreadable or invalid, or both kinds of
+    /// allowed names are given.
     pub fn check_for_port(&self, address: &str) -> io::Result<()> {
         if self.served.certificate.is_empty() || self.served.key.is_empty() {
             return Err(io::Error::other(format!(
@@ -134,6 +143,10 @@ impl Tls {
     }
 
     /// The revoked certificates. While this fails, no client certificate is accepted.
+    ///
+    /// # Errors
+    ///
+    /// If the revocation list is configured, but unreadable or malformed.
     pub fn revoked(&self) -> io::Result<Revoked> {
         if self.revoked.is_empty() || !self.asks_callers {
             return Ok(Revoked::default());
@@ -145,12 +158,20 @@ impl Tls {
     }
 
     /// Creates the server session for an accepted connection.
+    ///
+    /// # Errors
+    ///
+    /// If the certificate, its key, the CAs or the revocation list cannot be loaded.
     pub fn accept(&self, port: Port) -> io::Result<Session> {
         let trust = self.asks_callers.then(|| self.trust(self.revoked()?)).transpose()?;
         Session::accept(port, self.served.load()?, trust, &self.policy, clock::wall())
     }
 
     /// Creates a client session to `host`.
+    ///
+    /// # Errors
+    ///
+    /// If the certificate, its key or the CAs cannot be loaded, or `host` is no valid server name.
     pub fn connect(&self, host: &str) -> io::Result<Session> {
         let trust =
             (!self.skips_verification).then(|| self.trust(Revoked::default())).transpose()?;
@@ -188,6 +209,10 @@ pub struct BlockingStream {
 
 impl BlockingStream {
     /// Completes the handshake.
+    ///
+    /// # Errors
+    ///
+    /// If the connection breaks or closes first, or either end rejects the other.
     pub fn open(session: Session, socket: TcpStream) -> io::Result<BlockingStream> {
         let mut stream = BlockingStream { session, socket, input: BytesMut::new() };
         while stream.session.is_handshaking() {

@@ -15,6 +15,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The receive window for the collector's responses.
 const WINDOW_BYTES: u32 = 1 << 16;
 
+/// Why the collector did not take the spans.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ExportError(String);
+
 /// A collector, and the connection to it once there is one.
 pub struct Collector {
     address: String,
@@ -28,12 +33,17 @@ impl Collector {
     }
 
     /// Sends a length-prefixed export request and waits for the result.
-    pub fn send(&mut self, spans: &[u8]) -> Result<(), String> {
+    ///
+    /// # Errors
+    ///
+    /// If the collector is unreachable, breaks the connection or refuses the call; the next call
+    /// connects anew.
+    pub fn send(&mut self, spans: &[u8]) -> Result<(), ExportError> {
         let result = self.try_export(spans);
         if result.is_err() {
             self.connection = None;
         }
-        result
+        result.map_err(ExportError)
     }
 
     fn try_export(&mut self, spans: &[u8]) -> Result<(), String> {
@@ -80,6 +90,6 @@ fn exchange(stream: &mut TcpStream, channel: &mut Channel) -> Result<Vec<Channel
         return Err("the collector closed the connection".to_owned());
     }
     let mut events = Vec::new();
-    channel.receive(&buffer[..size], &mut events).map_err(str::to_owned)?;
+    channel.receive(&buffer[..size], &mut events).map_err(|error| error.to_string())?;
     Ok(events)
 }

@@ -6,13 +6,22 @@ use std::io::{self, Write};
 
 use detcd::config::flags::Settings;
 use detcd::config::quote::quote;
-use detcd::config::rotation::Rotation;
+use detcd::config::rotation::{Rotation, RotationError};
 use detcd::report::{Level, LogLine};
 use detcd::storage::disk::go_error_text;
 use serde_json::Value;
 
 use crate::clock;
 use crate::telemetry::rotation::RotatedFile;
+
+/// Why the log that the flags configure cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenLogError {
+    #[error(transparent)]
+    Rotation(#[from] RotationError),
+    #[error("open sink {}: open {path}: {}", quote(.sink), go_error_text(.error))]
+    Sink { sink: String, path: String, error: std::io::Error },
+}
 
 /// A log destination.
 #[derive(Debug)]
@@ -58,7 +67,11 @@ impl Log {
     }
 
     /// Opens the log that the flags configure. Error messages match etcd's.
-    pub fn of(flags: &Settings) -> Result<Log, String> {
+    ///
+    /// # Errors
+    ///
+    /// If the rotation settings are invalid, or an output file cannot be opened.
+    pub fn of(flags: &Settings) -> Result<Log, OpenLogError> {
         let rotation = match flags.is_on("enable-log-rotation") {
             true => Some(Rotation::parse(flags.text("log-rotation-config-json"))?),
             false => None,
@@ -69,8 +82,10 @@ impl Log {
             sink => {
                 let url = sink.strip_prefix("file://localhost").or(sink.strip_prefix("file://"));
                 let path = url.unwrap_or(sink);
-                Output::file(path, rotation).map_err(|error| {
-                    format!("open sink {}: open {path}: {}", quote(sink), go_error_text(&error))
+                Output::file(path, rotation).map_err(|error| OpenLogError::Sink {
+                    sink: sink.to_owned(),
+                    path: path.to_owned(),
+                    error,
                 })
             }
         };

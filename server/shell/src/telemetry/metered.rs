@@ -37,7 +37,7 @@ pub fn write(page: &mut Page) {
 struct MeteredDisk(Arc<dyn Disk>);
 
 #[derive(Debug)]
-enum Kind {
+enum FileKind {
     Segment,
     /// With the time since its creation.
     Incoming(Clock),
@@ -46,7 +46,7 @@ enum Kind {
 #[derive(Debug)]
 struct MeteredFile {
     file: Box<dyn File>,
-    kind: Kind,
+    kind: FileKind,
 }
 
 /// Segments are created as `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
@@ -54,9 +54,9 @@ fn wrap(file: Box<dyn File>, path: &Path) -> Box<dyn File> {
     let name = path.rsplit('/').next().unwrap_or_default();
     let number = |digits: Option<&str>| digits?.parse::<u64>().ok();
     let kind = if name.ends_with(".wal") || number(name.strip_suffix(".tmp")).is_some() {
-        Kind::Segment
+        FileKind::Segment
     } else if number(name.strip_prefix("tmp")).is_some_and(|it| it > 0) {
-        Kind::Incoming(Clock::start())
+        FileKind::Incoming(Clock::start())
     } else {
         return file;
     };
@@ -104,14 +104,14 @@ impl Disk for MeteredDisk {
 impl File for MeteredFile {
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.file.write_at(offset, data)?;
-        if let Kind::Segment = self.kind {
+        if let FileKind::Segment = self.kind {
             LOG_BYTES.fetch_add(data.len() as u64, Ordering::Relaxed);
         }
         Ok(())
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
-        let Kind::Incoming(age) = self.kind else { return self.file.sync_data() };
+        let FileKind::Incoming(age) = self.kind else { return self.file.sync_data() };
         let began = Clock::start();
         self.file.sync_data()?;
         let [sync, save] = &mut *INCOMING.lock().unwrap_or_else(PoisonError::into_inner);

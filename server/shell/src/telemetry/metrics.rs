@@ -12,8 +12,8 @@ use rustix::process::{Resource, getrlimit};
 use crate::telemetry::metered;
 
 /// The process's part of the response to a metrics request.
-pub fn process_metrics(wanted: MetricsRequest) -> String {
-    match wanted {
+pub fn process_metrics(request: MetricsRequest) -> String {
+    match request {
         MetricsRequest::Metrics => metrics(),
         MetricsRequest::Variables => variables(),
         MetricsRequest::CommandLine => arguments().join("\0"),

@@ -17,9 +17,18 @@ const HERTZ: i32 = 100;
 /// Libraries not to sample in: the unwinder uses them and is not reentrant.
 const BLOCKLIST: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
+/// Why there is no profile. The text is the body of the response.
+#[derive(Debug, thiserror::Error)]
+#[error("Could not enable CPU profiling: {0}\n")]
+pub struct ProfileError(String);
+
 /// Profiles the process for `time`. Only one profile can run at once.
-pub fn take(time: Duration) -> Result<Vec<u8>, String> {
-    let failed = |what: &dyn std::fmt::Display| format!("Could not enable CPU profiling: {what}\n");
+///
+/// # Errors
+///
+/// If another profile is running, or the samples cannot be collected or packed.
+pub fn take(time: Duration) -> Result<Vec<u8>, ProfileError> {
+    let failed = |what: &dyn std::fmt::Display| ProfileError(what.to_string());
     let builder = ProfilerGuardBuilder::default().frequency(HERTZ).blocklist(&BLOCKLIST);
     let guard = builder.build().map_err(|error| failed(&error))?;
     thread::sleep(time);

@@ -41,6 +41,11 @@ struct Names {
 
 impl RotatedFile {
     /// Opens a file for appending, creating it if necessary.
+    ///
+    /// # Errors
+    ///
+    /// If the folder or the file cannot be created, or the thread that prunes old files cannot
+    /// start.
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<RotatedFile> {
         let names = Names::of(path);
         fs::create_dir_all(&names.folder)?;
@@ -59,6 +64,10 @@ impl RotatedFile {
     }
 
     /// Writes a line, rotating first if the file would exceed its limit.
+    ///
+    /// # Errors
+    ///
+    /// If the line cannot be written; a failed rotation is ignored.
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let length = line.len() as u64;
         if self.size > 0 && self.size + length > self.rotation.bytes_max {

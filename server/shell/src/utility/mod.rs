@@ -17,7 +17,7 @@ use detcd::planted::Planted;
 use detcd::report::LogLine;
 
 use self::usage::Failure;
-use crate::files::{disk, place};
+use crate::files::{disk, named_path};
 use crate::net::resolver;
 use crate::telemetry::log::{Log, LogFormat};
 
@@ -209,7 +209,7 @@ impl Arguments {
             Command::Snapshot(Snapshot::Status { file }) => {
                 let file = usage::snapshot_file("status", &file)?;
                 wait_for_lock(file, self.timeout);
-                let status = backup::status(&disk(), &place(file), compat)?;
+                let status = backup::status(&disk(), &named_path(file), compat)?;
                 Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => status.simple(),
                     WriteOut::Json => status.json(),
@@ -220,7 +220,7 @@ impl Arguments {
             Command::Hashkv { file, rev } => {
                 let file = usage::only(&file)?;
                 wait_for_lock(file, self.timeout);
-                let hash = backup::hash_keys(&disk(), &place(file), rev, compat)?;
+                let hash = backup::hash_keys(&disk(), &named_path(file), rev, compat)?;
                 Ok(match WriteOut::parse(&self.write_out)? {
                     WriteOut::Simple => hash.simple(),
                     WriteOut::Json => hash.json(),
@@ -231,14 +231,14 @@ impl Arguments {
             Command::Snapshot(Snapshot::Restore(restore)) => restore.run(compat),
             Command::Defrag { data_dir } => {
                 wait_for_member(&data_dir);
-                with_logging(|lines| backup::defragment(&disk(), &place(&data_dir), lines))?;
+                with_logging(|lines| backup::defragment(&disk(), &named_path(&data_dir), lines))?;
                 Ok(String::new())
             }
             Command::Migrate { data_dir, target_version, force } => {
                 let target = backup::target_version(&target_version)?;
                 wait_for_member(&data_dir);
                 with_logging(|lines| {
-                    backup::migrate(&disk(), &place(&data_dir), &target, force, compat, lines)
+                    backup::migrate(&disk(), &named_path(&data_dir), &target, force, compat, lines)
                 })?;
                 Ok(String::new())
             }
@@ -283,9 +283,9 @@ impl Restore {
     fn run(self, compat: CompatVersion) -> Result<String, Failure> {
         let data_dir = self.data_dir.unwrap_or_else(|| format!("{}.etcd", self.name));
         let settings = RestoreSettings {
-            snapshot: place(usage::snapshot_file("restore", &self.file)?),
-            data_dir: place(&data_dir),
-            wal_dir: self.wal_dir.as_deref().map(place),
+            snapshot: named_path(usage::snapshot_file("restore", &self.file)?),
+            data_dir: named_path(&data_dir),
+            wal_dir: self.wal_dir.as_deref().map(named_path),
             name: self.name,
             initial_cluster: self.initial_cluster,
             token: self.initial_cluster_token,

@@ -65,6 +65,10 @@ fn flag_name(usage: &str) -> &str {
 }
 
 /// The argument of a command that takes exactly one.
+///
+/// # Errors
+///
+/// If there is no argument, or more than one.
 pub fn only<T>(arguments: &[T]) -> Result<&T, Failure> {
     match arguments {
         [argument] => Ok(argument),
@@ -73,27 +77,55 @@ pub fn only<T>(arguments: &[T]) -> Result<&T, Failure> {
 }
 
 /// Like `only`, for the `snapshot` commands, which have their own message and exit code.
+///
+/// # Errors
+///
+/// If there is no argument, or more than one.
 pub fn snapshot_file<'a>(command: &str, files: &'a [String]) -> Result<&'a String, Failure> {
     only(files)
         .map_err(|_| Failure::new(128, format!("snapshot {command} requires exactly one argument")))
 }
 
-pub fn signed(text: &str) -> Result<i64, String> {
+/// A signed number, as Go reads it.
+///
+/// # Errors
+///
+/// If the text is not such a number, or does not fit into 64 bits.
+pub fn signed(text: &str) -> Result<i64, Unparsable> {
     value::parse_int(text).map_err(|error| unparsable("ParseInt", text, error))
 }
 
-pub fn unsigned(text: &str) -> Result<u64, String> {
+/// An unsigned number, as Go reads it.
+///
+/// # Errors
+///
+/// If the text is not such a number, or does not fit into 64 bits.
+pub fn unsigned(text: &str) -> Result<u64, Unparsable> {
     value::parse_uint(text).map_err(|error| unparsable("ParseUint", text, error))
 }
 
-pub fn boolean(text: &str) -> Result<bool, String> {
+/// A truth value, as Go reads it.
+///
+/// # Errors
+///
+/// If the text is none of Go's spellings of true and false.
+pub fn boolean(text: &str) -> Result<bool, Unparsable> {
     value::parse_bool(text).ok_or_else(|| unparsable("ParseBool", text, NumberError::Syntax))
 }
 
-fn unparsable(function: &str, text: &str, error: NumberError) -> String {
+/// A flag's value that Go's `strconv` refuses, in its words.
+#[derive(Debug, thiserror::Error)]
+#[error("strconv.{function}: parsing {text:?}: {cause}")]
+pub struct Unparsable {
+    function: &'static str,
+    text: String,
+    cause: &'static str,
+}
+
+fn unparsable(function: &'static str, text: &str, error: NumberError) -> Unparsable {
     let cause = match error {
         NumberError::Syntax => "invalid syntax",
         NumberError::Range => "value out of range",
     };
-    format!("strconv.{function}: parsing {text:?}: {cause}")
+    Unparsable { function, text: text.to_owned(), cause }
 }

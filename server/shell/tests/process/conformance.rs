@@ -221,8 +221,8 @@ impl Requester<'_> {
         if let Some(request) = line.strip_prefix("http ") {
             return self.as_written(request);
         }
-        if let Some(told) = self.grpc.converse(line) {
-            return told;
+        if let Some(reply) = self.grpc.converse(line) {
+            return reply;
         }
         if let Some(call) = line.strip_prefix("first ") {
             return self.first_message(call);
@@ -254,7 +254,9 @@ impl Requester<'_> {
             "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{fields}\
              Content-Length: {length}\r\n\r\n{body}"
         );
-        self.member.exchange(&request).map_or_else(|| "no answer".to_owned(), |said| shown(&said))
+        self.member
+            .exchange(&request)
+            .map_or_else(|| "no answer".to_owned(), |response| shown(&response))
     }
 
     /// Sends a request line and its headers, which `|` separates. A part in braces is the body.
@@ -299,8 +301,8 @@ impl Requester<'_> {
 
     /// Logs in with the standard test password and returns the token.
     fn log_in(&self, user: &str) -> Option<String> {
-        let said = format!(r#"{{"name":"{user}","password":"word"}}"#);
-        let answer = self.member.post("/v3/auth/authenticate", &said);
+        let response = format!(r#"{{"name":"{user}","password":"word"}}"#);
+        let answer = self.member.post("/v3/auth/authenticate", &response);
         let token = answer.split(r#""token":""#).nth(1).and_then(|rest| rest.split('"').next());
         token.map(str::to_owned)
     }
@@ -328,10 +330,10 @@ fn answers(
     let grpc = Client::connect(member.client_port);
     let mut asker = Requester { member: &member, ctl, way, grpc, metrics_port };
     let answer = |line: &String| {
-        let said = asker.ask(line);
-        varying
-            .iter()
-            .fold(said, |said, (pattern, word)| pattern.replace_all(&said, *word).into_owned())
+        let response = asker.ask(line);
+        varying.iter().fold(response, |response, (pattern, word)| {
+            pattern.replace_all(&response, *word).into_owned()
+        })
     };
     let answers = lines.iter().map(answer).collect();
     member.kill();
@@ -341,7 +343,7 @@ fn answers(
 
 /// Intended differences: a request line, or a prefix ending in `*`, and the reason. A leading
 /// version limits the entry to that etcd version.
-fn wanted_differences() -> Vec<(&'static str, &'static str)> {
+fn expected_differences() -> Vec<(&'static str, &'static str)> {
     let lines = include_str!("../conformance/differences").lines();
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let differences = lines.map(|line| line.split_once(" => ").expect("a request and a reason"));
@@ -366,9 +368,9 @@ fn compare(name: &str, way: Way, text: &str) {
         None => Some(line),
     });
     let calls = ["/v3/", "as ", "within "];
-    let is_asked =
+    let is_requested =
         |line: &String| way == Way::Json || calls.iter().any(|start| line.starts_with(start));
-    let lines: Vec<String> = lines.flat_map(expand).filter(is_asked).collect();
+    let lines: Vec<String> = lines.flat_map(expand).filter(is_requested).collect();
     let scratch = Scratch::new(name);
     let mut cluster = Cluster::new(&scratch, &["n1"]);
     // Many lines need a login, so keep it cheap.
@@ -380,14 +382,14 @@ fn compare(name: &str, way: Way, text: &str) {
     cluster.flags.extend(flags.map(|flag| flag.replace("[experimental-]", prefix)));
     let theirs = answers(&etcd, &ctl, &cluster, metrics_port, way, &lines);
     let ours = answers(&detcd(), &ctl, &cluster, metrics_port, way, &lines);
-    let wanted = wanted_differences();
+    let expected = expected_differences();
     let mut wrong = String::new();
     for ((line, theirs), ours) in lines.iter().zip(&theirs).zip(&ours) {
-        let is_wanted = wanted.iter().any(|(wanted, _)| match wanted.strip_suffix('*') {
+        let is_expected = expected.iter().any(|(expected, _)| match expected.strip_suffix('*') {
             Some(start) => line.starts_with(start),
-            None => line == wanted,
+            None => line == expected,
         });
-        if theirs != ours && !is_wanted {
+        if theirs != ours && !is_expected {
             wrong += &format!("{line}\n  etcd   {}\n  detcd  {}\n", theirs.trim(), ours.trim());
         }
     }

@@ -26,7 +26,7 @@ fn watch(member: &Member) -> TcpStream {
     stream
 }
 
-fn figure(page: &str, name: &str) -> usize {
+fn sample(page: &str, name: &str) -> usize {
     page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).expect(name)
 }
 
@@ -41,7 +41,7 @@ fn input_pipelined_behind_a_watch_is_bounded() {
     assert_eq!(sent.map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
     drop(stream);
     let watchers = "etcd_debugging_mvcc_watcher_total";
-    member.wait_until(|member| figure(&member.get("/metrics"), watchers) == 0);
+    member.wait_until(|member| sample(&member.get("/metrics"), watchers) == 0);
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn long_pipelines_and_connection_bursts_do_not_starve_a_client() {
     let crowd: Vec<TcpStream> = (0..120).map(|_| send(member.client_port, "")).collect();
     member.signal("-CONT");
     let page = read_to_string(client).expect("it answers");
-    assert!(figure(&page, "etcd_network_client_grpc_received_bytes_total") < pipeline.len());
-    assert!(figure(&page, "process_open_fds") < crowd.len());
+    assert!(sample(&page, "etcd_network_client_grpc_received_bytes_total") < pipeline.len());
+    assert!(sample(&page, "process_open_fds") < crowd.len());
 }
 
 #[test]

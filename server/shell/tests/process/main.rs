@@ -28,9 +28,10 @@ use self::support::member::{Certificates, Cluster, Member, Scratch, command, det
 fn ask(tool: &Path, arguments: &[&str]) -> String {
     let Output { status, stdout, stderr } =
         command(tool).args(arguments).output().expect("the tool runs");
-    let (said, complained) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    assert!(status.success(), "{tool:?} {arguments:?}: {status}\n{said}{complained}");
-    said.into_owned()
+    let (printed, complained) =
+        (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    assert!(status.success(), "{tool:?} {arguments:?}: {status}\n{printed}{complained}");
+    printed.into_owned()
 }
 
 #[test]
@@ -69,15 +70,15 @@ fn pipelined_requests_are_answered_in_order() {
 fn startup_errors_have_etcds_messages_and_exit_codes() {
     let run = |arguments: &[&str]| {
         let output = Command::new(detcd()).args(arguments).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output.status.code(), said)
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        (output.status.code(), printed)
     };
-    let (code, said) = run(&["--no-such-flag"]);
+    let (code, printed) = run(&["--no-such-flag"]);
     assert_eq!(code, Some(2));
-    assert!(said.starts_with("flag provided but not defined: -no-such-flag"), "{said}");
-    let (code, said) = run(&["--log-outputs=/no/file"]);
+    assert!(printed.starts_with("flag provided but not defined: -no-such-flag"), "{printed}");
+    let (code, printed) = run(&["--log-outputs=/no/file"]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("open /no/file: no such file or directory"), "{said}");
+    assert!(printed.contains("open /no/file: no such file or directory"), "{printed}");
     // Without a TLS port, no cipher suite is needed.
     let scratch = Scratch::new("cipher-suites");
     let data = format!("--data-dir={}", scratch.path("n1").display());
@@ -85,9 +86,9 @@ fn startup_errors_have_etcds_messages_and_exit_codes() {
     let urls =
         ["--listen-peer-urls=https://127.0.0.1:0", "--listen-client-urls=http://127.0.0.1:0"];
     let advertised = "--advertise-client-urls=http://127.0.0.1:0";
-    let (code, said) = run(&[&data, suites, urls[0], urls[1], advertised, "--peer-auto-tls"]);
+    let (code, printed) = run(&[&data, suites, urls[0], urls[1], advertised, "--peer-auto-tls"]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("not supported"), "{said}");
+    assert!(printed.contains("not supported"), "{printed}");
 }
 
 #[test]
@@ -208,11 +209,11 @@ fn rolling_replacement_works_in_both_directions() {
             let (key, all) = (format!("k{written}"), endpoints(&members));
             ask(&ctl, &[&all, "put", &key, "v"]);
         }
-        let place = round % 3;
-        members[place].terminate();
-        programs[place] = if *programs[place] == own { &etcd } else { &own };
-        members[place] = cluster.start(place, programs[place]);
-        members[place].wait_until_ready();
+        let index = round % 3;
+        members[index].terminate();
+        programs[index] = if *programs[index] == own { &etcd } else { &own };
+        members[index] = cluster.start(index, programs[index]);
+        members[index].wait_until_ready();
     }
     let all = endpoints(&members);
     let count = ask(&ctl, &[&all, "get", "k", "--prefix", "--count-only", "-w", "fields"]);
@@ -250,13 +251,13 @@ fn clients_and_members_talk_over_tls() {
         member.wait_until(|_| is_well(&[&*shows[0], &*shows[1]]));
         assert!(!is_well(&[]), "nobody is served without a certificate");
     }
-    let call = |place: usize, arguments: &[&str]| {
-        let endpoint = format!("--endpoints={}", members[place].client_url());
+    let call = |index: usize, arguments: &[&str]| {
+        let endpoint = format!("--endpoints={}", members[index].client_url());
         ask(&ctl, &[&[&*endpoint, &*trusts, &*shows[0], &*shows[1]], arguments].concat())
     };
     call(0, &["put", "a", "1"]);
-    for place in 0..3 {
-        assert_eq!(call(place, &["get", "a"]), "a\n1\n");
+    for index in 0..3 {
+        assert_eq!(call(index, &["get", "a"]), "a\n1\n");
     }
 }
 

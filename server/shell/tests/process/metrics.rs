@@ -15,7 +15,7 @@ use crate::support::grpc::Client;
 use crate::support::member::{Cluster, Member, Scratch, both_servers, detcd, send};
 
 /// The metrics that etcd's dashboards and alerts use (contract-api.md, section 8.5).
-const ASKED_FOR: &[&str] = &[
+const REQUESTED: &[&str] = &[
     "etcd_disk_backend_commit_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_mvcc_db_total_size_in_bytes",
@@ -100,7 +100,7 @@ fn metric_names_match_etcd() {
     assert!(strange.is_empty(), "etcd has none of {strange:#?}");
     let of_calls = Regex::new("^grpc_server_(started|handled).*etcdserverpb").expect("it is one");
     assert_eq!(theirs.difference(&ours).find(|line| of_calls.is_match(line)), None);
-    for name in ASKED_FOR {
+    for name in REQUESTED {
         assert!(ours.iter().any(|line| line.split('{').next() == Some(name)), "{name} is missing");
     }
     let differences = include_str!("../conformance/differences");

@@ -10,7 +10,7 @@ use crate::support::member::{Cluster, Scratch, command, detcd, detcdutl};
 /// A tool's exit code and output, without timestamps and source locations.
 fn run(tool: &Path, arguments: &[&str]) -> String {
     let output = command(tool).args(arguments).output().expect("the tool runs");
-    let said = [output.stdout, output.stderr].concat();
+    let printed = [output.stdout, output.stderr].concat();
     let line = |line: &str| {
         let columns = line.split('\t').filter(|column| {
             !column.starts_with("20")
@@ -23,8 +23,8 @@ fn run(tool: &Path, arguments: &[&str]) -> String {
         let levels = ["info ", "warn ", "error ", "Error: "];
         levels.iter().any(|level| line.starts_with(level)) && !line.starts_with("info bbolt")
     };
-    let said = String::from_utf8_lossy(&said);
-    let lines: Vec<String> = said.lines().map(line).filter(is_own).collect();
+    let printed = String::from_utf8_lossy(&printed);
+    let lines: Vec<String> = printed.lines().map(line).filter(is_own).collect();
     format!("{} -> {:?} {lines:#?}", arguments.join(" "), output.status.code())
 }
 
@@ -40,24 +40,24 @@ fn migrate_changes_the_storage_version() {
     member.wait_until_ready();
     member.post("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#);
     member.terminate();
-    let told = |tool: &Path| {
+    let printed = |tool: &Path| {
         let data_dir = scratch.path("moved");
         let copied = Command::new("cp").arg("-a").args([&scratch.path("n1"), &data_dir]).status();
         assert!(copied.expect("cp runs").success());
         let at = format!("--data-dir={}", data_dir.display());
-        let mut told = Vec::new();
+        let mut printed = Vec::new();
         for target in ["3", "x.y", "3.4", "4.0", "3.7", "3.6", "3.5", "3.5", "3.6"] {
-            told.push(run(tool, &["migrate", &at, "--target-version", target]));
+            printed.push(run(tool, &["migrate", &at, "--target-version", target]));
             let database = data_dir.join("member/snap/db");
             let file = database.to_string_lossy();
             let status = Command::new(&etcdutl).args(["snapshot", "status", &*file]).output();
             let status = status.expect("the tool runs").stdout;
-            told.push(String::from_utf8_lossy(&status).into_owned());
+            printed.push(String::from_utf8_lossy(&status).into_owned());
         }
-        told.push(run(tool, &["migrate", &at, "--target-version=3.9", "--force"]));
+        printed.push(run(tool, &["migrate", &at, "--target-version=3.9", "--force"]));
         std::fs::remove_dir_all(&data_dir).expect("it is there");
-        told.push(run(tool, &["migrate", &at, "--target-version=3.5"]));
-        told
+        printed.push(run(tool, &["migrate", &at, "--target-version=3.5"]));
+        printed
     };
-    assert_eq!(told(&detcdutl()), told(&etcdutl));
+    assert_eq!(printed(&detcdutl()), printed(&etcdutl));
 }

@@ -75,8 +75,8 @@ fn etcds_proxies_work_in_front_of_detcd() {
 fn detcd_refers_to_etcds_proxies_in_one_line() {
     for kind in ["grpc-proxy", "gateway"] {
         let output = Command::new(detcd()).args([kind, "start"]).output().expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{said}");
-        assert!(said.contains(&format!("`etcd {kind}`")), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!((output.status.code(), printed.lines().count()), (Some(1), 1), "{printed}");
+        assert!(printed.contains(&format!("`etcd {kind}`")), "{printed}");
     }
 }

@@ -28,13 +28,13 @@ fn the_init_daemon_is_notified_once_the_member_serves() {
     cluster.environment.push(("NOTIFY_SOCKET", scratch.path("daemon")));
     let mut first = cluster.start(0, &detcd());
     first.wait_until_it_says("starting local member");
-    let mut told = [0; 64];
+    let mut response = [0; 64];
     daemon.set_nonblocking(true).expect("it is open");
-    assert!(daemon.recv(&mut told).is_err(), "one of two does not serve");
+    assert!(daemon.recv(&mut response).is_err(), "one of two does not serve");
     let _second = cluster.start(1, &detcd());
     first.wait_until_it_says("successfully notified init daemon");
-    let size = daemon.recv(&mut told).expect("it was told");
-    assert_eq!(&told[..size], b"READY=1");
+    let size = daemon.recv(&mut response).expect("it was told");
+    assert_eq!(&response[..size], b"READY=1");
 }
 
 #[test]
@@ -141,9 +141,9 @@ fn a_keepalive_timeout_disconnects_the_client() {
         let mut member = cluster.start(0, &program);
         member.wait_until_ready();
         let greeting = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-        let told = exchange(member.client_port, greeting).expect("the server closes");
+        let response = exchange(member.client_port, greeting).expect("the server closes");
         let ping = "\0\0\x08\x06\0\0\0\0\0";
-        assert!(told.contains(ping), "{program:?}: {told:?}");
+        assert!(response.contains(ping), "{program:?}: {response:?}");
     }
 }
 

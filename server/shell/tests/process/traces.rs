@@ -40,7 +40,7 @@ async fn collect(listener: TcpListener) -> Vec<u8> {
     message
 }
 
-fn told(program: &Path) -> Vec<u8> {
+fn exported(program: &Path) -> Vec<u8> {
     let scratch = Scratch::new("traces");
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a thread can be started");
@@ -71,8 +71,8 @@ fn sampled_calls_are_exported_to_the_collector() {
     let name = "sampled_calls_are_exported_to_the_collector";
     let etcd = peers::tool(name, "etcd", &peers::minor());
     for program in [Some(detcd()), etcd].into_iter().flatten() {
-        let told = told(&program);
-        let has = |part: &[u8]| told.windows(part.len()).any(|window| window == part);
+        let exported = exported(&program);
+        let has = |part: &[u8]| exported.windows(part.len()).any(|window| window == part);
         assert!(has(b"etcdserverpb.KV/Put") && !has(b"etcdserverpb.KV/Range"));
         assert!(has(&[b'z'; 16]) && has(&[b'{'; 8]) && has(b"of-a-test"));
         // These are the names of 3.6; 3.7 does not have them.

@@ -28,11 +28,11 @@ fn a_defragmented_database_is_smaller_and_has_the_same_hash() {
     };
     let own = detcdutl();
     let (large, before) = (size(), hashes(&own));
-    let said = ask(&own, &["defrag", "--data-dir", &directory]);
+    let printed = ask(&own, &["defrag", "--data-dir", &directory]);
     assert!(size() < large, "{} of {large}", size());
     assert_eq!(hashes(&own), before);
     let Some(theirs) = peers::tool("defragmented", "etcdutl", &peers::minor()) else { return };
-    assert_eq!(said, ask(&theirs, &["defrag", "--data-dir", &directory]));
+    assert_eq!(printed, ask(&theirs, &["defrag", "--data-dir", &directory]));
     // etcdutl 3.5 has no `hashkv` command.
     if peers::minor() != "3.5" {
         assert_eq!(before, hashes(&theirs));
@@ -64,9 +64,12 @@ fn a_bbolt_file_of_another_program_is_not_restored() {
     let restore = |tool: &Path, into: &str| {
         outcome(tool, &scratch, &format!("snapshot restore db --skip-hash-check --data-dir {into}"))
     };
-    let (code, said) = restore(&detcdutl(), "ours");
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("lacks buckets") && said.contains("failed to find a bucket"), "{said}");
+    let (code, printed) = restore(&detcdutl(), "ours");
+    assert_eq!(code, Some(1), "{printed}");
+    assert!(
+        printed.contains("lacks buckets") && printed.contains("failed to find a bucket"),
+        "{printed}"
+    );
     let Some(theirs) = peers::tool("foreign", "etcdutl", &peers::minor()) else { return };
     assert_eq!(restore(&theirs, "theirs").0, code);
 }

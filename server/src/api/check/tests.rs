@@ -73,7 +73,7 @@ fn split(text: &str, separator: char) -> Vec<&str> {
     parts
 }
 
-fn many(count: usize, op: &str) -> Vec<pb::RequestOp> {
+fn repeated(count: usize, op: &str) -> Vec<pb::RequestOp> {
     (0..count).flat_map(|n| ops(&op.replace('#', &n.to_string()))).collect()
 }
 
@@ -164,8 +164,8 @@ fn a_transaction_is_limited_by_its_longest_list() {
     let compare = pb::Compare { key: bytes("c"), ..Default::default() };
     let request = |compares: usize, then: usize, other: usize| pb::TxnRequest {
         compare: vec![compare.clone(); compares],
-        success: many(then, "put s#"),
-        failure: many(other, "put f#"),
+        success: repeated(then, "put s#"),
+        failure: repeated(other, "put f#"),
     };
     assert_eq!(txn(&request(128, 128, 128), 128), Ok(()));
     for (compares, then, other) in [(129, 0, 0), (0, 129, 0), (0, 0, 129)] {
@@ -178,9 +178,9 @@ fn a_transaction_is_limited_by_its_longest_list() {
 fn a_nested_transaction_gets_the_remaining_operation_budget() {
     let nest = |inner: usize, beside: usize| {
         let mut nested = branches_of("");
-        nested.success = many(inner, "put i#");
+        nested.success = repeated(inner, "put i#");
         let mut outer = branches_of("");
-        outer.success = many(beside, "put o#");
+        outer.success = repeated(beside, "put o#");
         outer.success.push(pb::RequestOp { request: Some(Op::RequestTxn(Box::new(nested))) });
         txn(&outer, 128)
     };

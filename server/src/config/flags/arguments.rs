@@ -3,7 +3,7 @@
 //! contract-cluster.md, section 1.1.
 
 use super::environment::adopt;
-use super::{ConfigError, DefaultHost, Stage, compat_version, find, parse_on, read_all};
+use super::{ConfigError, DefaultHost, FlagStage, compat_version, find, parse_on, read_all};
 use crate::config::quote::quote;
 use crate::config::{CompatVersion, Config};
 use crate::report::LogLine;
@@ -23,13 +23,18 @@ pub enum Command {
 
 /// Parses the arguments after the program name, and the environment. Returns the first error, and
 /// appends other messages to `lines`.
+///
+/// # Errors
+///
+/// At the first unknown flag, invalid value or stray word, or if flags conflict with each other or
+/// with the environment.
 pub fn parse_arguments(
     arguments: &[String],
     environment: &[(String, String)],
     default_host: DefaultHost,
     lines: &mut Vec<LogLine>,
 ) -> Result<Command, ConfigError> {
-    let compat = wanted_version(arguments, environment);
+    let compat = requested_version(arguments, environment);
     let mut words = arguments.iter();
     let mut pairs = Vec::new();
     // An invalid value takes precedence over errors in later arguments.
@@ -40,14 +45,14 @@ pub fn parse_arguments(
             Ok(Next::Help) => return read_all(&pairs, compat).and(Ok(Command::Help)),
             Err(text) => {
                 read_all(&pairs, compat)?;
-                return Err(ConfigError::new(Stage::Parse, text));
+                return Err(ConfigError::new(FlagStage::Parse, text));
             }
         }
     };
     read_all(&pairs, compat)?;
     if let Some(word) = left_over {
         let word = if compat == CompatVersion::V3_5 { format!("'{word}'") } else { quote(word) };
-        return Err(ConfigError::new(Stage::Verify, format!("{word} is not a valid flag")));
+        return Err(ConfigError::new(FlagStage::Verify, format!("{word} is not a valid flag")));
     }
     let version = pairs.iter().rev().find(|(name, _)| name == "version");
     if version.is_some_and(|(_, value)| crate::config::value::parse_bool(value) == Some(true)) {
@@ -65,8 +70,8 @@ pub fn parse_arguments(
 }
 
 /// The last value of a flag or variable, unless it is empty.
-fn last(pairs: &[(String, String)], wanted: &str) -> Option<String> {
-    let last = pairs.iter().rfind(|(name, _)| name == wanted);
+fn last(pairs: &[(String, String)], sought: &str) -> Option<String> {
+    let last = pairs.iter().rfind(|(name, _)| name == sought);
     last.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
 }
 
@@ -111,7 +116,7 @@ fn next_flag<'a>(
 }
 
 /// Scans for `--compat-version` or its variable, which determines the set of valid flags.
-fn wanted_version(arguments: &[String], environment: &[(String, String)]) -> CompatVersion {
+fn requested_version(arguments: &[String], environment: &[(String, String)]) -> CompatVersion {
     let variable = last(environment, "ETCD_COMPAT_VERSION");
     let mut found = Vec::from_iter(variable.map(|value| ("compat-version".to_owned(), value)));
     for (at, word) in arguments.iter().enumerate().filter(|(_, word)| word.starts_with('-')) {

@@ -1,7 +1,7 @@
 //! Flags from the environment: `ETCD_` and the flag's name in capitals.
 //! Source: contract-cluster.md, section 1.1.
 
-use super::{ConfigError, Features, Settings, Stage};
+use super::{ConfigError, Features, FlagStage, Settings};
 use crate::config::CompatVersion;
 use crate::config::flags::table::TABLE;
 use crate::config::quote::quote;
@@ -31,7 +31,7 @@ pub(super) fn adopt(
         }
         let flag = TABLE.iter().find(|flag| flag.is_in(compat) && variable(flag.name) == *name);
         if flag.is_some_and(|flag| pairs.iter().any(|(given, _)| given == flag.name)) {
-            return Err(ConfigError::new(Stage::Shadowed, name.clone()));
+            return Err(ConfigError::new(FlagStage::Shadowed, name.clone()));
         }
         let Some(flag) = flag.filter(|_| !value.is_empty()) else {
             let line = LogLine::new(Level::Warn, "unrecognized environment variable");
@@ -40,7 +40,7 @@ pub(super) fn adopt(
         };
         super::adopt(flag, value, &mut settings, &mut features).map_err(|cause| {
             let text = format!("invalid value {} for {name}: {cause}", quote(value));
-            ConfigError::new(Stage::Verify, text)
+            ConfigError::new(FlagStage::Verify, text)
         })?;
         let text = "recognized and used environment variable";
         let line = LogLine::new(Level::Info, text).with("variable-name", name.as_str());

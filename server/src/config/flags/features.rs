@@ -98,7 +98,7 @@ impl Features {
 
     /// Applies one `--feature-gates` value. Repeated flags accumulate.
     pub(super) fn set(&mut self, text: &str) -> Result<(), String> {
-        let mut wanted = BTreeMap::new();
+        let mut requested = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let Some((name, value)) = item.split_once('=') else {
                 return Err(format!("missing bool value for {}", item.trim()));
@@ -108,10 +108,10 @@ impl Features {
                 let why = format!("strconv.ParseBool: parsing \"{value}\": invalid syntax");
                 format!("invalid value of {name}={value}, err: {why}")
             })?;
-            wanted.insert(name, on);
+            requested.insert(name, on);
         }
         let known = GATES.iter().filter(|gate| gate.first <= self.compat);
-        for (name, on) in wanted {
+        for (name, on) in requested {
             let mut names = known.clone().map(|gate| gate.name).chain(["AllAlpha", "AllBeta"]);
             let unknown = || format!("unrecognized feature gate: {name}");
             self.given.insert(names.find(|known| *known == name).ok_or_else(unknown)?, on);

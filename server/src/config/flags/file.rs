@@ -13,9 +13,9 @@ use serde_json::{Map, Value as Json};
 
 use super::keys::{Effect, Key, Shape, file_keys};
 use super::start::Derived;
-use super::{ConfigError, DefaultHost, Features, Settings, Stage, configure, find};
+use super::{ConfigError, DefaultHost, Features, FlagStage, Settings, configure, find};
 use crate::config::quote::quote;
-use crate::config::value::{self, Kind, Value};
+use crate::config::value::{self, Value, ValueKind};
 use crate::config::{CompatVersion, Config};
 use crate::report::{Level, LogLine};
 
@@ -30,6 +30,10 @@ struct Entry<'a> {
 
 /// Builds the configuration from the content of the file at `path`. Keys that etcd does not know
 /// are ignored, as there, but with a warning in `lines`. An error names the file and the keys.
+///
+/// # Errors
+///
+/// If the content is no map, a value has the wrong type, or etcd would refuse the settings.
 pub fn parse_file(
     path: &str,
     file: &Json,
@@ -48,7 +52,7 @@ pub fn parse_file(
         let line = LogLine::new(Level::Warn, "unrecognized key in the configuration file");
         lines.push(line.with("key", key).with("path", path));
     }
-    read.map_err(|text| ConfigError::new(Stage::Verify, text).in_file(path, &[]))?;
+    read.map_err(|text| ConfigError::new(FlagStage::Verify, text).in_file(path, &[]))?;
     let entries: Vec<Entry<'_>> = reader.entries.into_values().collect();
     config(&entries, compat, default_host).map_err(|error| {
         // etcd's messages often name no key. Those are to blame without which the outcome differs.
@@ -84,7 +88,7 @@ impl<'a> Reader<'a> {
             };
             let key = &self.keys[at];
             check(key.shape, value)
-                .map_err(|wanted| format!("{path} is {value}: expected {wanted}"))?;
+                .map_err(|expected| format!("{path} is {value}: expected {expected}"))?;
             if let (Shape::Section, Json::Object(section)) = (key.shape, value) {
                 self.section(&format!("{}.", key.path), section)?;
             }
@@ -103,7 +107,7 @@ fn check(shape: Shape, value: &Json) -> Result<(), String> {
     let each = |fits: fn(&Json) -> bool| {
         value.as_array().is_some_and(|all| all.iter().all(|one| one.is_null() || fits(one)))
     };
-    let (fits, wanted) = match shape {
+    let (fits, expected) = match shape {
         Shape::Bool => (value.is_boolean(), "true or false, without quotes".into()),
         Shape::Int => (value.is_i64(), "a whole number, without quotes or unit".into()),
         Shape::Uint(most) => (
@@ -120,7 +124,7 @@ fn check(shape: Shape, value: &Json) -> Result<(), String> {
         Shape::Function => (false, "null".into()),
         Shape::Any => (true, String::new()),
     };
-    if fits || value.is_null() { Ok(()) } else { Err(wanted) }
+    if fits || value.is_null() { Ok(()) } else { Err(expected) }
 }
 
 fn config(
@@ -137,7 +141,7 @@ fn config(
     for entry in entries {
         adopt(entry, compat, &mut settings, &mut features).map_err(|cause| {
             let text = format!("{} is {}: {cause}", entry.key.path, entry.value);
-            ConfigError::new(Stage::Verify, text)
+            ConfigError::new(FlagStage::Verify, text)
         })?;
     }
     let derived = Derived::of_file(&settings);
@@ -163,9 +167,9 @@ fn adopt(
         _ => return Ok(()),
     };
     // Settings that have no flag are lists and booleans.
-    let kind = find(name, compat).map_or(Kind::List, |flag| flag.kind);
+    let kind = find(name, compat).map_or(ValueKind::List, |flag| flag.kind);
     if let Some(value) = setting(name, kind, key.shape, value)? {
-        if let (Kind::Gates, Value::Text(text)) = (kind, &value) {
+        if let (ValueKind::Gates, Value::Text(text)) = (kind, &value) {
             features.set(text)?;
         }
         settings.store(name, value);
@@ -177,7 +181,12 @@ fn adopt(
 }
 
 /// Converts a value of the right shape. `None` leaves the default.
-fn setting(name: &str, kind: Kind, shape: Shape, value: &Json) -> Result<Option<Value>, String> {
+fn setting(
+    name: &str,
+    kind: ValueKind,
+    shape: Shape,
+    value: &Json,
+) -> Result<Option<Value>, String> {
     let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
     Ok(match (shape, value) {
         (Shape::Any, _) | (_, Json::Null) => None,
@@ -186,29 +195,30 @@ fn setting(name: &str, kind: Kind, shape: Shape, value: &Json) -> Result<Option<
         (Shape::Nanos, _) => value.as_i64().map(Value::Duration),
         (Shape::Uint(_), _) if name == "self-signed-cert-validity" && is_zero(value) => None,
         (Shape::Uint(_), _) => value.as_u64().map(Value::Uint),
-        (_, Json::String(text)) if kind == Kind::Text => Some(Value::Text(text.clone())),
+        (_, Json::String(text)) if kind == ValueKind::Text => Some(Value::Text(text.clone())),
         _ if is_zero(value) => None,
         (Shape::UrlParts, Json::Array(all)) => {
-            value::parse(kind, &all.iter().map(url).collect::<Vec<_>>().join(","))?
+            value::parse(kind, &all.iter().map(url).collect::<Vec<_>>().join(","))
+                .map_err(|error| error.to_string())?
         }
         (_, Json::Array(all)) => Some(Value::List(all.iter().map(text).collect())),
         _ => match kind {
-            Kind::List => Some(Value::List(vec![text(value)])),
-            Kind::Choices(_) => Some(Value::Text(text(value))),
-            Kind::Choice(choices) if !choices.contains(&&*text(value)) => {
+            ValueKind::List => Some(Value::List(vec![text(value)])),
+            ValueKind::Choices(_) => Some(Value::Text(text(value))),
+            ValueKind::Choice(choices) if !choices.contains(&&*text(value)) => {
                 let choices: Vec<String> = choices.iter().map(|choice| quote(choice)).collect();
                 return Err(format!("expected {}", choices.join(" or ")));
             }
-            _ => value::parse(kind, &text(value))?,
+            _ => value::parse(kind, &text(value)).map_err(|error| error.to_string())?,
         },
     })
 }
 
 /// Prints a URL that is given as the fields of Go's `url.URL`.
 fn url(parts: &Json) -> String {
-    let part = |wanted: &str| {
+    let part = |expected: &str| {
         let mut parts = parts.as_object()?.iter();
-        parts.rfind(|(name, _)| name.eq_ignore_ascii_case(wanted))?.1.as_str()
+        parts.rfind(|(name, _)| name.eq_ignore_ascii_case(expected))?.1.as_str()
     };
     let [host, path] = ["Host", "Path"].map(|name| part(name).unwrap_or_default());
     format!("{}://{host}{path}", part("Scheme").unwrap_or("http"))

@@ -5,7 +5,7 @@
 
 use super::table::TABLE;
 use crate::config::CompatVersion::{self, V3_5, V3_6};
-use crate::config::value::Kind;
+use crate::config::value::ValueKind;
 
 /// A key of the file.
 #[derive(Clone, Debug)]
@@ -236,15 +236,15 @@ fn tls_info(side: usize, compat: CompatVersion) -> Vec<Row> {
 }
 
 /// The type that a flag has as a key. Flags that etcd ignores are no keys.
-fn shape_of(name: &str, kind: Kind) -> Option<Shape> {
+fn shape_of(name: &str, kind: ValueKind) -> Option<Shape> {
     Some(match kind {
-        Kind::Ignored => return None,
-        Kind::Bool => Bool,
-        Kind::Int => Int,
-        Kind::Uint => Uint(u64::MAX),
-        Kind::Uint32 => Uint(u32::MAX.into()),
-        Kind::Duration => Nanos,
-        Kind::List | Kind::Set if name != "host-whitelist" => Texts,
+        ValueKind::Ignored => return None,
+        ValueKind::Bool => Bool,
+        ValueKind::Int => Int,
+        ValueKind::Uint => Uint(u64::MAX),
+        ValueKind::Uint32 => Uint(u32::MAX.into()),
+        ValueKind::Duration => Nanos,
+        ValueKind::List | ValueKind::Set if name != "host-whitelist" => Texts,
         _ => Text,
     })
 }

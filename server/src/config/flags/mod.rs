@@ -36,7 +36,7 @@ use self::deprecated::deprecation;
 use self::start::Derived;
 use self::verify::{InvalidConfig, NO_ADVERTISED_CLIENT_URLS, verify};
 use super::quote::quote;
-use super::value::{self, Kind, Value};
+use super::value::{self, Value, ValueKind};
 use super::{CompatVersion, Config};
 use crate::membership::json::list;
 use crate::report::{Level, LogLine};
@@ -49,7 +49,7 @@ pub struct ConfigError {
     pub exit_code: u8,
     /// etcd's error message.
     pub text: String,
-    stage: Stage,
+    stage: FlagStage,
     /// Log fields that name the configuration file and its keys.
     origin: Vec<(&'static str, String)>,
 }
@@ -58,7 +58,7 @@ pub struct ConfigError {
 pub type DefaultHost = fn() -> Option<IpAddr>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum FlagStage {
     Parse,
     Verify,
     Panic,
@@ -68,19 +68,19 @@ enum Stage {
 }
 
 impl ConfigError {
-    fn new(stage: Stage, text: String) -> ConfigError {
-        let exit_code = if matches!(stage, Stage::Parse | Stage::Panic) { 2 } else { 1 };
+    fn new(stage: FlagStage, text: String) -> ConfigError {
+        let exit_code = if matches!(stage, FlagStage::Parse | FlagStage::Panic) { 2 } else { 1 };
         ConfigError { exit_code, text, stage, origin: Vec::new() }
     }
 
     /// A configuration file that cannot be read.
     pub fn unreadable(path: &str, text: String) -> ConfigError {
-        ConfigError::new(Stage::Verify, text).in_file(path, &[])
+        ConfigError::new(FlagStage::Verify, text).in_file(path, &[])
     }
 
     fn in_file(mut self, path: &str, keys: &[&str]) -> ConfigError {
-        if self.stage == Stage::Panic {
-            self.stage = Stage::Verify;
+        if self.stage == FlagStage::Panic {
+            self.stage = FlagStage::Verify;
         }
         self.origin.push(("path", path.to_owned()));
         self.origin.extend((!keys.is_empty()).then(|| ("keys", keys.join(", "))));
@@ -96,15 +96,15 @@ impl ConfigError {
             line
         };
         match self.stage {
-            Stage::Parse | Stage::Panic => Vec::new(),
-            Stage::Shadowed => {
+            FlagStage::Parse | FlagStage::Panic => Vec::new(),
+            FlagStage::Shadowed => {
                 let text = "conflicting environment variable is shadowed by corresponding \
                             command-line flag (either unset environment variable or disable flag))";
                 let line = LogLine::new(Level::Fatal, text);
                 vec![line.with("environment-variable", self.text.as_str())]
             }
-            Stage::Start => vec![line(Level::Fatal, "discovery failed")],
-            Stage::Verify => {
+            FlagStage::Start => vec![line(Level::Fatal, "discovery failed")],
+            FlagStage::Verify => {
                 let mut lines = vec![line(Level::Warn, "failed to verify flags")];
                 if self.text == NO_ADVERTISED_CLIENT_URLS {
                     lines.push(line(Level::Warn, "advertise client URLs are not set"));
@@ -117,11 +117,19 @@ impl ConfigError {
 
 /// Builds the configuration from (name, value) pairs. Names have no leading dashes, and a bare
 /// boolean flag has the value `true`.
+///
+/// # Errors
+///
+/// If a flag is unknown to the chosen etcd version, a value is invalid, or flags conflict.
 pub fn parse(flags: &[(String, String)]) -> Result<Config, ConfigError> {
     parse_on(flags, || None)
 }
 
 /// Like `parse`, on a host that may have a default route.
+///
+/// # Errors
+///
+/// If a flag is unknown to the chosen etcd version, a value is invalid, or flags conflict.
 pub fn parse_on(
     flags: &[(String, String)],
     default_host: DefaultHost,
@@ -131,7 +139,7 @@ pub fn parse_on(
     if compat > CompatVersion::V3_5 && settings.text("discovery-fallback") == "proxy" {
         let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                     \"proxy\"";
-        return Err(ConfigError::new(Stage::Verify, text.to_owned()));
+        return Err(ConfigError::new(FlagStage::Verify, text.to_owned()));
     }
     let derived = Derived::of_flags(&settings);
     configure(settings, features, derived, compat, default_host)
@@ -145,7 +153,7 @@ fn read_all(
     let (mut settings, mut features) = (Settings::defaults(compat), Features::defaults(compat));
     for (name, text) in flags {
         read(name, text, compat, &mut settings, &mut features)
-            .map_err(|text| ConfigError::new(Stage::Parse, text))?;
+            .map_err(|text| ConfigError::new(FlagStage::Parse, text))?;
     }
     Ok((settings, features))
 }
@@ -158,21 +166,21 @@ fn configure(
     compat: CompatVersion,
     default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
-    features.adopt(&settings).map_err(|text| ConfigError::new(Stage::Verify, text))?;
+    features.adopt(&settings).map_err(|text| ConfigError::new(FlagStage::Verify, text))?;
     if compat > CompatVersion::V3_5 {
         settings.store("feature-gates", Value::Text(features.to_string()));
     }
     let advertised = derived.advertise_client_urls.as_deref();
     verify(&settings, &features, &derived.initial_cluster, advertised, compat).map_err(
         |wrong| match wrong {
-            InvalidConfig::Text(text) => ConfigError::new(Stage::Verify, text),
-            InvalidConfig::Panic(text) => ConfigError::new(Stage::Panic, text),
+            InvalidConfig::Text(text) => ConfigError::new(FlagStage::Verify, text),
+            InvalidConfig::Panic(text) => ConfigError::new(FlagStage::Panic, text),
         },
     )?;
     derived.fill_in(&settings, default_host);
     start::clear_unused_certificates(&mut settings);
     let compaction =
-        start::check(&settings).map_err(|text| ConfigError::new(Stage::Start, text))?;
+        start::check(&settings).map_err(|text| ConfigError::new(FlagStage::Start, text))?;
     Ok(start::config(settings, &features, derived, compaction, compat))
 }
 
@@ -184,8 +192,8 @@ fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigErr
         None | Some("3.6") => CompatVersion::V3_6,
         Some("3.7") => CompatVersion::V3_7,
         Some(other) => {
-            let text = invalid("compat-version", Kind::Text, other, "invalid value");
-            return Err(ConfigError::new(Stage::Parse, text));
+            let text = invalid("compat-version", ValueKind::Text, other, "invalid value");
+            return Err(ConfigError::new(FlagStage::Parse, text));
         }
     })
 }
@@ -214,19 +222,19 @@ fn adopt(
     }
     let is_listed = |name| settings.list(name).iter().any(|url| url == text);
     let value = match flag.kind {
-        Kind::Gates => features.set(text).map(|()| Some(Value::Text(features.to_string())))?,
+        ValueKind::Gates => features.set(text).map(|()| Some(Value::Text(features.to_string())))?,
         // Naming one URL of the list again leaves the others in place.
-        Kind::Urls | Kind::UrlsOrAll if is_listed(flag.name) => None,
-        kind => value::parse(kind, text)?,
+        ValueKind::Urls | ValueKind::UrlsOrAll if is_listed(flag.name) => None,
+        kind => value::parse(kind, text).map_err(|error| error.to_string())?,
     };
     settings.set(flag.name, value);
     Ok(())
 }
 
 /// The message of Go's `flag` package for an invalid value.
-fn invalid(name: &str, kind: Kind, text: &str, cause: &str) -> String {
+fn invalid(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
     let text = quote(text);
-    if kind == Kind::Bool {
+    if kind == ValueKind::Bool {
         return format!("invalid boolean value {text} for -{name}: {cause}");
     }
     format!("invalid value {text} for flag -{name}: {cause}")

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::table::{Flag, TABLE};
 use crate::config::CompatVersion;
-use crate::config::value::{Kind, Value, parse};
+use crate::config::value::{Value, ValueKind, parse};
 
 /// A value for every flag of one etcd version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,8 +26,8 @@ impl Settings {
         let mut values = BTreeMap::new();
         for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
             let value = match flag.kind {
-                Kind::Ignored => continue,
-                Kind::Urls | Kind::List | Kind::Set if flag.default.is_empty() => {
+                ValueKind::Ignored => continue,
+                ValueKind::Urls | ValueKind::List | ValueKind::Set if flag.default.is_empty() => {
                     Value::List(Vec::new())
                 }
                 kind => parse(kind, flag.default)
@@ -121,8 +121,8 @@ impl Settings {
     /// Chooses between a flag and its `experimental-` predecessor. The predecessor wins if it was
     /// set explicitly or if this version lacks the new flag.
     pub fn effective_flag(&self, name: &'static str) -> &'static str {
-        let is_it = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
-        let forerunner = TABLE.iter().find(is_it).map_or(name, |flag| flag.name);
+        let predicate = |flag: &&Flag| flag.name.strip_prefix("experimental-") == Some(name);
+        let forerunner = TABLE.iter().find(predicate).map_or(name, |flag| flag.name);
         let has_name = self.values.contains_key(name);
         if !has_name || self.is_explicit(forerunner) { forerunner } else { name }
     }

@@ -179,8 +179,9 @@ pub(super) fn check(settings: &Settings) -> Result<AutoCompaction, String> {
                     secure url"
             .to_owned());
     }
-    let place = |url: &str| url.split_once("://").map(|(_, place)| place.to_owned());
-    if let Some(url) = http.iter().find(|http| clients.iter().any(|url| place(url) == place(http)))
+    let address = |url: &str| url.split_once("://").map(|(_, address)| address.to_owned());
+    if let Some(url) =
+        http.iter().find(|http| clients.iter().any(|url| address(url) == address(http)))
     {
         return Err(format!(
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same \

@@ -2,7 +2,7 @@
 //! contract-cluster.md, sections 1.1 to 1.3.
 
 use crate::config::CompatVersion;
-use crate::config::value::Kind;
+use crate::config::value::ValueKind;
 
 /// A flag.
 #[derive(Clone, Copy, Debug)]
@@ -10,7 +10,7 @@ pub struct Flag {
     /// The name, without leading dashes.
     pub name: &'static str,
     /// The type of the value.
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// The default, in command-line syntax. An empty default of a list is not parsed.
     pub default: &'static str,
     first: CompatVersion,
@@ -32,17 +32,17 @@ impl Flag {
     }
 }
 
-const fn flag(name: &'static str, kind: Kind, default: &'static str) -> Flag {
+const fn flag(name: &'static str, kind: ValueKind, default: &'static str) -> Flag {
     Flag { name, kind, default, first: V3_5, last: V3_7 }
 }
 
 use CompatVersion::{V3_5, V3_6, V3_7};
-use Kind::{
+use ValueKind::{
     Bool, Choice, Choices, Duration, Gates, Ignored, Int, List, Set, Text, Uint, Uint32, Urls,
     UrlsOrAll,
 };
 
-const FALLBACK: Kind = Choice(&["exit", "proxy"]);
+const FALLBACK: ValueKind = Choice(&["exit", "proxy"]);
 const ROTATION: &str = concat!(
     r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "#,
     r#""localtime": false, "compress": false}"#

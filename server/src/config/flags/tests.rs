@@ -48,7 +48,7 @@ fn every_default_is_valid_in_its_own_version() {
     for compat in ["3.5", "3.6", "3.7"] {
         let config = good(&format!("compat-version={compat}"));
         for flag in TABLE.iter().filter(|flag| flag.is_in(config.compat)) {
-            let is_given = flag.kind != Kind::Ignored;
+            let is_given = flag.kind != ValueKind::Ignored;
             assert_eq!(config.flags.get(flag.name).is_some(), is_given, "{}", flag.name);
         }
     }

@@ -131,7 +131,8 @@ fn logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConf
                         --log-rotate-config-json is defined"
                 .into());
         }
-        Rotation::parse(settings.text("log-rotation-config-json"))?;
+        Rotation::parse(settings.text("log-rotation-config-json"))
+            .map_err(|error| error.to_string())?;
     }
     let level = settings.text("log-level");
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];

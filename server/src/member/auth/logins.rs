@@ -72,7 +72,7 @@ impl Logins {
             && auth.is_enabled()
         {
             let line = LogLine::new(Level::Warn, "failed to parse a JWT token");
-            out.push(Output::LogLine(line.with("error", error)));
+            out.push(Output::LogLine(line.with("error", error.to_string())));
         }
     }
 

@@ -96,7 +96,7 @@ pub(super) struct PeerVersion {
 /// Whether a member of version `local` may join: no reported version is outside the allowed range,
 /// and at least one is inside. During a downgrade only the next minor version is allowed.
 pub(super) fn is_compatible(
-    heard: &[PeerVersion],
+    versions: &[PeerVersion],
     local: &Version,
     is_downgrading: bool,
     lines: &mut Vec<LogLine>,
@@ -107,7 +107,7 @@ pub(super) fn is_compatible(
         (Version::MIN_CLUSTER, local.major_minor())
     };
     let mut is_met = false;
-    for PeerVersion { member, cluster_version } in heard {
+    for PeerVersion { member, cluster_version } in versions {
         let line = |text: &str| {
             LogLine::new(Level::Warn, text)
                 .with("remote-member-id", member.to_string())

@@ -24,7 +24,11 @@ pub fn encode_metadata(member: MemberId, cluster: ClusterId) -> Bytes {
     metadata.encode_to_vec().into()
 }
 
-/// Reads the member and cluster IDs from the log's metadata. etcd panics if it is unreadable.
+/// Reads the member and cluster IDs from the log's metadata.
+///
+/// # Errors
+///
+/// If the metadata cannot be decoded, at which etcd panics.
 pub fn restart(metadata: &[u8]) -> Result<(MemberId, ClusterId), Stop> {
     let metadata = Metadata::decode(metadata).map_err(|_| unreadable("metadata"))?;
     let member = metadata.node_id.unwrap_or_default();
@@ -119,7 +123,12 @@ pub struct Forced {
 
 /// Rewrites a log so that its member is the only one: discards uncommitted entries, and appends
 /// committed entries that remove all other members. The database may be ahead of the hard state's
-/// commit index. A database ahead of the log is fatal unless the membership needs no change.
+/// commit index.
+///
+/// # Errors
+///
+/// If a configuration change in the log is unreadable, or the database is ahead of a log that must
+/// be extended.
 pub fn force_new_cluster(
     image: LogImage,
     identity: Identity,
@@ -153,12 +162,12 @@ pub fn force_new_cluster(
     changes.extend(others.map(MemberChange::Remove));
     if last < commit && !changes.is_empty() {
         // etcd leaves a gap before the appended entries, and raft panics.
-        let (first, many) = (image.snapshot.index, changes.len() as u64);
+        let (first, count) = (image.snapshot.index, changes.len() as u64);
         let reason = format!(
             "{:x} state.commit {} is out of range [{first}, {}]",
             identity.member.0,
-            commit + many,
-            last + many
+            commit + count,
+            last + count
         );
         return Err(Stop { exit_code: 2, reason });
     }

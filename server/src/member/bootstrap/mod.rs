@@ -32,7 +32,9 @@ pub use log::{
     refuse_lost_log, refuse_snapshot, restart,
 };
 pub use resolve::Resolution;
-pub use restored::{Resolver, RestoredCluster, listed_members, restored_cluster};
+pub use restored::{
+    Resolver, RestoredCluster, RestoredClusterError, listed_members, restored_cluster,
+};
 
 use self::initial::{InitialCluster, InitialError, mismatch};
 use self::join::{Existing, Matching, PeerVersion, is_compatible};
@@ -55,7 +57,7 @@ use crate::version::Version;
 pub struct Bootstrap {
     settings: Settings,
     phase: Phase,
-    asked: Option<InFlight>,
+    in_flight: Option<InFlight>,
     calls: u64,
 }
 
@@ -98,7 +100,7 @@ struct Joining {
     existing: Existing,
     /// The other members as listed, with the IDs of the existing ones, ascending.
     others: Vec<MemberInfo>,
-    heard: Vec<PeerVersion>,
+    versions: Vec<PeerVersion>,
 }
 
 /// The timeout of each request in `Phase::Probe`.
@@ -131,8 +133,8 @@ impl Bootstrap {
             },
             discovers: config.discovers(),
         };
-        let (phase, asked) = (Phase::Over, None);
-        let mut bootstrap = Bootstrap { settings, phase, asked, calls: 0 };
+        let (phase, in_flight) = (Phase::Over, None);
+        let mut bootstrap = Bootstrap { settings, phase, in_flight, calls: 0 };
         let mut out = Vec::new();
         match metadata {
             Some(metadata) => restarted(config, metadata, &mut out),
@@ -146,8 +148,8 @@ impl Bootstrap {
         let mut out = Vec::new();
         match event {
             Event::Answer { id, result } => {
-                if let Some(asked) = self.asked.take_if(|asked| asked.id == id) {
-                    self.answered(now, &asked, result, &mut out);
+                if let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.id == id) {
+                    self.answered(now, &in_flight, result, &mut out);
                 }
             }
             Event::Resolved(resolution) => {
@@ -159,9 +161,11 @@ impl Bootstrap {
                 }
             }
             Event::Deadline => {
-                if let Some(asked) = self.asked.take_if(|asked| asked.deadline <= now) {
+                if let Some(in_flight) =
+                    self.in_flight.take_if(|in_flight| in_flight.deadline <= now)
+                {
                     let late = PeerCallError::Unreachable("context deadline exceeded".to_owned());
-                    self.answered(now, &asked, Err(late), &mut out);
+                    self.answered(now, &in_flight, Err(late), &mut out);
                 } else {
                     self.resume(now, &mut out);
                 }
@@ -172,8 +176,8 @@ impl Bootstrap {
 
     /// When `Event::Deadline` is next due.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        match (&self.asked, &self.phase) {
-            (Some(asked), _) => Some(asked.deadline),
+        match (&self.in_flight, &self.phase) {
+            (Some(in_flight), _) => Some(in_flight.deadline),
             (None, Phase::Advertise(comparison)) => Some(comparison.deadline()),
             (None, Phase::Match(it)) => it.comparison.as_ref().map(Comparison::deadline),
             (None, _) => None,
@@ -309,7 +313,7 @@ impl Bootstrap {
         &mut self,
         listed: Vec<MemberInfo>,
         urls: VecDeque<String>,
-        asked: &InFlight,
+        in_flight: &InFlight,
         result: Result<PeerAnswer, PeerCallError>,
         now: Monotonic,
         out: &mut Vec<Action>,
@@ -326,7 +330,7 @@ impl Bootstrap {
                 self.fail(reason.to_owned(), out);
             }
             unusable => {
-                out.push(Action::Log(asked.fetch_line(unusable)));
+                out.push(Action::Log(in_flight.fetch_line(unusable)));
                 self.fetch(listed, urls, now, out);
             }
         }
@@ -342,7 +346,7 @@ impl Bootstrap {
                 let id = self.local_id(&listed);
                 listed.retain(|member| member.id != id);
                 listed.sort_by_key(|member| member.id);
-                let joining = Joining { id, existing, others: listed, heard: Vec::new() };
+                let joining = Joining { id, existing, others: listed, versions: Vec::new() };
                 return self.survey_versions(joining, PeerPoll::default(), now, out);
             }
             Progress::Different(reason) => return self.fail(reason, out),
@@ -395,7 +399,7 @@ impl Bootstrap {
         let local = Version::parse(self.settings.compat.server_version());
         let local = local.expect("a constant of ours");
         let mut lines = Vec::new();
-        let is_compatible = is_compatible(&joining.heard, &local, is_downgrading, &mut lines);
+        let is_compatible = is_compatible(&joining.versions, &local, is_downgrading, &mut lines);
         log(lines, out);
         if !is_compatible {
             return self.fail("incompatible with current running cluster".to_owned(), out);
@@ -412,21 +416,21 @@ impl Bootstrap {
     fn answered(
         &mut self,
         now: Monotonic,
-        asked: &InFlight,
+        in_flight: &InFlight,
         result: Result<PeerAnswer, PeerCallError>,
         out: &mut Vec<Action>,
     ) {
         match std::mem::replace(&mut self.phase, Phase::Over) {
             Phase::Probe(founding, urls) => self.probed(founding, urls, result, now, out),
-            Phase::Fetch(listed, urls) => self.fetched(listed, urls, asked, result, now, out),
+            Phase::Fetch(listed, urls) => self.fetched(listed, urls, in_flight, result, now, out),
             Phase::Versions(mut joining, mut survey) => {
                 let member = joining.others[survey.member].id;
                 match result {
                     Ok(PeerAnswer::Version { cluster, .. }) => {
-                        joining.heard.push(PeerVersion { member, cluster_version: cluster });
+                        joining.versions.push(PeerVersion { member, cluster_version: cluster });
                         survey.next_member();
                     }
-                    unusable => out.push(Action::Log(survey.skip_url(asked, member, unusable))),
+                    unusable => out.push(Action::Log(survey.skip_url(in_flight, member, unusable))),
                 }
                 self.survey_versions(joining, survey, now, out);
             }
@@ -436,7 +440,7 @@ impl Bootstrap {
                 }
                 unusable => {
                     let member = joining.others[survey.member].id;
-                    out.push(Action::Log(survey.skip_url(asked, member, unusable)));
+                    out.push(Action::Log(survey.skip_url(in_flight, member, unusable)));
                     self.survey_downgrade(joining, survey, now, out);
                 }
             },
@@ -463,8 +467,8 @@ impl Bootstrap {
     ) {
         let id = self.next_call();
         self.calls = id.0;
-        let (deadline, asked_call) = (now.after(timeout), call.clone());
-        self.asked = Some(InFlight { id, url: url.clone(), call: asked_call, deadline });
+        let (deadline, call_in_flight) = (now.after(timeout), call.clone());
+        self.in_flight = Some(InFlight { id, url: url.clone(), call: call_in_flight, deadline });
         out.push(Action::Ask { id, url, call, timeout });
     }
 

@@ -13,6 +13,15 @@ use crate::membership::MemberInfo;
 use crate::report::LogLine;
 use crate::time::Monotonic;
 
+/// Why the flags describe no cluster to restore, in etcd's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RestoredClusterError(String);
+
+fn invalid(error: impl ToString) -> RestoredClusterError {
+    RestoredClusterError(error.to_string())
+}
+
 /// Name resolution for tools, which may block, unlike a member.
 pub trait Resolver {
     /// Resolves a host name.
@@ -41,8 +50,13 @@ pub struct RestoredCluster {
     pub members: Vec<MemberInfo>,
 }
 
-/// Parses `--initial-cluster` and `--initial-advertise-peer-urls`. Errors have etcd's text. Names
-/// are resolved only if the URLs differ as text, and are retried for 30 s.
+/// Parses `--initial-cluster` and `--initial-advertise-peer-urls`. Names are resolved only if the
+/// URLs differ as text, and are retried for 30 s.
+///
+/// # Errors
+///
+/// If a flag is malformed, the list lacks this member or repeats a URL, or its URLs for this member
+/// are not the advertised ones.
 pub fn restored_cluster(
     name: &str,
     initial_cluster: &str,
@@ -50,17 +64,19 @@ pub fn restored_cluster(
     advertised: &str,
     resolver: &dyn Resolver,
     lines: &mut Vec<LogLine>,
-) -> Result<RestoredCluster, String> {
-    let advertised = url::parse_list(advertised.split(',')).map_err(|error| error.to_string())?;
+) -> Result<RestoredCluster, RestoredClusterError> {
+    let advertised = url::parse_list(advertised.split(',')).map_err(invalid)?;
     let advertised = url::print(&advertised);
-    let initial = InitialCluster::parse(initial_cluster).map_err(|error| error.to_string())?;
-    let listed = initial.urls(name).map_err(|error| error.to_string())?;
+    let initial = InitialCluster::parse(initial_cluster).map_err(invalid)?;
+    let listed = initial.urls(name).map_err(invalid)?;
     let mut now = Monotonic::ZERO;
     let mut comparison = Comparison::new(&advertised, &listed, now.after(RETRY_TIMEOUT));
     loop {
         match comparison.advance(now, lines) {
             Progress::Equal => break,
-            Progress::Different(why) => return Err(mismatch(name, &advertised, &listed, &why)),
+            Progress::Different(why) => {
+                return Err(invalid(mismatch(name, &advertised, &listed, &why)));
+            }
             Progress::Resolve(host) => comparison.resolved(resolver.resolve(&host)),
             Progress::Waiting => {
                 resolver.sleep(comparison.deadline().since(now));
@@ -74,9 +90,16 @@ pub fn restored_cluster(
     Ok(RestoredCluster { local, members })
 }
 
-/// The members that `--initial-cluster` lists, ascending by id. Errors have etcd's text.
-pub fn listed_members(initial_cluster: &str, token: &str) -> Result<Vec<MemberInfo>, String> {
-    let initial = InitialCluster::parse(initial_cluster).map_err(|error| error.to_string())?;
-    initial.check_urls_differ().map_err(|error| error.to_string())?;
-    initial.identify(token).map_err(|error| error.to_string())
+/// The members that `--initial-cluster` lists, ascending by id.
+///
+/// # Errors
+///
+/// If the list is malformed, repeats a URL, or gives two members the same ID.
+pub fn listed_members(
+    initial_cluster: &str,
+    token: &str,
+) -> Result<Vec<MemberInfo>, RestoredClusterError> {
+    let initial = InitialCluster::parse(initial_cluster).map_err(invalid)?;
+    initial.check_urls_differ().map_err(invalid)?;
+    initial.identify(token).map_err(invalid)
 }

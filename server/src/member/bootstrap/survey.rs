@@ -82,7 +82,7 @@ impl PeerPoll {
     /// Advances to the next URL after a failure, and returns the line to log.
     pub(super) fn skip_url(
         &mut self,
-        asked: &InFlight,
+        in_flight: &InFlight,
         member: MemberId,
         unusable: Result<PeerAnswer, PeerCallError>,
     ) -> LogLine {
@@ -93,7 +93,7 @@ impl PeerPoll {
         self.last_error.clone_from(&error);
         self.url += 1;
         LogLine::new(Level::Warn, text)
-            .with("address", asked.address())
+            .with("address", in_flight.address())
             .with("remote-member-id", member.to_string())
             .with("error", error)
     }

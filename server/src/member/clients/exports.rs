@@ -21,7 +21,7 @@ use crate::storage::database::{PinId, SnapshotTask};
 struct Export {
     stream: StreamId,
     /// The remaining flow-control window, in bytes.
-    room: i64,
+    window: i64,
     /// The database is pinned.
     is_held: bool,
     /// A chunk is being read.
@@ -47,8 +47,8 @@ impl Server {
             true => self.pin_written(out),
             false => self.pin_applied(out),
         };
-        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let export = Export { stream, room, is_held: false, is_reading: false, bytes: None };
+        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let export = Export { stream, window, is_held: false, is_reading: false, bytes: None };
         self.snapshots.exports.0.insert(pin, export);
     }
 
@@ -57,7 +57,7 @@ impl Server {
         if let Some(pin) = self.snapshots.exports.of(stream)
             && let Some(export) = self.snapshots.exports.0.get_mut(&pin)
         {
-            export.room = export.room.saturating_add_unsigned(bytes);
+            export.window = export.window.saturating_add_unsigned(bytes);
             self.read_next_chunk(pin, out);
         }
     }
@@ -73,7 +73,7 @@ impl Server {
 
     fn read_next_chunk(&mut self, pin: PinId, out: &mut Outputs) {
         let export = self.snapshots.exports.0.get_mut(&pin).expect("only an open export is read");
-        if export.is_held && !export.is_reading && export.room > 0 {
+        if export.is_held && !export.is_reading && export.window > 0 {
             export.is_reading = true;
             out.push(Output::Snapshot(SnapshotTask::Read(pin)));
         }
@@ -83,15 +83,15 @@ impl Server {
     pub(in crate::member) fn export_read(
         &mut self,
         pin: PinId,
-        piece: Result<SnapshotResponse, String>,
+        chunk: Result<SnapshotResponse, String>,
         out: &mut Outputs,
     ) {
         let Some(export) = self.snapshots.exports.0.get_mut(&pin) else { return };
         assert!(export.is_reading, "each chunk was asked for, one at a time");
         export.is_reading = false;
         let stream = export.stream;
-        let piece = match piece {
-            Ok(piece) => piece,
+        let chunk = match chunk {
+            Ok(chunk) => chunk,
             Err(error) => {
                 let line = LogLine::new(Level::Warn, "failed to send database snapshot to client");
                 out.push(Output::LogLine(line.with("error", &*error)));
@@ -100,28 +100,28 @@ impl Server {
                 return out.push(Output::StreamEnd { id: stream, result });
             }
         };
-        let bytes = piece.blob.len() as u64;
-        let total = export.bytes.map_or(bytes + piece.remaining_bytes, |(total, _)| total);
+        let bytes = chunk.blob.len() as u64;
+        let total = export.bytes.map_or(bytes + chunk.remaining_bytes, |(total, _)| total);
         let is_hash = export.bytes.is_some_and(|(_, left)| left == 0);
-        let told =
+        let response =
             |text: &str| LogLine::new(Level::Info, text).with("total-bytes", total.to_string());
         let versioned = |line: LogLine| match self.config.compat {
             CompatVersion::V3_5 => line,
-            _ => line.with("storage-version", &*piece.version),
+            _ => line.with("storage-version", &*chunk.version),
         };
         if export.bytes.is_none() {
-            let line = versioned(told("sending database snapshot to client"));
+            let line = versioned(response("sending database snapshot to client"));
             out.push(Output::LogLine(line));
         } else if is_hash {
-            let line = told("sending database sha256 checksum to client");
+            let line = response("sending database sha256 checksum to client");
             out.push(Output::LogLine(line.with("checksum-size", bytes.to_string())));
-            out.push(Output::LogLine(versioned(told(
+            out.push(Output::LogLine(versioned(response(
                 "successfully sent database snapshot to client",
             ))));
         }
-        export.bytes = Some((total, piece.remaining_bytes));
-        export.room = export.room.saturating_sub_unsigned(bytes);
-        let item = Box::new(StreamItem::Snapshot(piece));
+        export.bytes = Some((total, chunk.remaining_bytes));
+        export.window = export.window.saturating_sub_unsigned(bytes);
+        let item = Box::new(StreamItem::Snapshot(chunk));
         out.push(Output::StreamItem { id: stream, item, bytes });
         if is_hash {
             self.stream_close(stream, out);

@@ -54,9 +54,9 @@ pub(in crate::member) struct PendingRequests(BTreeMap<RequestId, WaitReason>);
 
 impl PendingRequests {
     /// Records what a client's request now waits for.
-    pub(in crate::member) fn enter(&mut self, client: Option<RequestId>, place: WaitReason) {
+    pub(in crate::member) fn enter(&mut self, client: Option<RequestId>, reason: WaitReason) {
         if let Some(client) = client {
-            self.0.insert(client, place);
+            self.0.insert(client, reason);
         }
     }
 
@@ -123,7 +123,7 @@ impl ProposalWaiter {
         match self {
             ProposalWaiter::Client(client) => Some(*client),
             ProposalWaiter::NoSpace(client) => *client,
-            ProposalWaiter::Downgrade(asked) => asked.client(),
+            ProposalWaiter::Downgrade(pending) => pending.client(),
             ProposalWaiter::Login(login) => Some(login.client),
             ProposalWaiter::ContenderStep(purpose) => purpose.cancelled_with(),
             ProposalWaiter::PeerPromote(_)
@@ -144,7 +144,7 @@ impl ReadWaiter {
             | ReadWaiter::Contender(client)
             | ReadWaiter::ElectionLeader(client, ..) => Some(*client),
             ReadWaiter::Login(login) => Some(login.client),
-            ReadWaiter::Downgrade(asked) => asked.client(),
+            ReadWaiter::Downgrade(pending) => pending.client(),
             ReadWaiter::Observer(_)
             | ReadWaiter::RangeStream(_)
             | ReadWaiter::DowngradeEnabled(_)

@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_member_logs_its_quota() {
-        let told = |quota_backend_bytes| {
+        let logged = |quota_backend_bytes| {
             let config = Config { quota_backend_bytes, ..Config::default() };
             let text = |line: LogLine| {
                 let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
@@ -192,13 +192,16 @@ mod tests {
             lines(&config).into_iter().map(text).collect::<Vec<_>>()
         };
         assert_eq!(
-            told(0),
+            logged(0),
             ["enabled backend quota with default value quota-name=v3-applier \
               quota-size-bytes=2147483648 quota-size=2.1 GB"]
         );
-        assert_eq!(told(-1), ["disabled backend quota quota-name=v3-applier quota-size-bytes=-1"]);
         assert_eq!(
-            told(9_000_000_000),
+            logged(-1),
+            ["disabled backend quota quota-name=v3-applier quota-size-bytes=-1"]
+        );
+        assert_eq!(
+            logged(9_000_000_000),
             [
                 "quota exceeds the maximum value quota-name=v3-applier \
                  quota-size-bytes=9000000000 quota-size=9.0 GB \

@@ -29,7 +29,7 @@ struct RangeStream {
     /// The header as of the first read; `None` until then.
     header: Option<pb::ResponseHeader>,
     /// The remaining flow-control window, in bytes.
-    room: i64,
+    window: i64,
 }
 
 /// All open range streams.
@@ -38,9 +38,9 @@ pub(in crate::member) struct RangeStreams(BTreeMap<StreamId, RangeStream>);
 
 impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
-        let (rest, room) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
-        let room = room.unwrap_or(i64::MAX);
-        let stream = RangeStream { rest, keys: FIRST_KEYS, count: None, header: None, room };
+        let (rest, window) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
+        let window = window.unwrap_or(i64::MAX);
+        let stream = RangeStream { rest, keys: FIRST_KEYS, count: None, header: None, window };
         self.waiting.range_streams.0.insert(id, stream);
     }
 
@@ -97,7 +97,7 @@ impl Server {
 
     pub(super) fn range_window(&mut self, id: StreamId, bytes: u64, out: &mut Outputs) {
         if let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
-            stream.room = stream.room.saturating_add_unsigned(bytes);
+            stream.window = stream.window.saturating_add_unsigned(bytes);
             self.range_resume(id, out);
         }
     }
@@ -106,35 +106,36 @@ impl Server {
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
         let small = self.config.max_request_bytes / 2;
         while let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
-            let Some(header) = stream.header.filter(|_| stream.room > 0) else { return };
+            let Some(header) = stream.header.filter(|_| stream.window > 0) else { return };
             let left = stream.rest.limit;
             let limit = if left > 0 { stream.keys.min(left) } else { stream.keys };
-            let piece =
+            let chunk =
                 match self.state.store.range(&pb::RangeRequest { limit, ..stream.rest.clone() }) {
-                    Ok(piece) => piece,
+                    Ok(chunk) => chunk,
                     Err(error) => return self.range_fail(id, error, out),
                 };
-            let count = *stream.count.get_or_insert(piece.count);
-            let is_last = !piece.more || left > 0 && piece.kvs.len() as i64 >= left;
-            let mut told = pb::RangeResponse { kvs: piece.kvs, ..pb::RangeResponse::default() };
-            if let Some(last) = told.kvs.last() {
+            let count = *stream.count.get_or_insert(chunk.count);
+            let is_last = !chunk.more || left > 0 && chunk.kvs.len() as i64 >= left;
+            let mut response = pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() };
+            if let Some(last) = response.kvs.last() {
                 stream.rest.key = match self.config.defect().is(Defect::RangeStreamContinuation) {
                     true => last.key.clone(),
                     false => [&last.key[..], b"\0"].concat().into(),
                 };
-                stream.rest.limit = if left > 0 { left - told.kvs.len() as i64 } else { 0 };
+                stream.rest.limit = if left > 0 { left - response.kvs.len() as i64 } else { 0 };
             }
             if is_last {
-                (told.header, told.more, told.count) = (Some(header), piece.more, count);
+                (response.header, response.more, response.count) =
+                    (Some(header), chunk.more, count);
             }
-            let response = pb::RangeStreamResponse { range_response: Some(told) };
+            let response = pb::RangeStreamResponse { range_response: Some(response) };
             let bytes = response.encoded_len();
             if bytes < small {
                 stream.keys *= 2;
             } else if bytes > small * 4 {
                 stream.keys = (stream.keys / 2).max(1);
             }
-            stream.room = stream.room.saturating_sub_unsigned(bytes as u64);
+            stream.window = stream.window.saturating_sub_unsigned(bytes as u64);
             let item = Box::new(StreamItem::Range(response));
             out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
             if is_last {

@@ -262,8 +262,8 @@ impl Server {
 
     /// Planted defect: treats a quorum's confirmation as a wall-clock lease of one election
     /// timeout.
-    pub(in crate::member) fn extend_read_lease(&mut self, asked: Monotonic, now: Now) {
-        let since = now.wall.unix_nanos() - now.monotonic.since(asked).as_nanos() as i64;
+    pub(in crate::member) fn extend_read_lease(&mut self, requested_at: Monotonic, now: Now) {
+        let since = now.wall.unix_nanos() - now.monotonic.since(requested_at).as_nanos() as i64;
         let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
         let until = Wall::from_unix_nanos(since + timeout);
         self.waiting.reads.leased_until.update(|it| *it = until);
@@ -321,7 +321,7 @@ impl Server {
             ReadWaiter::Observer(id) => self.observe_begin(id, now, out),
             ReadWaiter::RangeStream(id) => self.range_begin(id, out),
             ReadWaiter::DowngradeEnabled(call) => self.answer_downgrade_enabled(call, out),
-            ReadWaiter::Downgrade(asked) => self.downgrade_confirmed(asked, now, out),
+            ReadWaiter::Downgrade(pending) => self.downgrade_confirmed(pending, now, out),
             ReadWaiter::LeaseTask(task) => self.lease_confirmed(task, now, out),
             ReadWaiter::LeaseScan => self.lease_scan(now, out),
             ReadWaiter::CorruptionCheck => self.check_confirmed(out),
@@ -345,7 +345,7 @@ impl Server {
             ReadWaiter::Observer(id) => self.observe_fail(id, error, out),
             ReadWaiter::RangeStream(id) => self.range_fail(id, error, out),
             ReadWaiter::DowngradeEnabled(call) => self.refuse_downgrade_enabled(call, error, out),
-            ReadWaiter::Downgrade(asked) => self.downgrade_refused(asked, error, out),
+            ReadWaiter::Downgrade(pending) => self.downgrade_refused(pending, error, out),
             ReadWaiter::LeaseTask(task) => self.lease_unconfirmed(task),
             // The next scan retries.
             ReadWaiter::LeaseScan => self.maintenance.lease_scan.unconfirmed(),

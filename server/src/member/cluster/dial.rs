@@ -23,6 +23,11 @@ pub struct Local<'a> {
 
 /// Checks whether to accept a raft stream or a POST. A POST names no receiver and is checked only
 /// for version and cluster; its sender is validated with the raft message.
+///
+/// # Errors
+///
+/// If the sender has an incompatible version or another cluster, is removed or unknown, or means
+/// another member.
 pub fn check_dial(local: Local<'_>, header: &PeerHeader) -> Result<(), DialRefusal> {
     if !is_compatible(local.compat, header) {
         return Err(DialRefusal::IncompatibleVersion);

@@ -52,7 +52,7 @@ type ReportedVersions = Option<(String, String)>;
 #[derive(Debug, Default)]
 pub(in crate::member) struct DowngradeMonitor {
     next_at: Option<Monotonic>,
-    asked: BTreeMap<CallId, MemberId>,
+    calls: BTreeMap<CallId, MemberId>,
     reported: BTreeMap<MemberId, ReportedVersions>,
 }
 
@@ -65,7 +65,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        let asked = match DowngradeAction::try_from(request.action) {
+        let pending = match DowngradeAction::try_from(request.action) {
             Ok(DowngradeAction::Validate) => {
                 PendingDowngrade::Validate(id, target(&request.version)?)
             }
@@ -76,18 +76,18 @@ impl Server {
             Ok(DowngradeAction::Cancel) => PendingDowngrade::Cancel(Some(id)),
             Err(_) => return Err(ApiError::UnknownMethod),
         };
-        self.register_read(ReadWaiter::Downgrade(asked), now, out);
+        self.register_read(ReadWaiter::Downgrade(pending), now, out);
         Ok(())
     }
 
     /// Executes a request once its read index is applied.
     pub(in crate::member) fn downgrade_confirmed(
         &mut self,
-        asked: PendingDowngrade,
+        pending: PendingDowngrade,
         now: Now,
         out: &mut Outputs,
     ) {
-        let set = match &asked {
+        let set = match &pending {
             PendingDowngrade::Validate(id, version) => {
                 let result = self.may_downgrade(version).map(|()| self.downgrade_response());
                 return self.reply(*id, result, out);
@@ -102,26 +102,26 @@ impl Server {
         };
         let set = match set {
             Ok(set) => set,
-            Err(error) => return self.downgrade_refused(asked, error, out),
+            Err(error) => return self.downgrade_refused(pending, error, out),
         };
         let proposal = self.internal_proposal(Command::Downgrade(set));
         let id = proposal.id;
-        if let Some(request) = asked.client() {
+        if let Some(request) = pending.client() {
             out.push(Output::Note(crate::member::io::Note::Proposed { request, entry_id: id }));
         }
-        let (data, waiter) = (proposal.encode().into(), ProposalWaiter::Downgrade(asked));
+        let (data, waiter) = (proposal.encode().into(), ProposalWaiter::Downgrade(pending));
         self.propose(id, EntryKind::Normal, data, waiter, now, out);
     }
 
     /// Fails a request. Since etcd 3.6, a failed cancel still reports success to the client.
     pub(in crate::member) fn downgrade_refused(
         &mut self,
-        asked: PendingDowngrade,
+        pending: PendingDowngrade,
         error: ApiError,
         out: &mut Outputs,
     ) {
         let is_lenient = self.config.compat >= CompatVersion::V3_6;
-        match asked {
+        match pending {
             PendingDowngrade::Validate(id, _) => self.reply(id, Err(error), out),
             PendingDowngrade::Enable(id, _) => {
                 let error = rejected(error, out);
@@ -140,8 +140,12 @@ impl Server {
     }
 
     /// Answers a request once its entry is applied.
-    pub(in crate::member) fn downgrade_set(&mut self, asked: &PendingDowngrade, out: &mut Outputs) {
-        if let Some(id) = asked.client() {
+    pub(in crate::member) fn downgrade_set(
+        &mut self,
+        pending: &PendingDowngrade,
+        out: &mut Outputs,
+    ) {
+        if let Some(id) = pending.client() {
             let response = self.downgrade_response();
             self.reply(id, Ok(response), out);
         }
@@ -190,11 +194,11 @@ impl Server {
         self.maintenance.downgrades.next_at = Some(now.monotonic.after(period));
         let cluster = self.state.membership.cluster_version().map(Version::to_string);
         let own = (self.config.compat.server_version().to_owned(), cluster.unwrap_or_default());
-        let (asked, unreachable) = self.ask_versions(out);
+        let (calls, unreachable) = self.ask_versions(out);
         let mut reported = BTreeMap::from([(self.id(), Some(own))]);
         reported.extend(unreachable.into_iter().map(|peer| (peer, None)));
-        (self.maintenance.downgrades.asked, self.maintenance.downgrades.reported) =
-            (asked, reported);
+        (self.maintenance.downgrades.calls, self.maintenance.downgrades.reported) =
+            (calls, reported);
         self.end_downgrade(now, out);
     }
 
@@ -206,7 +210,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> bool {
-        let Some(peer) = self.maintenance.downgrades.asked.remove(&call) else { return false };
+        let Some(peer) = self.maintenance.downgrades.calls.remove(&call) else { return false };
         let reported = match result {
             Ok(PeerAnswer::Version { server, cluster }) => Some((server.clone(), cluster.clone())),
             _ => None,
@@ -219,13 +223,13 @@ impl Server {
     /// Once the poll has finished, cancels the downgrade if it is complete.
     fn end_downgrade(&mut self, now: Now, out: &mut Outputs) {
         let target = self.state.membership.downgrade().target.clone();
-        if !self.maintenance.downgrades.asked.is_empty()
+        if !self.maintenance.downgrades.calls.is_empty()
             || self.maintenance.downgrades.reported.is_empty()
         {
             return;
         }
         let reported = std::mem::take(&mut self.maintenance.downgrades.reported);
-        let Ok(wanted) = Version::parse(&target) else { return };
+        let Ok(target_version) = Version::parse(&target) else { return };
         // etcd 3.5 only requires that all members report the lowered cluster version.
         let is_of_cluster = self.config.compat == CompatVersion::V3_5;
         for (member, reported) in reported {
@@ -245,11 +249,11 @@ impl Server {
                     return;
                 }
             };
-            if version != wanted {
+            if version != target_version {
                 let line = LogLine::new(Level::Warn, "remotes server has mismatching etcd version")
                     .with("remote-member-id", member.to_string())
                     .with("current-server-version", version.to_string())
-                    .with("target-version", wanted.to_string());
+                    .with("target-version", target_version.to_string());
                 return out.push(Output::LogLine(line));
             }
         }

@@ -54,9 +54,9 @@ impl Server {
         out: &mut Outputs,
     ) {
         let is_unknown = !self.peer_table.has(header.from) && header.from != self.id();
-        let is_heard = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
+        let is_reached = matches!(result, Ok(()) | Err(DialRefusal::SenderNotFound));
         let is_removed = self.state.membership.is_removed(header.from);
-        if is_unknown && is_heard && !is_removed && !header.peer_urls.is_empty() {
+        if is_unknown && is_reached && !is_removed && !header.peer_urls.is_empty() {
             let (id, urls) = (header.from, header.peer_urls.clone());
             out.push(Output::Peers(PeerChange::Remote { id, urls }));
         }

@@ -20,7 +20,7 @@ use crate::time::{Monotonic, Now};
 /// The progress of the publication, and when to retry.
 #[derive(Debug, Default)]
 pub(in crate::member) struct Publish {
-    asked_at: Option<Monotonic>,
+    requested_at: Option<Monotonic>,
     retry_at: Option<Monotonic>,
     is_done: bool,
     is_ready: bool,
@@ -36,7 +36,7 @@ impl Publish {
 impl Server {
     /// Proposes this member's attributes.
     pub(in crate::member) fn publish_attributes(&mut self, now: Now, out: &mut Outputs) {
-        self.publish.asked_at = Some(now.monotonic);
+        self.publish.requested_at = Some(now.monotonic);
         let (id, data) = if self.config.compat == CompatVersion::V3_5 {
             let id = self.ids.next_id();
             (id, self.v2_attributes(id))
@@ -92,7 +92,7 @@ impl Server {
         ));
         // etcd retries at once, but an immediate refusal would repeat until raft makes progress.
         let heartbeat = Duration::from_millis(self.config.heartbeat_interval_ms);
-        let is_refused = self.publish.asked_at == Some(now.monotonic);
+        let is_refused = self.publish.requested_at == Some(now.monotonic);
         let pause = if is_refused { heartbeat } else { Duration::ZERO };
         self.publish.retry_at = Some(now.monotonic.after(pause));
     }

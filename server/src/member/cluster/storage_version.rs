@@ -47,48 +47,48 @@ impl Server {
     pub(in crate::member) fn adopt_storage_version(&mut self, stored: Option<Version>, now: Now) {
         self.maintenance.storage.stored = stored;
         self.maintenance.storage.next_at =
-            self.wanted_version().map(|_| now.monotonic.after(INTERVAL));
+            self.target_version().map(|_| now.monotonic.after(INTERVAL));
     }
 
     /// The cluster version, if the storage version differs from it.
-    fn wanted_version(&self) -> Option<Version> {
-        let wanted = self.state.membership.cluster_version()?.major_minor();
+    fn target_version(&self) -> Option<Version> {
+        let target = self.state.membership.cluster_version()?.major_minor();
         let is_known = self.config.compat >= CompatVersion::V3_6
-            && wanted >= schema::UNWRITTEN_VERSION
-            && self.storage_version().is_some_and(|stored| stored.major_minor() != wanted);
-        is_known.then_some(wanted)
+            && target >= schema::UNWRITTEN_VERSION
+            && self.storage_version().is_some_and(|stored| stored.major_minor() != target);
+        is_known.then_some(target)
     }
 
     pub(in crate::member) fn storage_version_timer(&mut self, now: Now, out: &mut Outputs) {
         if self.maintenance.storage.next_at.take_if(|at| *at <= now.monotonic).is_none() {
             return;
         }
-        let (Some(wanted), Some(stored)) = (self.wanted_version(), self.storage_version()) else {
+        let (Some(target), Some(stored)) = (self.target_version(), self.storage_version()) else {
             return;
         };
         let text = "cluster version differs from storage version.";
         out.push(Output::LogLine(
             LogLine::new(Level::Info, text)
-                .with("cluster-version", wanted.to_string())
+                .with("cluster-version", target.to_string())
                 .with("storage-version", stored.to_string()),
         ));
-        if wanted < stored
-            && let Some(error) = schema::refusal(&wanted, self.log_version())
+        if target < stored
+            && let Some(error) = schema::refusal(&target, self.log_version())
         {
             out.push(Output::LogLine(
                 LogLine::new(Level::Error, "failed to update storage version")
-                    .with("cluster-version", wanted.to_string())
+                    .with("cluster-version", target.to_string())
                     .with("error", error),
             ));
             self.maintenance.storage.next_at = Some(now.monotonic.after(INTERVAL));
             return;
         }
-        for (step, change) in schema::migration(&stored, &wanted) {
+        for (step, change) in schema::migration(&stored, &target) {
             self.persistence.record(|| change);
             let line = LogLine::new(Level::Info, "updated storage version");
             out.push(Output::LogLine(line.with("new-storage-version", step.to_string())));
         }
-        self.maintenance.storage.stored = (wanted > schema::UNWRITTEN_VERSION).then_some(wanted);
+        self.maintenance.storage.stored = (target > schema::UNWRITTEN_VERSION).then_some(target);
         let downgrade = self.state.membership.downgrade();
         if downgrade.enabled {
             self.ready_to_downgrade(&downgrade.target.clone(), out);

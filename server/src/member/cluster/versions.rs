@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(4);
 pub(in crate::member) struct VersionMonitor {
     next_at: Option<Monotonic>,
     is_due: bool,
-    asked: BTreeMap<CallId, MemberId>,
+    calls: BTreeMap<CallId, MemberId>,
     /// The versions reported in this poll; `None` once any member has failed to respond.
     answers: Option<Vec<Version>>,
 }
@@ -34,8 +34,8 @@ impl VersionMonitor {
     }
 
     fn is_idle(&self) -> bool {
-        let VersionMonitor { next_at, is_due, asked, answers } = self;
-        next_at.is_none() && !is_due && asked.is_empty() && answers.is_none()
+        let VersionMonitor { next_at, is_due, calls, answers } = self;
+        next_at.is_none() && !is_due && calls.is_empty() && answers.is_none()
     }
 
     pub(in crate::member) fn next_deadline(&self, is_leader: bool) -> Option<Monotonic> {
@@ -63,8 +63,8 @@ impl Server {
         self.maintenance.versions.next_at = Some(now.monotonic.after(INTERVAL));
         let own = Version::parse(self.config.compat.server_version());
         self.maintenance.versions.answers = Some(own.into_iter().collect());
-        let (asked, unreachable) = self.ask_versions(out);
-        self.maintenance.versions.asked = asked;
+        let (calls, unreachable) = self.ask_versions(out);
+        self.maintenance.versions.calls = calls;
         if !unreachable.is_empty() {
             self.maintenance.versions.answers = None;
         }
@@ -78,14 +78,14 @@ impl Server {
     ) -> (BTreeMap<CallId, MemberId>, Vec<MemberId>) {
         let others = self.state.membership.members().filter(|member| member.id != self.id());
         let others: Vec<MemberId> = others.map(|member| member.id).collect();
-        let (mut asked, mut unreachable) = (BTreeMap::new(), Vec::new());
+        let (mut calls, mut unreachable) = (BTreeMap::new(), Vec::new());
         for peer in others {
             match self.call_member(peer, PeerCall::Version, out) {
-                Some(call) => _ = asked.insert(call, peer),
+                Some(call) => _ = calls.insert(call, peer),
                 None => unreachable.push(peer),
             }
         }
-        (asked, unreachable)
+        (calls, unreachable)
     }
 
     /// Handles a peer's response. Returns whether it belonged to the current poll.
@@ -94,7 +94,7 @@ impl Server {
         call: CallId,
         result: &Result<PeerAnswer, PeerCallError>,
     ) -> bool {
-        if self.maintenance.versions.asked.remove(&call).is_none() {
+        if self.maintenance.versions.calls.remove(&call).is_none() {
             return false;
         }
         let version = match result {
@@ -111,7 +111,7 @@ impl Server {
 
     /// Decides the cluster version once the poll has finished.
     fn decide_version(&mut self) {
-        if !self.maintenance.versions.asked.is_empty() || !self.consensus.is_leader() {
+        if !self.maintenance.versions.calls.is_empty() || !self.consensus.is_leader() {
             return;
         }
         let lowest =

@@ -36,11 +36,11 @@ pub(in crate::member) struct Compactor {
     last_at: Monotonic,
     /// The minimum time from `last_at` to the next compaction.
     timeout: Duration,
-    state: State,
+    state: CompactorState,
 }
 
 #[derive(Debug)]
-enum State {
+enum CompactorState {
     Waiting { until: Monotonic },
     Compacting { revision: i64, since: Monotonic },
 }
@@ -58,7 +58,7 @@ impl Compactor {
             last_revision: 0,
             last_at: now,
             timeout,
-            state: State::Waiting { until: now },
+            state: CompactorState::Waiting { until: now },
         };
         compactor.wait(revision, now);
         compactor
@@ -81,18 +81,19 @@ impl Compactor {
                 self.samples.pop_front();
             }
         }
-        self.state = State::Waiting { until: now.after(interval) };
+        self.state = CompactorState::Waiting { until: now.after(interval) };
     }
 
     /// Returns the revision to compact, if a compaction is due.
     fn advance(&mut self, is_leader: bool, revision: i64, now: Monotonic) -> Option<i64> {
         match self.state {
-            State::Waiting { until } if self.mode != AutoCompaction::Off && until <= now => {}
+            CompactorState::Waiting { until }
+                if self.mode != AutoCompaction::Off && until <= now => {}
             _ => return None,
         }
         let target = self.target(revision, now).filter(|_| is_leader);
         match target {
-            Some(revision) => self.state = State::Compacting { revision, since: now },
+            Some(revision) => self.state = CompactorState::Compacting { revision, since: now },
             None => self.wait(revision, now),
         }
         target
@@ -112,7 +113,7 @@ impl Compactor {
 
     /// Ends the running compaction. Returns its revision and start time.
     fn ended(&mut self, is_done: bool, newest: i64, now: Monotonic) -> Option<(i64, Monotonic)> {
-        let State::Compacting { revision, since } = self.state else { return None };
+        let CompactorState::Compacting { revision, since } = self.state else { return None };
         if is_done {
             self.last_revision = revision;
             self.last_at = now;

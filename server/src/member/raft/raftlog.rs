@@ -18,7 +18,7 @@ use crate::storage::log::LogEntry;
 #[derive(Debug, Default)]
 struct Exchange {
     /// Peers that need a snapshot, without duplicates.
-    wanted: Vec<u64>,
+    requested: Vec<u64>,
     /// The snapshots available, by peer.
     offered: BTreeMap<u64, Snapshot>,
 }
@@ -113,10 +113,10 @@ impl RaftLog {
     }
 
     /// Peers for which no snapshot was available since the last call, in ascending order.
-    pub(super) fn take_wanted(&self) -> Vec<u64> {
-        let mut wanted = std::mem::take(&mut self.exchange.borrow_mut().wanted);
-        wanted.sort_unstable();
-        wanted
+    pub(super) fn take_requested(&self) -> Vec<u64> {
+        let mut requested = std::mem::take(&mut self.exchange.borrow_mut().requested);
+        requested.sort_unstable();
+        requested
     }
 
     /// The next time raft-rs asks for a snapshot for this peer, it gets this one.
@@ -186,8 +186,8 @@ impl Storage for RaftLog {
         match exchange.offered.remove(&to) {
             Some(snapshot) if snapshot.get_metadata().index >= self.base_index => Ok(snapshot),
             _ => {
-                if !exchange.wanted.contains(&to) {
-                    exchange.wanted.push(to);
+                if !exchange.requested.contains(&to) {
+                    exchange.requested.push(to);
                 }
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
@@ -257,13 +257,13 @@ mod tests {
         let log = log();
         let missing = Error::Store(StorageError::SnapshotTemporarilyUnavailable);
         assert_eq!(log.snapshot(0, 7), Err(missing));
-        assert_eq!(log.take_wanted(), [7]);
+        assert_eq!(log.take_requested(), [7]);
         let mut snapshot = Snapshot::default();
         snapshot.mut_metadata().index = 12;
         log.offer(7, snapshot.clone());
         assert!(log.snapshot(0, 8).is_err());
         assert_eq!(log.snapshot(0, 7), Ok(snapshot));
         assert!(log.snapshot(0, 7).is_err());
-        assert_eq!(log.take_wanted(), [7, 8]);
+        assert_eq!(log.take_requested(), [7, 8]);
     }
 }

@@ -54,7 +54,7 @@ struct Round<W> {
 /// An action for the loop's caller.
 #[derive(Debug)]
 pub(in crate::member) enum ReadAction<W> {
-    /// Request a read index under a fresh ID, and pass that ID to `asked`.
+    /// Request a read index under a fresh ID, and pass that ID to `requested`.
     Ask,
     /// Serve these readers now.
     Serve {
@@ -121,7 +121,7 @@ impl<W> Reads<W> {
     }
 
     /// Records the ID of a read index request of the current round.
-    pub(in crate::member) fn asked(&mut self, context: u64) {
+    pub(in crate::member) fn requested(&mut self, context: u64) {
         if let Some(round) = &mut self.round {
             round.contexts.push(context);
         }
@@ -298,11 +298,11 @@ mod tests {
         let (mut reads, mut out) =
             (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
         assert_eq!(words(join(&mut reads, 1, at(0)).1), "ask");
-        reads.asked(100);
+        reads.requested(100);
         assert_eq!(words(join(&mut reads, 2, at(1)).1), "");
         assert_eq!(words(reads.confirmed(100, 5, 4, at(2), &mut out)), "");
         assert_eq!(words(reads.applied(5, at(3))), "serve [1]; ask");
-        reads.asked(101);
+        reads.requested(101);
         assert_eq!(words(reads.confirmed(101, 5, 5, at(4), &mut out)), "serve [2]");
     }
 
@@ -311,10 +311,10 @@ mod tests {
         let (mut reads, mut out) =
             (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
         let numbers: Vec<u64> = (1..=4).map(|reader| join(&mut reads, reader, at(0)).0).collect();
-        reads.asked(100);
+        reads.requested(100);
         reads.forget(numbers[2]);
         assert_eq!(words(reads.confirmed(100, 5, 5, at(1), &mut out)), "serve [1]; ask");
-        reads.asked(101);
+        reads.requested(101);
         reads.forget(numbers[1]);
         assert_eq!(words(reads.confirmed(101, 5, 5, at(2), &mut out)), "serve [4]");
     }
@@ -324,10 +324,10 @@ mod tests {
         let (mut reads, mut out) =
             (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
         let _ = join(&mut reads, 1, at(0));
-        reads.asked(100);
+        reads.requested(100);
         assert_eq!(words(reads.leader_changed(at(1))), "fail [1] etcdserver: leader changed");
         let _ = join(&mut reads, 2, at(2));
-        reads.asked(101);
+        reads.requested(101);
         assert_eq!(words(reads.confirmed(100, 9, 9, at(3), &mut out)), "");
     }
 
@@ -337,9 +337,9 @@ mod tests {
             (Reads::new(7 * SECOND, None, Planted::default()), Outputs::new());
         assert_eq!(words(reads.first_commit_in_term(at(0))), "", "nobody asked");
         let _ = join(&mut reads, 1, at(0));
-        reads.asked(100);
+        reads.requested(100);
         assert_eq!(words(reads.first_commit_in_term(at(400))), "ask");
-        reads.asked(101);
+        reads.requested(101);
         assert_eq!(words(reads.deadline(at(899), &mut out)), "", "the interval begins anew");
         assert_eq!(words(reads.confirmed(101, 5, 4, at(899), &mut out)), "");
         assert_eq!(words(reads.first_commit_in_term(at(900))), "", "it is answered");
@@ -350,10 +350,10 @@ mod tests {
     fn a_request_is_resent_and_then_times_out() {
         let (mut reads, mut out) = (Reads::new(SECOND, None, Planted::default()), Outputs::new());
         let _ = join(&mut reads, 1, at(0));
-        reads.asked(100);
+        reads.requested(100);
         assert_eq!(words(reads.deadline(at(499), &mut out)), "");
         assert_eq!(words(reads.deadline(at(500), &mut out)), "ask");
-        reads.asked(101);
+        reads.requested(101);
         assert_eq!(
             words(reads.deadline(at(1000), &mut out)),
             "fail [1] etcdserver: request timed out"
@@ -367,7 +367,7 @@ mod tests {
         let mut out = Outputs::new();
         (0..8).for_each(|reader| _ = reads.register(reader));
         assert_eq!(words(reads.start(at(0))), "ask");
-        reads.asked(100);
+        reads.requested(100);
         reads.register(8);
         let served = words(reads.confirmed(100, 5, 5, at(1), &mut out));
         assert_eq!(served, "serve [0, 1, 2, 3, 4, 5, 6, 7]");

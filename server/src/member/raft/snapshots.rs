@@ -236,7 +236,7 @@ impl Server {
 
     /// Pins the database for peers that need a snapshot, and sends raft's snapshot messages.
     pub(in crate::member) fn send_snapshots(&mut self, now: Now, out: &mut Outputs) {
-        for to in self.consensus.take_wanted_snapshots() {
+        for to in self.consensus.take_snapshot_requests() {
             if self.persistence.has_database() && self.snapshots.pin_for(to).is_none() {
                 self.pin(to, now, out);
             }
@@ -393,7 +393,7 @@ impl Server {
 
     /// Replaces the member's state with the leader's.
     fn install(&mut self, mark: &SnapshotMark, recovered: Recovered, now: Now, out: &mut Outputs) {
-        let told = |text: &str, snapshots: &Snapshots, applied: u64| {
+        let log_line = |text: &str, snapshots: &Snapshots, applied: u64| {
             LogLine::new(Level::Info, text)
                 .with("current-snapshot-index", snapshots.saved.to_string())
                 .with("current-applied-index", applied.to_string())
@@ -401,7 +401,7 @@ impl Server {
                 .with("incoming-leader-snapshot-term", mark.term.to_string())
         };
         let applied = self.applied.index();
-        out.push(Output::LogLine(told("applying snapshot", &self.snapshots, applied)));
+        out.push(Output::LogLine(log_line("applying snapshot", &self.snapshots, applied)));
         let consistent = (recovered.mark.index, recovered.mark.term);
         out.push(Output::LogLine(
             LogLine::new(Level::Info, "restored mvcc store")
@@ -423,7 +423,7 @@ impl Server {
             recovered.state.alarms = self.state.alarms.clone();
         }
         self.adopt(recovered, now, out);
-        out.push(Output::LogLine(told("applied snapshot", &self.snapshots, applied)));
+        out.push(Output::LogLine(log_line("applied snapshot", &self.snapshots, applied)));
         self.snapshots.saved = mark.index;
         self.snapshots.compacted_at = mark.index;
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);

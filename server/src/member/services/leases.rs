@@ -51,7 +51,7 @@ enum LeaseRequest {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LeaseStage {
     /// Not started, or to be restarted.
     Start,
     /// Waiting for a read index to confirm leadership.
@@ -75,7 +75,7 @@ struct Task {
     question: LeaseRequest,
     lease: LeaseId,
     until: Monotonic,
-    stage: Stage,
+    stage: LeaseStage,
     /// Taken when the task began, so that its revision is never newer than the renewal.
     header: pb::ResponseHeader,
     /// This member started the task as the leader.
@@ -88,7 +88,7 @@ struct Renewals {
     /// The requests that have not begun.
     queue: VecDeque<LeaseId>,
     /// The remaining flow-control window, in bytes. Renewals pause while it is exhausted.
-    room: i64,
+    window: i64,
     /// A request is in progress.
     is_busy: bool,
     /// `keep_alive_resume` is running. Prevents recursion when requests complete at once,
@@ -132,8 +132,8 @@ impl Server {
     }
 
     pub(in crate::member) fn keep_alive_open(&mut self, stream: StreamId, window_bytes: u64) {
-        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        self.waiting.leases.streams.insert(stream, Renewals { room, ..Renewals::default() });
+        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        self.waiting.leases.streams.insert(stream, Renewals { window, ..Renewals::default() });
     }
 
     /// Queues a renewal from a client's stream.
@@ -160,7 +160,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) else { return };
-        renewals.room = renewals.room.saturating_add_unsigned(bytes);
+        renewals.window = renewals.window.saturating_add_unsigned(bytes);
         self.keep_alive_resume(stream, now, out);
     }
 
@@ -169,7 +169,7 @@ impl Server {
         while let Some(renewals) = self.waiting.leases.streams.get_mut(&stream)
             && !renewals.is_busy
             && !renewals.is_beginning
-            && renewals.room > 0
+            && renewals.window > 0
             && let Some(lease) = renewals.queue.pop_front()
         {
             (renewals.is_busy, renewals.is_beginning) = (true, true);
@@ -230,8 +230,15 @@ impl Server {
             self.waiting.pending_requests.enter(Some(*client), WaitReason::Lease(id));
         }
         let header = self.header(self.state.store.revision());
-        let task =
-            Task { requester, question, lease, until, stage: Stage::Start, header, led: false };
+        let task = Task {
+            requester,
+            question,
+            lease,
+            until,
+            stage: LeaseStage::Start,
+            header,
+            led: false,
+        };
         self.waiting.leases.tasks.insert(id, task);
         self.lease_advance(id, now, out);
     }
@@ -251,28 +258,32 @@ impl Server {
             return self.lease_finish(id, Answer::Failed(ApiError::LeaderChanged), now, out);
         }
         let stage = match task.stage {
-            Stage::Start => self.lease_start(&task, now, out),
-            Stage::Applying(index, _) if self.applied.index() >= index => {
+            LeaseStage::Start => self.lease_start(&task, now, out),
+            LeaseStage::Applying(index, _) if self.applied.index() >= index => {
                 return self.lease_answer_locally(id, &task, now, out);
             }
-            Stage::Applying(_, until) if now.monotonic >= until => {
+            LeaseStage::Applying(_, until) if now.monotonic >= until => {
                 let answer = Answer::Failed(ApiError::TimeoutWaitAppliedIndex);
                 return self.lease_finish(id, answer, now, out);
             }
-            Stage::Expiring if !self.state.lessor.exists(task.lease) => {
+            LeaseStage::Expiring if !self.state.lessor.exists(task.lease) => {
                 return self.lease_finish(id, Answer::Renewed(0), now, out);
             }
-            Stage::Clearing if !self.state.lessor.is_checkpointed(task.lease, now.monotonic) => {
+            LeaseStage::Clearing
+                if !self.state.lessor.is_checkpointed(task.lease, now.monotonic) =>
+            {
                 return self.lease_answer_locally(id, &task, now, out);
             }
-            Stage::Expiring | Stage::Clearing if !self.consensus.is_leader() => Stage::Start,
-            Stage::Pausing(until) if now.monotonic >= until => Stage::Start,
+            LeaseStage::Expiring | LeaseStage::Clearing if !self.consensus.is_leader() => {
+                LeaseStage::Start
+            }
+            LeaseStage::Pausing(until) if now.monotonic >= until => LeaseStage::Start,
             // The lease could expire at the new leader before the call to the old one times out.
-            Stage::Calling(_, asked)
+            LeaseStage::Calling(_, callee)
                 if task.question == LeaseRequest::Renew
-                    && self.consensus.leader().is_some_and(|leader| leader != asked) =>
+                    && self.consensus.leader().is_some_and(|leader| leader != callee) =>
             {
-                Stage::Start
+                LeaseStage::Start
             }
             other => other,
         };
@@ -281,32 +292,32 @@ impl Server {
         }
         if let Some(task) = self.waiting.leases.tasks.get_mut(&id) {
             task.stage = stage;
-            task.led |= matches!(stage, Stage::Confirming | Stage::Applying(..));
+            task.led |= matches!(stage, LeaseStage::Confirming | LeaseStage::Applying(..));
         }
         match stage {
-            Stage::Confirming => self.register_read(ReadWaiter::LeaseTask(id), now, out),
-            Stage::Start | Stage::Applying(..) => self.lease_advance(id, now, out),
+            LeaseStage::Confirming => self.register_read(ReadWaiter::LeaseTask(id), now, out),
+            LeaseStage::Start | LeaseStage::Applying(..) => self.lease_advance(id, now, out),
             _ => {}
         }
     }
 
     /// The first stage of a task, which depends on this member's role.
-    fn lease_start(&mut self, task: &Task, now: Now, out: &mut Outputs) -> Stage {
+    fn lease_start(&mut self, task: &Task, now: Now, out: &mut Outputs) -> LeaseStage {
         if self.consensus.is_leader() {
             if self.leadership.is_doubtful() {
-                return Stage::Confirming;
+                return LeaseStage::Confirming;
             }
             if task.question == LeaseRequest::Renew && self.renews_at_once(task.lease) {
-                return Stage::Applying(0, now.monotonic);
+                return LeaseStage::Applying(0, now.monotonic);
             }
             let is_racing = self.config.defect().is(Defect::LeaseGrantRace);
             let index = if is_racing { 0 } else { self.consensus.commit() };
-            return Stage::Applying(index, now.monotonic.after(APPLY_WAIT));
+            return LeaseStage::Applying(index, now.monotonic.after(APPLY_WAIT));
         }
-        let pause = Stage::Pausing(now.monotonic.after(CALL_PAUSE));
+        let pause = LeaseStage::Pausing(now.monotonic.after(CALL_PAUSE));
         if matches!(task.requester, Requester::Peer(_)) {
             // This leads to a refusal; the peer finds the leader by itself.
-            return Stage::Applying(0, now.monotonic);
+            return LeaseStage::Applying(0, now.monotonic);
         }
         let Some(leader) = self.consensus.leader() else {
             return pause;
@@ -319,7 +330,7 @@ impl Server {
                 PeerCall::LeaseTimeToLive(pb::LeaseTimeToLiveRequest { id: task.lease, keys })
             }
         };
-        self.call_member(leader, call, out).map_or(pause, |call| Stage::Calling(call, leader))
+        self.call_member(leader, call, out).map_or(pause, |call| LeaseStage::Calling(call, leader))
     }
 
     /// Whether the lease is renewed without waiting for the commit index to be applied.
@@ -333,7 +344,7 @@ impl Server {
         match task.question {
             LeaseRequest::Renew if self.state.lessor.is_checkpointed(task.lease, now.monotonic) => {
                 self.propose_checkpoint(&[(task.lease, 0)]);
-                self.set_stage(id, Stage::Clearing);
+                self.set_stage(id, LeaseStage::Clearing);
             }
             LeaseRequest::Renew => match self.renew_counted(task.lease, now.monotonic) {
                 Ok(ttl_seconds) => {
@@ -342,7 +353,7 @@ impl Server {
                 Err(RenewError::NotFound) => {
                     self.lease_finish(id, Answer::Renewed(0), now, out);
                 }
-                Err(RenewError::Expired) => self.set_stage(id, Stage::Expiring),
+                Err(RenewError::Expired) => self.set_stage(id, LeaseStage::Expiring),
                 Err(RenewError::NotPrimary) => self.lease_not_primary(id, task, now, out),
             },
             LeaseRequest::TimeToLive { .. } if !self.state.lessor.is_primary() => {
@@ -378,10 +389,10 @@ impl Server {
             self.waiting.leases.tasks.remove(&id);
             return refuse(call, 400, "not a primary lessor", out);
         }
-        self.set_stage(id, Stage::Pausing(now.monotonic.after(CALL_PAUSE)));
+        self.set_stage(id, LeaseStage::Pausing(now.monotonic.after(CALL_PAUSE)));
     }
 
-    fn set_stage(&mut self, id: u64, stage: Stage) {
+    fn set_stage(&mut self, id: u64, stage: LeaseStage) {
         if let Some(task) = self.waiting.leases.tasks.get_mut(&id) {
             task.stage = stage;
         }
@@ -390,16 +401,16 @@ impl Server {
     pub(in crate::member) fn lease_confirmed(&mut self, id: u64, now: Now, out: &mut Outputs) {
         let until = now.monotonic.after(APPLY_WAIT);
         let stage = if self.consensus.is_leader() {
-            Stage::Applying(self.consensus.commit(), until)
+            LeaseStage::Applying(self.consensus.commit(), until)
         } else {
-            Stage::Start
+            LeaseStage::Start
         };
         self.set_stage(id, stage);
         self.lease_advance(id, now, out);
     }
 
     pub(in crate::member) fn lease_unconfirmed(&mut self, id: u64) {
-        self.set_stage(id, Stage::Pausing(Monotonic::ZERO));
+        self.set_stage(id, LeaseStage::Pausing(Monotonic::ZERO));
     }
 
     /// Handles the result of a call to the leader.
@@ -410,13 +421,13 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let asked = self
+        let calling = self
             .waiting
             .leases
             .tasks
             .iter()
-            .find(|(_, task)| matches!(task.stage, Stage::Calling(id, _) if id == call));
-        let Some((&id, task)) = asked else { return };
+            .find(|(_, task)| matches!(task.stage, LeaseStage::Calling(id, _) if id == call));
+        let Some((&id, task)) = calling else { return };
         let lease = task.lease;
         let answer = match result {
             Ok(PeerAnswer::LeaseKeepAlive(response)) => Answer::Renewed(response.ttl),
@@ -436,7 +447,7 @@ impl Server {
                 }
             },
             _ => {
-                return self.set_stage(id, Stage::Pausing(now.monotonic.after(CALL_PAUSE)));
+                return self.set_stage(id, LeaseStage::Pausing(now.monotonic.after(CALL_PAUSE)));
             }
         };
         self.lease_finish(id, answer, now, out);
@@ -509,7 +520,7 @@ impl Server {
         let item = Box::new(StreamItem::KeepAlive(response));
         out.push(Output::StreamItem { id: stream, item, bytes });
         let Some(renewals) = self.waiting.leases.streams.get_mut(&stream) else { return };
-        renewals.room = renewals.room.saturating_sub_unsigned(bytes);
+        renewals.window = renewals.window.saturating_sub_unsigned(bytes);
         renewals.is_busy = false;
         self.keep_alive_resume(stream, now, out);
     }
@@ -532,7 +543,7 @@ impl Server {
 
     pub(in crate::member) fn lease_deadline(&self) -> Option<Monotonic> {
         let tasks = self.waiting.leases.tasks.values().map(|task| match task.stage {
-            Stage::Applying(_, at) | Stage::Pausing(at) => at.min(task.until),
+            LeaseStage::Applying(_, at) | LeaseStage::Pausing(at) => at.min(task.until),
             _ => task.until,
         });
         tasks.chain(self.expiry_deadline()).min()

@@ -23,10 +23,10 @@ struct Observer {
     /// Whether the observer's read index has been applied.
     is_served: bool,
     /// The create and mod revisions of the leader key last sent.
-    told: Option<(i64, i64)>,
+    reported: Option<(i64, i64)>,
     /// The remaining flow-control window, in bytes. A blocked client later gets only the latest
     /// change.
-    room: i64,
+    window: i64,
 }
 
 /// All observers, by stream.
@@ -35,8 +35,8 @@ pub(in crate::member) struct Observers(BTreeMap<StreamId, Observer>);
 
 impl Server {
     pub(in crate::member) fn observe_open(&mut self, id: StreamId, window_bytes: u64) {
-        let room = i64::try_from(window_bytes).unwrap_or(i64::MAX);
-        let observer = Observer { name: None, is_served: false, told: None, room };
+        let window = i64::try_from(window_bytes).unwrap_or(i64::MAX);
+        let observer = Observer { name: None, is_served: false, reported: None, window };
         self.concurrency.observers.0.insert(id, observer);
     }
 
@@ -88,7 +88,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
-            observer.room = observer.room.saturating_add_unsigned(bytes);
+            observer.window = observer.window.saturating_add_unsigned(bytes);
             self.observe_send(id, now, out);
         }
     }
@@ -100,17 +100,17 @@ impl Server {
     /// Sends the current leader key to a client, unless it was already sent.
     fn observe_send(&mut self, id: StreamId, now: Now, out: &mut Outputs) {
         let Some(observer) = self.concurrency.observers.0.get(&id) else { return };
-        if !observer.is_served || observer.room <= 0 {
+        if !observer.is_served || observer.window <= 0 {
             return;
         }
         let Some(name) = &observer.name else { return };
         let Some(kv) = self.leader_of(name) else { return };
         let known = Some((kv.create_revision, kv.mod_revision));
-        if observer.told == known {
+        if observer.reported == known {
             return;
         }
         // The token must be valid for each new leader.
-        if observer.told.is_none_or(|(created, _)| created != kv.create_revision)
+        if observer.reported.is_none_or(|(created, _)| created != kv.create_revision)
             && let Some(credentials) = self.streams.credentials(id)
         {
             self.logins.touch(credentials, &self.state.auth, now, out);
@@ -122,8 +122,8 @@ impl Server {
         let response = LeaderResponse { header, kv: Some(kv) };
         let bytes = response.encoded_len() as u64;
         if let Some(observer) = self.concurrency.observers.0.get_mut(&id) {
-            observer.told = known;
-            observer.room = observer.room.saturating_sub_unsigned(bytes);
+            observer.reported = known;
+            observer.window = observer.window.saturating_sub_unsigned(bytes);
         }
         let item = Box::new(StreamItem::Observe(response));
         out.push(Output::StreamItem { id, item, bytes });

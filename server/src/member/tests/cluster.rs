@@ -60,22 +60,22 @@ pub(super) struct Cluster {
 
 const WALL_START: i64 = 1_700_000_000_000_000_000;
 
-fn peer_url(place: usize) -> String {
-    format!("http://10.0.0.{}:2380", place + 1)
+fn peer_url(index: usize) -> String {
+    format!("http://10.0.0.{}:2380", index + 1)
 }
 
 impl Cluster {
     /// Configures `size` members for a new cluster, without starting them.
     pub(super) fn new(size: usize) -> Cluster {
-        let listed = (0..size).map(|place| format!("n{}={}", place + 1, peer_url(place)));
+        let listed = (0..size).map(|index| format!("n{}={}", index + 1, peer_url(index)));
         let initial_cluster = listed.collect::<Vec<_>>().join(",");
-        let config = |place: usize| Config {
-            name: format!("n{}", place + 1),
+        let config = |index: usize| Config {
+            name: format!("n{}", index + 1),
             data_dir: "data".to_owned(),
             initial_cluster: initial_cluster.clone(),
-            initial_advertise_peer_urls: vec![peer_url(place)],
-            listen_peer_urls: vec![peer_url(place)],
-            advertise_client_urls: vec![format!("http://10.0.0.{}:2379", place + 1)],
+            initial_advertise_peer_urls: vec![peer_url(index)],
+            listen_peer_urls: vec![peer_url(index)],
+            advertise_client_urls: vec![format!("http://10.0.0.{}:2379", index + 1)],
             ..Config::default()
         };
         Cluster {
@@ -105,19 +105,19 @@ impl Cluster {
 
     /// Starts all members and runs until they are ready.
     pub(super) fn start_all(&mut self) {
-        for place in 0..self.hosts.len() {
-            self.start(place);
+        for index in 0..self.hosts.len() {
+            self.start(index);
         }
         self.run(Duration::from_secs(6));
-        for place in 0..self.hosts.len() {
-            assert!(self.host(place).is_ready, "n{} serves", place + 1);
+        for index in 0..self.hosts.len() {
+            assert!(self.host(index).is_ready, "n{} serves", index + 1);
         }
     }
 
     /// Adds a member to the cluster without starting it.
     pub(super) fn add(&mut self, is_learner: bool) -> (usize, MemberId) {
-        let place = self.hosts.len();
-        let (name, url) = (format!("n{}", place + 1), peer_url(place));
+        let index = self.hosts.len();
+        let (name, url) = (format!("n{}", index + 1), peer_url(index));
         let mut config = self.configs[0].clone();
         config.initial_cluster += &format!(",{name}={url}");
         config.name = name;
@@ -128,15 +128,15 @@ impl Cluster {
         let add = pb::MemberAddRequest { peer_ur_ls: vec![url], is_learner };
         let added = self.ask(0, Request::MemberAdd(add)).expect("added");
         let Response::MemberAdd(added) = added else { panic!("{added:?}") };
-        (place, MemberId(added.member.expect("the member").id))
+        (index, MemberId(added.member.expect("the member").id))
     }
 
-    pub(super) fn host(&self, place: usize) -> &Host {
-        self.hosts[place].as_ref().expect("started")
+    pub(super) fn host(&self, index: usize) -> &Host {
+        self.hosts[index].as_ref().expect("started")
     }
 
-    pub(super) fn host_mut(&mut self, place: usize) -> &mut Host {
-        self.hosts[place].as_mut().expect("started")
+    pub(super) fn host_mut(&mut self, index: usize) -> &mut Host {
+        self.hosts[index].as_mut().expect("started")
     }
 
     pub(super) fn time(&self) -> Now {
@@ -147,18 +147,18 @@ impl Cluster {
         }
     }
 
-    pub(super) fn start(&mut self, place: usize) {
-        let (log, database) = match self.hosts[place].take() {
+    pub(super) fn start(&mut self, index: usize) {
+        let (log, database) = match self.hosts[index].take() {
             Some(host) => (host.log, host.database),
             None => (None, None),
         };
         let database = self.keeps_database.then(|| database.unwrap_or_default());
         let image = database::disk_image(log.as_ref(), database.as_ref());
         let mut out = Outputs::new();
-        let seed = [place as u8 + 1; 32];
-        let config = self.configs[place].clone();
+        let seed = [index as u8 + 1; 32];
+        let config = self.configs[index].clone();
         let member = Member::start(config, seed, image, self.time(), &mut out);
-        self.hosts[place] = Some(Host {
+        self.hosts[index] = Some(Host {
             member,
             log,
             stop: None,
@@ -168,36 +168,36 @@ impl Cluster {
             database,
             staged: VecDeque::new(),
         });
-        self.outputs(place, &mut out);
+        self.outputs(index, &mut out);
         self.settle();
     }
 
     /// Kills a process, keeping its log.
-    pub(super) fn kill(&mut self, place: usize) {
-        if let Some(host) = &mut self.hosts[place] {
+    pub(super) fn kill(&mut self, index: usize) {
+        if let Some(host) = &mut self.hosts[index] {
             host.stop = Some(Stop { exit_code: 137, reason: "killed".to_owned() });
             host.staged.clear();
             if let Some(database) = &mut host.database {
                 database.crash();
             }
         }
-        self.inputs.retain(|(target, _)| *target != place);
+        self.inputs.retain(|(target, _)| *target != index);
     }
 
     /// Kills and restarts a process, and runs until it has caught up.
-    pub(super) fn restart(&mut self, place: usize) {
-        self.kill(place);
-        self.start(place);
+    pub(super) fn restart(&mut self, index: usize) {
+        self.kill(index);
+        self.start(index);
         self.run(Duration::from_secs(6));
     }
 
-    pub(super) fn wipe(&mut self, place: usize) {
-        self.hosts[place] = None;
-        self.configs[place].initial_cluster_state = ClusterState::New;
+    pub(super) fn wipe(&mut self, index: usize) {
+        self.hosts[index] = None;
+        self.configs[index].initial_cluster_state = ClusterState::New;
     }
 
-    pub(super) fn is_up(&self, place: usize) -> bool {
-        self.hosts[place].as_ref().is_some_and(|host| host.stop.is_none())
+    pub(super) fn is_up(&self, index: usize) -> bool {
+        self.hosts[index].as_ref().is_some_and(|host| host.stop.is_none())
     }
 
     pub(super) fn is_cut(&self, one: usize, other: usize) -> bool {
@@ -205,10 +205,10 @@ impl Cluster {
     }
 
     /// Partitions one member from all others.
-    pub(super) fn isolate(&mut self, place: usize) {
+    pub(super) fn isolate(&mut self, index: usize) {
         for other in 0..self.hosts.len() {
-            if other != place {
-                self.cut.push((place, other));
+            if other != index {
+                self.cut.push((index, other));
             }
         }
     }
@@ -218,12 +218,12 @@ impl Cluster {
         let end = self.now + span;
         while self.now < end {
             self.now += Duration::from_millis(1);
-            for place in 0..self.hosts.len() {
+            for index in 0..self.hosts.len() {
                 let now = self.time().monotonic;
-                let due = self.is_up(place)
-                    && self.host(place).member.next_deadline().is_some_and(|at| at <= now);
+                let due = self.is_up(index)
+                    && self.host(index).member.next_deadline().is_some_and(|at| at <= now);
                 if due {
-                    self.inputs.push_back((place, Input::Deadline));
+                    self.inputs.push_back((index, Input::Deadline));
                 }
             }
             self.settle();
@@ -232,30 +232,30 @@ impl Cluster {
 
     pub(super) fn settle(&mut self) {
         let mut out = Outputs::new();
-        while let Some((place, input)) = self.inputs.pop_front() {
-            if !self.is_up(place) {
+        while let Some((index, input)) = self.inputs.pop_front() {
+            if !self.is_up(index) {
                 continue;
             }
             let now = self.time();
-            self.host_mut(place).member.step(now, input, &mut out);
-            self.outputs(place, &mut out);
+            self.host_mut(index).member.step(now, input, &mut out);
+            self.outputs(index, &mut out);
         }
     }
 
-    pub(super) fn input(&mut self, place: usize, input: Input) {
-        self.inputs.push_back((place, input));
+    pub(super) fn input(&mut self, index: usize, input: Input) {
+        self.inputs.push_back((index, input));
         self.settle();
     }
 
-    fn outputs(&mut self, place: usize, out: &mut Outputs) {
+    fn outputs(&mut self, index: usize, out: &mut Outputs) {
         let outputs: Vec<Output> = out.drain_items().collect();
         for output in outputs {
-            self.output(place, output);
+            self.output(index, output);
         }
-        self.commit(place);
+        self.commit(index);
     }
 
-    fn output(&mut self, place: usize, output: Output) {
+    fn output(&mut self, index: usize, output: Output) {
         match output {
             Output::Reply { id, result } => {
                 let result =
@@ -268,19 +268,19 @@ impl Cluster {
                 let result = result.map_err(|error| error.api().expect("no disk refuses anything"));
                 assert!(self.ends.insert(id, result).is_none(), "a stream ends once");
             }
-            Output::Send { to, message } => self.send(place, to, message),
+            Output::Send { to, message } => self.send(index, to, message),
             Output::Log(staged) => {
                 if matches!(staged.write(), LogWrite::Snapshot(_)) {
-                    self.database_mut(place).replace();
+                    self.database_mut(index).replace();
                 }
-                self.host_mut(place).staged.push_back(staged);
-                self.flush(place);
+                self.host_mut(index).staged.push_back(staged);
+                self.flush(index);
             }
             Output::Peers(PeerChange::Add { id, .. }) => {
-                self.inputs.push_back((place, Input::PeerActive(id)));
+                self.inputs.push_back((index, Input::PeerActive(id)));
             }
             Output::Peers(_) | Output::DialAnswer { .. } | Output::Note(_) => {}
-            Output::PeerCall { id, url, call, .. } => self.peer_call(place, id, &url, call),
+            Output::PeerCall { id, url, call, .. } => self.peer_call(index, id, &url, call),
             Output::PeerAnswer { id, result } => {
                 if let Some((asker, id)) = self.calls.remove(&id) {
                     self.inputs
@@ -288,30 +288,30 @@ impl Cluster {
                 }
             }
             Output::Work(work) => {
-                self.inputs.push_back((place, Input::WorkDone(Box::new(work.run()))));
+                self.inputs.push_back((index, Input::WorkDone(Box::new(work.run()))));
             }
             Output::LogLine(line) => {
                 let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
                 let text = line.message.clone() + &fields.collect::<String>();
-                self.host_mut(place).lines.push(text);
+                self.host_mut(index).lines.push(text);
             }
-            Output::Database(write) => self.database_mut(place).queue(write),
-            Output::DatabaseTask { id, task } => self.database_task(place, id, task),
-            Output::Snapshot(task) => self.snapshot_task(place, task),
+            Output::Database(write) => self.database_mut(index).queue(write),
+            Output::DatabaseTask { id, task } => self.database_task(index, id, task),
+            Output::Snapshot(task) => self.snapshot_task(index, task),
             Output::Resolve(host) => unreachable!("all flags spell {host} alike"),
-            Output::Ready => self.host_mut(place).is_ready = true,
-            Output::Stop(stop) => self.host_mut(place).stop = Some(stop),
+            Output::Ready => self.host_mut(index).is_ready = true,
+            Output::Stop(stop) => self.host_mut(index).stop = Some(stop),
         }
     }
 
     /// Confirms what is staged, unless the disk hangs.
-    pub(super) fn flush(&mut self, place: usize) {
-        while !self.host(place).is_hung && self.flush_one(place) {}
+    pub(super) fn flush(&mut self, index: usize) {
+        while !self.host(index).is_hung && self.flush_one(index) {}
     }
 
     /// Makes the oldest staged write durable.
-    pub(super) fn flush_one(&mut self, place: usize) -> bool {
-        let host = self.host_mut(place);
+    pub(super) fn flush_one(&mut self, index: usize) -> bool {
+        let host = self.host_mut(index);
         let Some(staged) = host.staged.pop_front() else { return false };
         write(&mut host.log, staged.write());
         if let LogWrite::Snapshot(mark) = staged.write() {
@@ -322,18 +322,18 @@ impl Cluster {
         }
         let receipt = LogReceipt::for_test(staged.number());
         let confirmed = Input::LogDurable(staged.release(receipt));
-        self.inputs.push_back((place, confirmed));
+        self.inputs.push_back((index, confirmed));
         true
     }
 
-    pub(super) fn place_of(&self, id: MemberId) -> Option<usize> {
-        (0..self.hosts.len()).find(|place| {
-            self.hosts[*place].as_ref().is_some_and(|host| host.member.id() == Some(id))
+    pub(super) fn index_of(&self, id: MemberId) -> Option<usize> {
+        (0..self.hosts.len()).find(|index| {
+            self.hosts[*index].as_ref().is_some_and(|host| host.member.id() == Some(id))
         })
     }
 
     fn send(&mut self, from: usize, to: MemberId, message: RaftMessage) {
-        let Some(target) = self.place_of(to).filter(|_| self.lost != Some(message.0.msg_type))
+        let Some(target) = self.index_of(to).filter(|_| self.lost != Some(message.0.msg_type))
         else {
             return;
         };
@@ -344,7 +344,7 @@ impl Cluster {
     }
 
     fn peer_call(&mut self, from: usize, id: CallId, url: &str, call: PeerCall) {
-        let target = (0..self.hosts.len()).find(|place| peer_url(*place) == url);
+        let target = (0..self.hosts.len()).find(|index| peer_url(*index) == url);
         match target.filter(|target| self.is_up(*target) && !self.is_cut(from, *target)) {
             Some(target) => {
                 let call_id = CallId(1_000_000 + self.next);
@@ -360,17 +360,17 @@ impl Cluster {
         }
     }
 
-    pub(super) fn request(&mut self, place: usize, request: Request) -> RequestId {
-        self.request_as(place, request, &Credentials::None)
+    pub(super) fn request(&mut self, index: usize, request: Request) -> RequestId {
+        self.request_as(index, request, &Credentials::None)
     }
 
     pub(super) fn request_as(
         &mut self,
-        place: usize,
+        index: usize,
         request: Request,
         who: &Credentials,
     ) -> RequestId {
-        let id = self.queue_request(place, request, who);
+        let id = self.queue_request(index, request, who);
         self.settle();
         id
     }
@@ -378,29 +378,29 @@ impl Cluster {
     /// Queues a request behind earlier inputs, without delivering it yet.
     pub(super) fn queue_request(
         &mut self,
-        place: usize,
+        index: usize,
         request: Request,
         who: &Credentials,
     ) -> RequestId {
         let id = RequestId(self.next);
         self.next += 1;
         let options = CallOptions { credentials: who.clone(), ..CallOptions::default() };
-        self.inputs.push_back((place, Input::Request { id, request: Box::new(request), options }));
+        self.inputs.push_back((index, Input::Request { id, request: Box::new(request), options }));
         id
     }
 
     /// Sends a request and waits up to ten seconds for the reply.
-    pub(super) fn ask(&mut self, place: usize, request: Request) -> Result<Response, ApiError> {
-        self.ask_as(place, request, &Credentials::None)
+    pub(super) fn ask(&mut self, index: usize, request: Request) -> Result<Response, ApiError> {
+        self.ask_as(index, request, &Credentials::None)
     }
 
     pub(super) fn ask_as(
         &mut self,
-        place: usize,
+        index: usize,
         request: Request,
         who: &Credentials,
     ) -> Result<Response, ApiError> {
-        let id = self.request_as(place, request, who);
+        let id = self.request_as(index, request, who);
         for _ in 0..10_000 {
             if let Some(result) = self.replies.remove(&id) {
                 return result;
@@ -410,22 +410,22 @@ impl Cluster {
         panic!("no reply within ten seconds")
     }
 
-    pub(super) fn open(&mut self, place: usize, kind: StreamKind) -> StreamId {
-        self.open_with(place, kind, 1 << 20)
+    pub(super) fn open(&mut self, index: usize, kind: StreamKind) -> StreamId {
+        self.open_with(index, kind, 1 << 20)
     }
 
     pub(super) fn open_with(
         &mut self,
-        place: usize,
+        index: usize,
         kind: StreamKind,
         window_bytes: u64,
     ) -> StreamId {
-        self.open_as(place, kind, window_bytes, &Credentials::None)
+        self.open_as(index, kind, window_bytes, &Credentials::None)
     }
 
     pub(super) fn open_as(
         &mut self,
-        place: usize,
+        index: usize,
         kind: StreamKind,
         window_bytes: u64,
         who: &Credentials,
@@ -433,19 +433,19 @@ impl Cluster {
         let id = StreamId(self.next);
         self.next += 1;
         let options = CallOptions { credentials: who.clone(), ..CallOptions::default() };
-        self.input(place, Input::StreamOpen { id, kind, options, window_bytes });
+        self.input(index, Input::StreamOpen { id, kind, options, window_bytes });
         id
     }
 
     pub(super) fn leader(&self) -> Option<usize> {
-        (0..self.hosts.len()).filter(|place| self.is_up(*place)).find(|place| {
-            let view = self.host(*place).member.raft_view();
+        (0..self.hosts.len()).filter(|index| self.is_up(*index)).find(|index| {
+            let view = self.host(*index).member.raft_view();
             view.is_some_and(|view| view.role == crate::member::io::Role::Leader)
         })
     }
 
-    pub(super) fn has_line(&self, place: usize, text: &str) -> bool {
-        self.host(place).lines.iter().any(|line| line.contains(text))
+    pub(super) fn has_line(&self, index: usize, text: &str) -> bool {
+        self.host(index).lines.iter().any(|line| line.contains(text))
     }
 }
 

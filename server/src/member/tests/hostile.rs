@@ -211,7 +211,7 @@ fn with_append() -> (Cluster, usize, Message) {
 }
 
 fn deliver(cluster: &mut Cluster, message: Message) {
-    let to = cluster.place_of(MemberId(message.to)).expect("a member");
+    let to = cluster.index_of(MemberId(message.to)).expect("a member");
     let (from, message) = (MemberId(message.from), RaftMessage(Box::new(message)));
     cluster.input(to, Input::Raft { from, message });
 }

@@ -22,14 +22,14 @@ fn alarm(action: pb::alarm_request::AlarmAction, member: u64) -> Request {
 }
 
 /// The members for which this one reports a CORRUPT alarm.
-fn corrupt(cluster: &mut Cluster, place: usize) -> Vec<MemberId> {
+fn corrupt(cluster: &mut Cluster, index: usize) -> Vec<MemberId> {
     let request = alarm(pb::alarm_request::AlarmAction::Get, 0);
-    let Ok(Response::Alarm(response)) = cluster.ask(place, request) else { panic!("alarms") };
+    let Ok(Response::Alarm(response)) = cluster.ask(index, request) else { panic!("alarms") };
     response.alarms.iter().map(|alarm| MemberId(alarm.member_id)).collect()
 }
 
-fn lines(cluster: &Cluster, place: usize, text: &str) -> usize {
-    cluster.host(place).lines.iter().filter(|line| line.contains(text)).count()
+fn lines(cluster: &Cluster, index: usize, text: &str) -> usize {
+    cluster.host(index).lines.iter().filter(|line| line.contains(text)).count()
 }
 
 /// Members compare the hashes of compactions every second.
@@ -44,13 +44,13 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
     cluster.keeps_database = true;
     cluster.configs.iter_mut().for_each(configure);
     cluster.start_all();
-    let place = (0..size).rev().find(|place| cluster.leader() != Some(*place)).expect("a follower");
+    let index = (0..size).rev().find(|index| cluster.leader() != Some(*index)).expect("a follower");
     for value in ["1", "2", "3"] {
-        cluster.ask(place, put("k", value)).expect("put");
+        cluster.ask(index, put("k", value)).expect("put");
     }
     cluster.run(SECOND);
-    cluster.kill(place);
-    let image = &mut cluster.database_mut(place).image;
+    cluster.kill(index);
+    let image = &mut cluster.database_mut(index).image;
     let (key, value) = image.rows(bucket::KEY).last().expect("a row");
     let (key, mut value) = (key.clone(), value.to_vec());
     let at = value.iter().rposition(|byte| *byte == b'3').expect("the value");
@@ -60,11 +60,11 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
         key,
         value: Some(value.into()),
     }]);
-    (cluster, place)
+    (cluster, index)
 }
 
-fn id(cluster: &Cluster, place: usize) -> MemberId {
-    cluster.host(place).member.id().expect("running")
+fn id(cluster: &Cluster, index: usize) -> MemberId {
+    cluster.host(index).member.id().expect("running")
 }
 
 #[test]
@@ -80,10 +80,10 @@ fn the_leader_compacts_what_is_older_than_the_period() {
     }
     cluster.run(10 * SECOND);
     let leader = cluster.leader().expect("elected");
-    for place in 0..3 {
-        let expected = usize::from(place == leader);
-        assert_eq!(lines(&cluster, place, "starting auto periodic compaction"), expected);
-        assert_eq!(lines(&cluster, place, "completed auto periodic compaction"), expected);
+    for index in 0..3 {
+        let expected = usize::from(index == leader);
+        assert_eq!(lines(&cluster, index, "starting auto periodic compaction"), expected);
+        assert_eq!(lines(&cluster, index, "completed auto periodic compaction"), expected);
     }
     cluster.run(10 * SECOND);
     let compacted = Request::Range(pb::RangeRequest {
@@ -126,12 +126,12 @@ fn an_already_compacted_revision_counts_as_success() {
 #[test]
 fn the_periodic_check_finds_the_member_that_differs() {
     let check = |config: &mut Config| config.corrupt_check_time = 3 * SECOND;
-    let (mut cluster, place) = diverged(3, check);
-    assert_eq!(lines(&cluster, place, "enabled corruption checking"), 1);
-    cluster.start(place);
+    let (mut cluster, index) = diverged(3, check);
+    assert_eq!(lines(&cluster, index, "enabled corruption checking"), 1);
+    cluster.start(index);
     cluster.run(9 * SECOND);
     let leader = cluster.leader().expect("elected");
-    let wrong = id(&cluster, place);
+    let wrong = id(&cluster, index);
     assert!(cluster.has_line(leader, "same compact revision then hashes must match"));
     for other in 0..3 {
         assert_eq!(corrupt(&mut cluster, other), [wrong], "n{}", other + 1);
@@ -188,21 +188,21 @@ fn a_member_that_does_not_answer_is_not_blamed() {
 
 #[test]
 fn compaction_hashes_identify_the_member_that_differs_from_a_quorum() {
-    let (mut cluster, place) = diverged(3, checking_compactions);
-    cluster.start(place);
+    let (mut cluster, index) = diverged(3, checking_compactions);
+    cluster.start(index);
     cluster.run(3 * SECOND);
     let leader = cluster.leader().expect("elected");
     assert_eq!(corrupt(&mut cluster, leader), [], "nothing was compacted");
     cluster.ask(leader, compact(4)).expect("compacted");
     cluster.run(3 * SECOND);
     assert!(cluster.has_line(leader, "Detected compaction hash mismatch leader-id"));
-    assert_eq!(corrupt(&mut cluster, leader), [id(&cluster, place)]);
+    assert_eq!(corrupt(&mut cluster, leader), [id(&cluster, index)]);
 }
 
 #[test]
 fn a_mismatch_without_a_quorum_raises_an_alarm_for_member_0() {
-    let (mut cluster, place) = diverged(2, checking_compactions);
-    cluster.start(place);
+    let (mut cluster, index) = diverged(2, checking_compactions);
+    cluster.start(index);
     cluster.run(3 * SECOND);
     let leader = cluster.leader().expect("elected");
     cluster.ask(leader, compact(4)).expect("compacted");
@@ -213,14 +213,14 @@ fn a_mismatch_without_a_quorum_raises_an_alarm_for_member_0() {
 
 #[test]
 fn a_member_that_differs_refuses_to_start() {
-    let (mut cluster, place) = diverged(3, |config| config.initial_corrupt_check = true);
-    let wrong = id(&cluster, place);
-    cluster.start(place);
-    let stop = cluster.host(place).stop.clone().expect("it does not start");
+    let (mut cluster, index) = diverged(3, |config| config.initial_corrupt_check = true);
+    let wrong = id(&cluster, index);
+    cluster.start(index);
+    let stop = cluster.host(index).stop.clone().expect("it does not start");
     assert_eq!(stop.exit_code, 1);
     assert_eq!(stop.reason, format!("{wrong} found data inconsistency with peers"));
-    assert!(cluster.has_line(place, "found different hash values from remote peer"));
-    assert!(cluster.has_line(place, "checkInitialHashKV failed"));
+    assert!(cluster.has_line(index, "found different hash values from remote peer"));
+    assert!(cluster.has_line(index, "checkInitialHashKV failed"));
 }
 
 #[test]
@@ -230,29 +230,29 @@ fn a_member_that_is_only_behind_starts() {
     cluster.configs.iter_mut().for_each(|config| config.initial_corrupt_check = true);
     cluster.start_all();
     let leader = cluster.leader().expect("elected");
-    let place = (leader + 1) % 3;
+    let index = (leader + 1) % 3;
     cluster.ask(leader, put("k", "1")).expect("put");
     cluster.run(SECOND);
-    cluster.kill(place);
+    cluster.kill(index);
     for value in ["2", "3"] {
         cluster.ask(leader, put("k", value)).expect("put");
     }
     cluster.ask(leader, compact(4)).expect("compacted");
-    cluster.start(place);
+    cluster.start(index);
     let text = "cannot fetch hash from remote peer; local member is behind";
-    assert_eq!(lines(&cluster, place, text), 2);
+    assert_eq!(lines(&cluster, index, text), 2);
     cluster.run(6 * SECOND);
-    assert!(cluster.has_line(place, "initial corruption checking passed; no corruption"));
-    cluster.ask(place, get("k")).expect("it serves");
+    assert!(cluster.has_line(index, "initial corruption checking passed; no corruption"));
+    cluster.ask(index, get("k")).expect("it serves");
 }
 
 #[test]
 fn a_member_that_reaches_no_peer_starts() {
-    let (mut cluster, place) = diverged(3, |config| config.initial_corrupt_check = true);
-    cluster.isolate(place);
-    cluster.start(place);
-    assert_eq!(lines(&cluster, place, "failed hash kv request"), 2);
-    assert!(cluster.has_line(place, "initial corruption checking passed; no corruption"));
+    let (mut cluster, index) = diverged(3, |config| config.initial_corrupt_check = true);
+    cluster.isolate(index);
+    cluster.start(index);
+    assert_eq!(lines(&cluster, index, "failed hash kv request"), 2);
+    assert!(cluster.has_line(index, "initial corruption checking passed; no corruption"));
 }
 
 #[test]
@@ -324,16 +324,16 @@ fn hash_requests_from_other_clusters_are_refused() {
 
 #[test]
 fn version_3_5_omits_the_hash_revision_and_still_detects_corruption() {
-    let (mut cluster, place) = diverged(3, |config| {
+    let (mut cluster, index) = diverged(3, |config| {
         config.compat = crate::config::CompatVersion::V3_5;
         config.corrupt_check_time = 3 * SECOND;
     });
-    cluster.start(place);
+    cluster.start(index);
     cluster.run(9 * SECOND);
     let hash = Request::HashKv(pb::HashKvRequest { revision: 3 });
     let Ok(Response::HashKv(hash)) = cluster.ask(0, hash) else { panic!("hash") };
     assert_eq!(hash.hash_revision, 0);
-    assert_eq!(corrupt(&mut cluster, 0), [id(&cluster, place)]);
+    assert_eq!(corrupt(&mut cluster, 0), [id(&cluster, index)]);
 }
 
 #[test]

@@ -72,24 +72,24 @@ fn a_member_is_ready_once_its_cluster_has_a_version() {
 #[test]
 fn three_members_elect_a_leader_and_replicate() {
     let mut cluster = Cluster::ready(3);
-    for place in 0..3 {
-        let Ok(Response::Put(_)) = cluster.ask(place, put("k", "v")) else { panic!("put") };
+    for index in 0..3 {
+        let Ok(Response::Put(_)) = cluster.ask(index, put("k", "v")) else { panic!("put") };
     }
-    for place in 0..3 {
-        let response = cluster.ask(place, get("k")).expect("linearizable read");
+    for index in 0..3 {
+        let response = cluster.ask(index, get("k")).expect("linearizable read");
         assert_eq!(value(response).as_deref(), Some("v"));
-        assert_eq!(cluster.host(place).member.revision(), Some(4));
+        assert_eq!(cluster.host(index).member.revision(), Some(4));
     }
 }
 
 #[test]
 fn readers_that_come_during_a_round_do_not_wait_for_a_tick() {
     let mut cluster = Cluster::ready(3);
-    for place in 0..3 {
-        let reads = [0; 3].map(|_| cluster.queue_request(place, get("k"), &Credentials::None));
+    for index in 0..3 {
+        let reads = [0; 3].map(|_| cluster.queue_request(index, get("k"), &Credentials::None));
         cluster.settle();
         for read in reads {
-            assert!(matches!(cluster.replies.remove(&read), Some(Ok(_))), "n{}", place + 1);
+            assert!(matches!(cluster.replies.remove(&read), Some(Ok(_))), "n{}", index + 1);
         }
     }
 }
@@ -103,8 +103,8 @@ fn an_isolated_leader_serves_no_linearizable_read() {
     let read = cluster.request(old, get("k"));
     cluster.run(3 * SECOND);
     let new = (0..3)
-        .find(|place| *place != old && cluster.leader() == Some(*place))
-        .or_else(|| cluster.leader().filter(|place| *place != old))
+        .find(|index| *index != old && cluster.leader() == Some(*index))
+        .or_else(|| cluster.leader().filter(|index| *index != old))
         .expect("the others elect");
     cluster.ask(new, put("k", "2")).expect("put at the majority");
     cluster.run(8 * SECOND);
@@ -132,11 +132,11 @@ fn a_put_without_any_leader_waits_and_then_certainly_fails() {
 fn data_survives_a_crash_of_all_members() {
     let mut cluster = Cluster::ready(3);
     cluster.ask(0, put("k", "v")).expect("put");
-    for place in 0..3 {
-        cluster.kill(place);
+    for index in 0..3 {
+        cluster.kill(index);
     }
-    for place in 0..3 {
-        cluster.start(place);
+    for index in 0..3 {
+        cluster.start(index);
     }
     cluster.run(6 * SECOND);
     let response = cluster.ask(1, get("k")).expect("read");
@@ -151,9 +151,9 @@ fn a_leader_with_a_hung_disk_is_replaced() {
     let put_id = cluster.request(old, put("k", "v"));
     cluster.run(4 * SECOND);
     let leaders: Vec<usize> = (0..3)
-        .filter(|place| *place != old)
-        .filter(|place| {
-            let view = cluster.host(*place).member.raft_view().expect("running");
+        .filter(|index| *index != old)
+        .filter(|index| {
+            let view = cluster.host(*index).member.raft_view().expect("running");
             view.role == super::io::Role::Leader
         })
         .collect();
@@ -213,8 +213,8 @@ fn a_lease_expires_with_its_keys_and_is_renewed_through_any_member() {
     cluster.run(6 * SECOND);
     assert!(value(cluster.ask(0, get("k")).expect("read")).is_none());
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
-    for place in 0..3 {
-        let response = cluster.ask(place, Request::LeaseTimeToLive(ask)).expect("ttl");
+    for index in 0..3 {
+        let response = cluster.ask(index, Request::LeaseTimeToLive(ask)).expect("ttl");
         let Response::LeaseTimeToLive(response) = response else { panic!() };
         assert_eq!((response.id, response.ttl), (7, -1));
     }
@@ -235,16 +235,16 @@ fn leadership_moves_on_request() {
 #[test]
 fn an_added_learner_joins_and_is_promoted() {
     let mut cluster = Cluster::ready(3);
-    let (place, id) = cluster.add(true);
+    let (index, id) = cluster.add(true);
     let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: id.0 });
     assert_eq!(cluster.ask(1, promote.clone()), Err(ApiError::LearnerNotReady));
-    cluster.start(place);
+    cluster.start(index);
     cluster.run(4 * SECOND);
-    assert_eq!(cluster.ask(place, get("k")), Err(ApiError::NotSupportedForLearner));
+    assert_eq!(cluster.ask(index, get("k")), Err(ApiError::NotSupportedForLearner));
     let Ok(Response::MemberPromote(promoted)) = cluster.ask(2, promote) else { panic!("promote") };
     assert_eq!(promoted.members.len(), 4);
     assert!(promoted.members.iter().all(|member| !member.is_learner));
-    cluster.ask(place, put("k", "v")).expect("the new voter serves");
+    cluster.ask(index, put("k", "v")).expect("the new voter serves");
 }
 
 #[test]

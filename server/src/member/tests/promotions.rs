@@ -9,15 +9,15 @@ use crate::proto::etcdserverpb as pb;
 /// Returns three voters with an in-sync learner, the leader's index, and the promotion request.
 fn with_learner() -> (Cluster, usize, Request) {
     let mut cluster = Cluster::ready(3);
-    let (place, id) = cluster.add(true);
-    cluster.start(place);
+    let (index, id) = cluster.add(true);
+    cluster.start(index);
     cluster.run(4 * SECOND);
     let leader = cluster.leader().expect("elected");
     (cluster, leader, Request::MemberPromote(pb::MemberPromoteRequest { id: id.0 }))
 }
 
-fn has_learner(cluster: &Cluster, place: usize) -> bool {
-    cluster.host(place).member.members().iter().any(|member| member.is_learner)
+fn has_learner(cluster: &Cluster, index: usize) -> bool {
+    cluster.host(index).member.members().iter().any(|member| member.is_learner)
 }
 
 #[test]
@@ -37,10 +37,10 @@ fn a_promotion_waits_for_a_leader_until_the_request_timeout() {
     let (mut cluster, leader, promote) = with_learner();
     let follower = (leader + 1) % 3;
     cluster.isolate(follower);
-    let asked = cluster.now;
+    let requested_at = cluster.now;
     assert_eq!(cluster.ask(follower, promote.clone()), Err(ApiError::Timeout));
     assert_eq!(cluster.ask(follower, promote), Err(ApiError::NoLeader));
-    assert_eq!(cluster.now - asked, 2 * cluster.configs[follower].request_timeout());
+    assert_eq!(cluster.now - requested_at, 2 * cluster.configs[follower].request_timeout());
 }
 
 #[test]

@@ -18,20 +18,20 @@ impl WatchHub {
     /// Notifies watchers of an applied revision. Call it after each one, before any other method.
     pub fn notify(&mut self, history: &impl History, now: Monotonic, out: &mut Outputs) {
         let revision = history.revision();
-        assert!(revision >= self.told, "only a snapshot can take the store's revision back");
-        if revision == self.told {
+        assert!(revision >= self.notified, "only a snapshot can take the store's revision back");
+        if revision == self.notified {
             return;
         }
-        if self.told + 1 < history.compact_revision() {
+        if self.notified + 1 < history.compact_revision() {
             return self.on_snapshot_installed(history, now);
         }
         let last = history.last_changes();
         if self.synced.len() == 0 {
             // There are no watchers to notify.
-        } else if last.first().is_some_and(|first| first.revision().main == self.told + 1) {
+        } else if last.first().is_some_and(|first| first.revision().main == self.notified + 1) {
             self.send_revision(revision, last, history, now, out);
         } else {
-            let mut changes = history.events(self.told + 1).peekable();
+            let mut changes = history.events(self.notified + 1).peekable();
             let mut same: Vec<Change> = Vec::new();
             while let Some(change) = changes.next() {
                 same.push(change.clone());
@@ -42,7 +42,7 @@ impl WatchHub {
                 }
             }
         }
-        self.told = revision;
+        self.notified = revision;
     }
 
     /// Sends all changes of one revision.
@@ -54,10 +54,10 @@ impl WatchHub {
         now: Monotonic,
         out: &mut Outputs,
     ) {
-        assert!(revision > self.told, "each revision is sent once, in order");
+        assert!(revision > self.notified, "each revision is sent once, in order");
         let last = changes.last().map(|change| change.revision().main);
         assert_eq!(last, Some(revision), "a response has the changes of its revision");
-        self.told = revision;
+        self.notified = revision;
         let mut touched: Vec<(Slot, usize)> = Vec::new();
         for (at, change) in changes.iter().enumerate() {
             self.synced.find(change.key(), |slot| touched.push((slot, at)));
@@ -107,8 +107,12 @@ impl WatchHub {
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
             let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
-            assert_eq!(watcher.place, SyncState::Synced, "only synced watchers get live events");
-            if !stream.has_room() && !self.settings.defect.is(Defect::WatchNoRoom) {
+            assert_eq!(
+                watcher.sync_state,
+                SyncState::Synced,
+                "only synced watchers get live events"
+            );
+            if !stream.has_window() && !self.settings.defect.is(Defect::WatchNoRoom) {
                 self.fall_behind(slot, revision, now);
                 continue;
             }

@@ -20,10 +20,10 @@ pub struct Matcher<W> {
     len: usize,
 }
 
-type Tree<W> = Option<Box<Node<W>>>;
+type Tree<W> = Option<Box<IntervalNode<W>>>;
 
 #[derive(Debug)]
-struct Node<W> {
+struct IntervalNode<W> {
     start: Bytes,
     end: End,
     /// The largest end in this subtree.
@@ -53,11 +53,12 @@ impl<W: Copy + Ord> Matcher<W> {
             KeyRange::Span { start, end } => {
                 self.counter = self.counter.wrapping_add(1);
                 let priority = spread(self.counter);
-                let place = find(&mut self.ranges, start, end);
-                match place {
+                let position = find(&mut self.ranges, start, end);
+                match position {
                     Some(watchers) => watchers.insert(watcher),
                     None => {
-                        let node = Node::leaf(start.clone(), end.clone(), watcher, priority);
+                        let node =
+                            IntervalNode::leaf(start.clone(), end.clone(), watcher, priority);
                         add(&mut self.ranges, node);
                         true
                     }
@@ -94,10 +95,10 @@ impl<W: Copy + Ord> Matcher<W> {
     }
 }
 
-impl<W: Copy + Ord> Node<W> {
-    fn leaf(start: Bytes, end: End, watcher: W, priority: u64) -> Node<W> {
+impl<W: Copy + Ord> IntervalNode<W> {
+    fn leaf(start: Bytes, end: End, watcher: W, priority: u64) -> IntervalNode<W> {
         let watchers = BTreeSet::from([watcher]);
-        Node { start, last: end.clone(), end, watchers, priority, left: None, right: None }
+        IntervalNode { start, last: end.clone(), end, watchers, priority, left: None, right: None }
     }
 
     fn order(&self, start: &Bytes, end: &End) -> Ordering {
@@ -134,7 +135,7 @@ fn find<'t, W: Copy + Ord>(
 }
 
 /// Adds a node whose range is not in the tree.
-fn add<W: Copy + Ord>(tree: &mut Tree<W>, mut new: Node<W>) {
+fn add<W: Copy + Ord>(tree: &mut Tree<W>, mut new: IntervalNode<W>) {
     match tree {
         Some(node) if node.priority >= new.priority => {
             let side = match node.order(&new.start, &new.end) {
@@ -258,11 +259,11 @@ mod tests {
                 matcher.insert(&range(step), step);
                 watchers.insert(step, range(step));
             }
-            let asked = key(spread(step ^ 0xff) % 55);
+            let probe = key(spread(step ^ 0xff) % 55);
             let mut found = Vec::new();
-            matcher.find(&asked, |watcher| found.push(watcher));
+            matcher.find(&probe, |watcher| found.push(watcher));
             found.sort_unstable();
-            let expected = watchers.iter().filter(|(_, range)| range.contains(&asked));
+            let expected = watchers.iter().filter(|(_, range)| range.contains(&probe));
             assert_eq!(found, expected.map(|(&watcher, _)| watcher).collect::<Vec<_>>());
             assert_eq!(matcher.len(), watchers.len());
         }

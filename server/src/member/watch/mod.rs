@@ -156,7 +156,7 @@ pub struct WatchHub {
     streams: BTreeMap<StreamId, Stream>,
     watchers: Watchers,
     /// The revision up to which synced watchers have been notified.
-    told: i64,
+    notified: i64,
     synced: Matcher<Slot>,
     matcher_seed: u64,
     waiting: Waiting,
@@ -187,7 +187,7 @@ impl WatchHub {
             sender: Sender { header: ResponseHeader::default(), fragment_bytes },
             streams: BTreeMap::new(),
             watchers: Watchers::default(),
-            told: revision,
+            notified: revision,
             synced: Matcher::new(matcher_seed),
             matcher_seed,
             waiting: Waiting::default(),
@@ -263,7 +263,7 @@ impl WatchHub {
         };
         stream.widen(bytes);
         stream.flush(&self.sender, out);
-        if stream.has_room() && !stream.parked.is_empty() {
+        if stream.has_window() && !stream.parked.is_empty() {
             if !std::mem::replace(&mut stream.is_thawing, true) {
                 self.thawing.push_back(id);
             }
@@ -345,7 +345,7 @@ impl WatchHub {
 
     /// Resyncs all watchers after a newer store has replaced the old one.
     pub fn on_snapshot_installed(&mut self, history: &impl History, now: Monotonic) {
-        let told = std::mem::replace(&mut self.told, history.revision());
+        let notified = std::mem::replace(&mut self.notified, history.revision());
         if self.settings.defect.is(Defect::WatchRestoreSilent) {
             return;
         }
@@ -356,18 +356,18 @@ impl WatchHub {
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);
             assert!(
-                watcher.next <= told + 1 || !self.settings.defect.is(Defect::WatchFuturePanic),
-                "watcher minimum revision {} should not exceed current revision {told}",
+                watcher.next <= notified + 1 || !self.settings.defect.is(Defect::WatchFuturePanic),
+                "watcher minimum revision {} should not exceed current revision {notified}",
                 watcher.next
             );
-            if watcher.place == SyncState::Synced {
-                let told = if forgets { 0 } else { told };
-                watcher.next = watcher.next.max(told.saturating_add(1));
+            if watcher.sync_state == SyncState::Synced {
+                let notified = if forgets { 0 } else { notified };
+                watcher.next = watcher.next.max(notified.saturating_add(1));
                 if forgets_start {
-                    watcher.next = watcher.next.min(self.told + 1);
+                    watcher.next = watcher.next.min(self.notified + 1);
                 }
                 self.settle(slot, now.after(self.settings.sync_period));
-            } else if watcher.next > self.told {
+            } else if watcher.next > self.notified {
                 // The new store is behind the old one, which had diverged: nothing is to be read.
                 self.detach(slot);
                 self.settle(slot, now);
@@ -474,23 +474,23 @@ impl WatchHub {
     /// history by `sync_at`.
     fn settle(&mut self, slot: Slot, sync_at: Monotonic) {
         let watcher = self.watchers.get_mut(slot);
-        if watcher.next > self.told {
+        if watcher.next > self.notified {
             if self.settings.defect.is(Defect::WatchFutureRev) {
-                watcher.next = self.told + 1;
+                watcher.next = self.notified + 1;
             }
-            watcher.place = SyncState::Synced;
+            watcher.sync_state = SyncState::Synced;
             self.synced.insert(&watcher.range, slot);
             return;
         }
         self.turn += 1;
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         stream.unsynced += 1;
-        if stream.has_room() {
-            watcher.place = SyncState::Waiting(self.turn);
+        if stream.has_window() {
+            watcher.sync_state = SyncState::Waiting(self.turn);
             self.waiting.insert(self.turn, watcher.next, slot);
             self.schedule(sync_at);
         } else {
-            watcher.place = SyncState::Parked(self.turn);
+            watcher.sync_state = SyncState::Parked(self.turn);
             stream.parked.insert((self.turn, slot));
         }
     }
@@ -499,7 +499,7 @@ impl WatchHub {
     fn detach(&mut self, slot: Slot) {
         let watcher = self.watchers.get(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
-        match watcher.place {
+        match watcher.sync_state {
             SyncState::Synced => return self.synced.remove(&watcher.range, slot),
             SyncState::Waiting(turn) => self.waiting.remove(turn, watcher.next, slot),
             SyncState::Parked(turn) => {

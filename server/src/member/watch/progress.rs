@@ -17,17 +17,17 @@ impl WatchHub {
     pub(super) fn request_progress(&mut self, id: StreamId, out: &mut Outputs) {
         let stream = self.streams.get_mut(&id).expect("an open stream");
         if self.settings.defect.is(Defect::WatchProgressBypass) {
-            return self.sender.send(stream, progress(NO_WATCHER, self.told), out);
+            return self.sender.send(stream, progress(NO_WATCHER, self.notified), out);
         }
         if stream.watchers.is_empty() || stream.unsynced > 0 {
             return;
         }
         out.spend(stream.watchers.len() as u64);
-        let started = |&slot: &Slot| knows(self.watchers.get(slot), self.told);
+        let started = |&slot: &Slot| knows(self.watchers.get(slot), self.notified);
         if !stream.watchers.values().all(started) {
             return;
         }
-        let response = progress(NO_WATCHER, self.told);
+        let response = progress(NO_WATCHER, self.notified);
         let sent = stream.control_progress(response, &self.sender, out);
         self.end_if_overflown(id, sent, out);
     }
@@ -64,18 +64,21 @@ impl WatchHub {
         for &(_, slot) in &slots {
             let watcher = self.watchers.get_mut(slot);
             let was_idle = std::mem::replace(&mut watcher.is_idle, true);
-            if watcher.progress_notify && was_idle && stream.has_room() && knows(watcher, self.told)
+            if watcher.progress_notify
+                && was_idle
+                && stream.has_window()
+                && knows(watcher, self.notified)
             {
-                self.sender.send(stream, progress(watcher.id, self.told), out);
+                self.sender.send(stream, progress(watcher.id, self.notified), out);
             }
         }
         slots.len().max(1) as u64
     }
 }
 
-/// Whether a watcher is synced up to revision `told` and starts no later than the next one.
-fn knows(watcher: &Watcher, told: i64) -> bool {
-    watcher.place == SyncState::Synced && watcher.next <= told.saturating_add(1)
+/// Whether a watcher is synced up to revision `notified` and starts no later than the next one.
+fn knows(watcher: &Watcher, notified: i64) -> bool {
+    watcher.sync_state == SyncState::Synced && watcher.next <= notified.saturating_add(1)
 }
 
 fn following(stream: &Stream, id: i64) -> Option<i64> {

@@ -76,8 +76,8 @@ mod tests {
         let range = |key: &'static str, end: &'static str| {
             KeyRange::of_request(&Bytes::from_static(key.as_bytes()), &Bytes::from(end))
         };
-        let holds = |key, end, asked: &str| {
-            range(key, end).is_some_and(|range| range.contains(asked.as_bytes()))
+        let holds = |key, end, probe: &str| {
+            range(key, end).is_some_and(|range| range.contains(probe.as_bytes()))
         };
         assert!(holds("a", "", "a") && !holds("a", "", "b") && !holds("a", "", "a\0"));
         assert!(holds("a", "c", "a") && holds("a", "c", "bz") && !holds("a", "c", "c"));

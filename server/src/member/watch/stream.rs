@@ -72,7 +72,7 @@ impl Stream {
     }
 
     /// Whether the window allows sending a response.
-    pub fn has_room(&self) -> bool {
+    pub fn has_window(&self) -> bool {
         self.window > 0
     }
 
@@ -82,7 +82,7 @@ impl Stream {
     }
 
     /// The bytes left in the window; 0 if it is overdrawn.
-    pub fn room(&self) -> u64 {
+    pub fn window(&self) -> u64 {
         u64::try_from(self.window).unwrap_or(0)
     }
 
@@ -100,13 +100,17 @@ impl Stream {
     }
 
     /// Sends a control response, or queues it if the window is exhausted.
+    ///
+    /// # Errors
+    ///
+    /// `Overflow` if `CONTROL_MAX` responses are queued already.
     pub fn control(
         &mut self,
         response: WatchResponse,
         sender: &Sender,
         out: &mut Outputs,
     ) -> Result<(), Overflow> {
-        if self.has_room() {
+        if self.has_window() {
             assert!(self.control.is_empty(), "responses are queued only while the window is shut");
             sender.send(self, response, out);
             return Ok(());
@@ -119,6 +123,10 @@ impl Stream {
     }
 
     /// Like `control`, but replaces an outdated stream-wide progress response at the queue's end.
+    ///
+    /// # Errors
+    ///
+    /// `Overflow` if `CONTROL_MAX` responses are queued already.
     pub fn control_progress(
         &mut self,
         response: WatchResponse,
@@ -136,7 +144,7 @@ impl Stream {
 
     /// Sends queued control responses until the window is exhausted.
     pub fn flush(&mut self, sender: &Sender, out: &mut Outputs) {
-        while self.has_room() {
+        while self.has_window() {
             let Some(response) = self.control.pop_front() else {
                 return;
             };
@@ -208,8 +216,8 @@ impl Sender {
         out: &mut Outputs,
     ) {
         self.complete(&mut response);
-        for piece in fragments(response, self.fragment_bytes) {
-            emit(stream, piece, out);
+        for chunk in fragments(response, self.fragment_bytes) {
+            emit(stream, chunk, out);
         }
     }
 
@@ -234,18 +242,18 @@ fn fragments(mut response: WatchResponse, limit_bytes: usize) -> Vec<WatchRespon
     let events = std::mem::take(&mut response.events);
     let empty = WatchResponse { fragment: true, ..response };
     let empty_bytes = empty.encoded_len();
-    let mut pieces = Vec::new();
-    let (mut piece, mut piece_bytes) = (empty.clone(), empty_bytes);
+    let mut chunks = Vec::new();
+    let (mut chunk, mut chunk_bytes) = (empty.clone(), empty_bytes);
     for event in events {
         let bytes = encoded_bytes(&event);
-        if !piece.events.is_empty() && piece_bytes + bytes >= limit_bytes {
-            pieces.push(std::mem::replace(&mut piece, empty.clone()));
-            piece_bytes = empty_bytes;
+        if !chunk.events.is_empty() && chunk_bytes + bytes >= limit_bytes {
+            chunks.push(std::mem::replace(&mut chunk, empty.clone()));
+            chunk_bytes = empty_bytes;
         }
-        piece.events.push(event);
-        piece_bytes += bytes;
+        chunk.events.push(event);
+        chunk_bytes += bytes;
     }
-    piece.fragment = false;
-    pieces.push(piece);
-    pieces
+    chunk.fragment = false;
+    chunks.push(chunk);
+    chunks
 }

@@ -167,7 +167,7 @@ impl WatchHub {
                 let Some(stream) = self.streams.get_mut(&id) else {
                     break;
                 };
-                let Some(&(_, slot)) = stream.parked.first().filter(|_| stream.has_room()) else {
+                let Some(&(_, slot)) = stream.parked.first().filter(|_| stream.has_window()) else {
                     stream.is_thawing = false;
                     break;
                 };
@@ -216,7 +216,7 @@ impl WatchHub {
         out: &mut Outputs,
     ) -> (u64, usize) {
         let from = self.watchers.get(head).next;
-        assert!(from <= self.told, "only a watcher that is behind waits for a turn");
+        assert!(from <= self.notified, "only a watcher that is behind waits for a turn");
         assert!(from >= history.compact_revision(), "a turn reads no compacted history");
         let mut turn = Turn::new(self.matcher_seed);
         let first = (from, head);
@@ -227,9 +227,9 @@ impl WatchHub {
         let mut changes = history.events(from).peekable();
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
-            let Some(revision) = next.filter(|&revision| revision <= self.told) else {
-                self.join(&mut turn, &mut joining, self.told);
-                break self.told;
+            let Some(revision) = next.filter(|&revision| revision <= self.notified) else {
+                self.join(&mut turn, &mut joining, self.notified);
+                break self.notified;
             };
             self.join(&mut turn, &mut joining, revision);
             if turn.matcher.len() == 0 {
@@ -241,7 +241,7 @@ impl WatchHub {
                 break revision;
             }
         };
-        assert!(up_to <= self.told, "history is read no further than synced watchers are");
+        assert!(up_to <= self.notified, "history is read no further than synced watchers are");
         let (units, readers) = (turn.units, turn.readers.len());
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
@@ -260,7 +260,7 @@ impl WatchHub {
             turn.units += 1;
             let watcher = self.watchers.get(slot);
             let stream = self.streams.get(&watcher.stream).expect("a watcher's stream is open");
-            let blocked = (!stream.has_room()).then_some(next);
+            let blocked = (!stream.has_window()).then_some(next);
             if blocked.is_none() {
                 turn.matcher.insert(&watcher.range, turn.readers.len());
             }
@@ -313,8 +313,8 @@ impl WatchHub {
                 self.send_found(turn, at, out);
             }
             let stream = turn.readers[at].stream;
-            let room = self.streams.get(&stream).expect("a reader's stream is open").room();
-            if *turn.held(stream) >= room {
+            let window = self.streams.get(&stream).expect("a reader's stream is open").window();
+            if *turn.held(stream) >= window {
                 turn.readers[at].blocked = Some(revision);
                 let watcher = self.watchers.get(turn.readers[at].slot);
                 turn.matcher.remove(&watcher.range, at);
@@ -348,11 +348,11 @@ impl WatchHub {
         }
         self.detach(reader.slot);
         let watcher = self.watchers.get_mut(reader.slot);
-        assert_ne!(watcher.place, SyncState::Synced, "only watchers behind read history");
+        assert_ne!(watcher.sync_state, SyncState::Synced, "only watchers behind read history");
         let next = reader.blocked.unwrap_or(up_to.saturating_add(1));
         assert!(watcher.next <= next, "a turn never rewinds a watcher");
         let is_starved = self.settings.defect.is(Defect::WatchProgressStarve) && reader.last == 0;
-        watcher.next = if is_starved { next.min(self.told) } else { next };
+        watcher.next = if is_starved { next.min(self.notified) } else { next };
         self.settle(reader.slot, now.after(self.settings.slice_period));
     }
 
@@ -361,7 +361,7 @@ impl WatchHub {
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         assert_eq!(stream.queued_answers(), 0, "no event overtakes a control response");
         let response = WatchResponse {
-            header: revision_header(self.told),
+            header: revision_header(self.notified),
             watch_id: watcher.id,
             events,
             ..WatchResponse::default()

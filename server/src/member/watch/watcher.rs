@@ -51,7 +51,7 @@ pub struct Watcher {
     /// revisions up to `WatchHub::told` have been sent too.
     pub next: i64,
     /// How it gets its events.
-    pub place: SyncState,
+    pub sync_state: SyncState,
     /// Whether it may get a revision in several responses.
     pub fragment: bool,
     /// Whether it wants progress while it is idle.
@@ -64,7 +64,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Creates a watcher from a request. The hub determines `next` and `place`.
+    /// Creates a watcher from a request. The hub determines `next` and `sync_state`.
     pub fn new(
         stream: StreamId,
         id: i64,
@@ -78,7 +78,7 @@ impl Watcher {
             id,
             range,
             next,
-            place: SyncState::Synced,
+            sync_state: SyncState::Synced,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
             is_idle: true,

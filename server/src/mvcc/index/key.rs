@@ -15,10 +15,10 @@ pub(in crate::mvcc) enum IndexKey {
 impl IndexKey {
     pub(in crate::mvcc) fn new(key: &[u8]) -> IndexKey {
         let mut short = [0; SHORT_BYTES];
-        let Some(room) = short.get_mut(..key.len()) else {
+        let Some(prefix) = short.get_mut(..key.len()) else {
             return IndexKey::Long(Bytes::copy_from_slice(key));
         };
-        room.copy_from_slice(key);
+        prefix.copy_from_slice(key);
         IndexKey::Short(key.len() as u8, short)
     }
 

@@ -23,7 +23,7 @@ const GROWTH: usize = 8;
 
 #[derive(Clone, Default)]
 pub(super) struct Index {
-    root: Arc<Node>,
+    root: Arc<IndexNode>,
     len: usize,
 }
 
@@ -37,8 +37,8 @@ impl Index {
         let (mut node, mut next) = (&*self.root, None);
         loop {
             match node {
-                Node::Leaf(leaf) => return (leaf, next),
-                Node::Branch { bounds, children } => {
+                IndexNode::Leaf(leaf) => return (leaf, next),
+                IndexNode::Branch { bounds, children } => {
                     let at = child_for(bounds, key);
                     (node, next) = (&children[at], bounds.items.get(at).or(next));
                 }
@@ -57,16 +57,16 @@ impl Index {
     pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root)).collect();
         // All leaves have the same depth.
-        while let Some((_, Node::Branch { .. })) = cursors.first() {
+        while let Some((_, IndexNode::Branch { .. })) = cursors.first() {
             for (key, node) in &mut cursors {
-                if let Node::Branch { bounds, children } = node {
+                if let IndexNode::Branch { bounds, children } = node {
                     *node = &children[child_for(bounds, key)];
                 }
             }
         }
         let leaves = cursors.iter().filter_map(|(key, node)| match node {
-            Node::Leaf(leaf) => Some((key, leaf)),
-            Node::Branch { .. } => None,
+            IndexNode::Leaf(leaf) => Some((key, leaf)),
+            IndexNode::Branch { .. } => None,
         });
         leaves.clone().for_each(|(_, leaf)| touch(&leaf.heads));
         let mut found = Vec::with_capacity(cursors.len());
@@ -78,8 +78,10 @@ impl Index {
         let mut node = &mut self.root;
         loop {
             match Arc::make_mut(node) {
-                Node::Leaf(leaf) => return leaf.find(key).ok().map(|at| &mut leaf.items[at]),
-                Node::Branch { bounds, children } => node = &mut children[child_for(bounds, key)],
+                IndexNode::Leaf(leaf) => return leaf.find(key).ok().map(|at| &mut leaf.items[at]),
+                IndexNode::Branch { bounds, children } => {
+                    node = &mut children[child_for(bounds, key)]
+                }
             }
         }
     }
@@ -89,7 +91,7 @@ impl Index {
         self.len += 1;
         if let Some((bound, upper)) = Arc::make_mut(&mut self.root).insert(history) {
             let children = vec![self.root.clone(), Arc::new(upper)];
-            self.root = Arc::new(Node::Branch { bounds: Sorted::new(vec![bound]), children });
+            self.root = Arc::new(IndexNode::Branch { bounds: Sorted::new(vec![bound]), children });
         }
     }
 
@@ -97,12 +99,12 @@ impl Index {
     pub(super) fn remove(&mut self, key: &[u8]) {
         self.len -= 1;
         Arc::make_mut(&mut self.root).remove(key);
-        while let Node::Branch { children, .. } = &*self.root
+        while let IndexNode::Branch { children, .. } = &*self.root
             && let [only] = &children[..]
         {
             self.root = only.clone();
         }
-        let is_empty = matches!(&*self.root, Node::Leaf(leaf) if leaf.items.is_empty());
+        let is_empty = matches!(&*self.root, IndexNode::Leaf(leaf) if leaf.items.is_empty());
         assert_eq!(self.len == 0, is_empty, "the index counts the keys in its leaves");
     }
 
@@ -123,18 +125,18 @@ impl Index {
 }
 
 #[derive(Clone)]
-enum Node {
+enum IndexNode {
     Leaf(Sorted<History>),
     /// `bounds[i]` is the least key that `children[i + 1]` may hold.
     Branch {
         bounds: Sorted<IndexKey>,
-        children: Vec<Arc<Node>>,
+        children: Vec<Arc<IndexNode>>,
     },
 }
 
-impl Default for Node {
-    fn default() -> Node {
-        Node::Leaf(Sorted::new(Vec::new()))
+impl Default for IndexNode {
+    fn default() -> IndexNode {
+        IndexNode::Leaf(Sorted::new(Vec::new()))
     }
 }
 
@@ -149,15 +151,15 @@ fn child_for(bounds: &Sorted<IndexKey>, key: &[u8]) -> usize {
     bounds.search(key).map_or_else(|at| at, |at| at + 1)
 }
 
-impl Node {
+impl IndexNode {
     /// Returns the upper half and its lower bound if the node was split.
-    fn insert(&mut self, history: History) -> Option<(IndexKey, Node)> {
+    fn insert(&mut self, history: History) -> Option<(IndexKey, IndexNode)> {
         match self {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 let upper = leaf.insert(history)?;
-                Some((IndexKey::new(upper.items[0].key()), Node::Leaf(upper)))
+                Some((IndexKey::new(upper.items[0].key()), IndexNode::Leaf(upper)))
             }
-            Node::Branch { bounds, children } => {
+            IndexNode::Branch { bounds, children } => {
                 let at = child_for(bounds, history.key());
                 let (bound, child) = Arc::make_mut(&mut children[at]).insert(history)?;
                 assert_eq!(children.len(), bounds.items.len() + 1, "bounds separate children");
@@ -165,7 +167,7 @@ impl Node {
                 let mut upper = bounds.insert(bound)?;
                 let children = children.split_off(bounds.items.len() + 1);
                 assert_eq!(children.len(), upper.items.len(), "a split keeps a bound per child");
-                Some((upper.remove(0), Node::Branch { bounds: upper, children }))
+                Some((upper.remove(0), IndexNode::Branch { bounds: upper, children }))
             }
         }
     }
@@ -173,11 +175,11 @@ impl Node {
     /// Returns whether the node is empty now.
     fn remove(&mut self, key: &[u8]) -> bool {
         match self {
-            Node::Leaf(leaf) => {
+            IndexNode::Leaf(leaf) => {
                 leaf.remove(leaf.find(key).expect("the key is there"));
                 leaf.items.is_empty()
             }
-            Node::Branch { bounds, children } => {
+            IndexNode::Branch { bounds, children } => {
                 let at = child_for(bounds, key);
                 if Arc::make_mut(&mut children[at]).remove(key) {
                     children.remove(at);
@@ -352,7 +354,7 @@ mod tests {
                 model.remove(&key);
                 assert_same(&index, &model, rng);
             }
-            assert!(matches!(*index.root, Node::Leaf(_)));
+            assert!(matches!(*index.root, IndexNode::Leaf(_)));
             assert!(view.range(&[], Bound::Unbounded).map(History::key).eq(seen));
         }
     }

@@ -83,15 +83,15 @@ pub(super) fn at_start(
     mut database: Box<dyn Database>,
     lines: &mut Vec<LogLine>,
 ) -> Result<Box<dyn Database>, Failure> {
-    let (now, wanted) = (database.size(), layout.defragment_from_bytes);
-    if wanted == 0 {
+    let (now, threshold) = (database.size(), layout.defragment_from_bytes);
+    if threshold == 0 {
         return Ok(database);
     }
-    if now.total_bytes - now.in_use_bytes < wanted {
+    if now.total_bytes - now.in_use_bytes < threshold {
         let line = sizes(LogLine::new(Level::Info, "Skipping defragmentation"), now);
         lines.push(
-            line.with("experimental-bootstrap-defrag-threshold-bytes", wanted.to_string())
-                .with("experimental-bootstrap-defrag-threshold", size(wanted)),
+            line.with("experimental-bootstrap-defrag-threshold-bytes", threshold.to_string())
+                .with("experimental-bootstrap-defrag-threshold", size(threshold)),
         );
         return Ok(database);
     }

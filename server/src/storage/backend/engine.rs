@@ -15,7 +15,7 @@ use crate::storage::schema::DatabaseImage;
 
 /// A chunk of a database that is being transferred between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Chunk {
     /// The bytes that the receiver appends to its file.
     pub bytes: Bytes,
     /// Whether this is the final chunk.
@@ -56,7 +56,7 @@ pub trait Pinned: fmt::Debug {
     /// The size of its transfer over the network.
     fn size_bytes(&self) -> u64;
     /// The chunk to send at byte `offset` of the transfer.
-    fn piece(&self, offset: u64) -> Result<Piece, DatabaseError>;
+    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError>;
     /// The underlying read transaction, if the database is a bbolt file.
     fn pages(&self) -> Option<ReadTx> {
         None

@@ -105,18 +105,18 @@ pub struct Failure {
     /// The underlying error.
     pub cause: Cause,
     /// The WAL directory or database being opened, if the error message does not name it.
-    pub place: Option<Box<Location>>,
+    pub location: Option<Box<Location>>,
 }
 
 impl Failure {
     /// A failure that etcd logs as fatal (exit code 1).
     pub(super) fn fatal<C: Into<Cause>>(message: &'static str) -> impl FnOnce(C) -> Failure {
-        move |cause| Failure { message, exit_code: 1, cause: cause.into(), place: None }
+        move |cause| Failure { message, exit_code: 1, cause: cause.into(), location: None }
     }
 
     /// A failure on which etcd panics (exit code 2).
     pub(super) fn panic<C: Into<Cause>>(message: &'static str) -> impl FnOnce(C) -> Failure {
-        move |cause| Failure { message, exit_code: 2, cause: cause.into(), place: None }
+        move |cause| Failure { message, exit_code: 2, cause: cause.into(), location: None }
     }
 
     /// The `error` field as the given etcd version words it.
@@ -131,7 +131,7 @@ impl Failure {
     pub fn line(&self, compat: CompatVersion) -> LogLine {
         let path = match &self.cause {
             Cause::Database(error) => error.path(),
-            _ => self.place.as_deref().map(|place| &*place.0),
+            _ => self.location.as_deref().map(|location| &*location.0),
         };
         let mut line = LogLine::new(Level::Fatal, self.message);
         if let Some(path) = path {
@@ -147,7 +147,7 @@ impl Failure {
             Cause::Schema(_) => Some(database),
             _ => None,
         };
-        self.place = path.map(|path| Box::new(Location(path.to_owned())));
+        self.location = path.map(|path| Box::new(Location(path.to_owned())));
         self
     }
 }
@@ -155,6 +155,6 @@ impl Failure {
 impl From<WalError> for Failure {
     fn from(error: WalError) -> Failure {
         let message = error.fatal_message();
-        Failure { message, exit_code: 1, cause: Cause::Log(error), place: None }
+        Failure { message, exit_code: 1, cause: Cause::Log(error), location: None }
     }
 }

@@ -45,6 +45,10 @@ impl LogStore {
     /// Appends a batch to the log and syncs once, if any write requires it. If the batch includes a
     /// received snapshot, the `.snap` file is written before its record. `arrived` is the
     /// membership in that snapshot's database, which is installed afterwards.
+    ///
+    /// # Errors
+    ///
+    /// If the log or the `.snap` file cannot be written or synced.
     pub fn write(
         &mut self,
         staged: &[Staged],
@@ -83,6 +87,10 @@ impl LogStore {
 
     /// Saves a snapshot at a mark that the database covers: writes the `.snap` file, then the log
     /// record, then releases the segments that are no longer needed.
+    ///
+    /// # Errors
+    ///
+    /// If the log or the `.snap` file cannot be written or synced.
     pub fn save(&mut self, mark: &SnapshotMark, members: &MembersImage) -> Result<(), Failure> {
         assert!(mark.index >= self.recorded, "recorded snapshots never go back");
         let is_late = self.defect.is(Defect::SnapOrder);
@@ -98,6 +106,10 @@ impl LogStore {
     }
 
     /// Writes a snapshot's `.snap` file. This must precede its record in the log.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written, or it or its folder cannot be synced.
     pub fn write_snapshot(
         &mut self,
         mark: &SnapshotMark,
@@ -124,6 +136,10 @@ impl LogStore {
     /// Removes the oldest snapshots and released segments beyond the retention limits. Snapshots
     /// without a log record are removed first: the process was killed before recording them, so
     /// recovery cannot use them.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be listed, or a file cannot be removed.
     pub fn purge(&mut self) -> Result<(), Failure> {
         if self.defect.is(Defect::FilesKept) {
             return Ok(());
@@ -142,6 +158,10 @@ impl LogStore {
     }
 
     /// Syncs everything appended, including commit indexes, and closes the log.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn close(self) -> Result<LogReceipt, Failure> {
         Ok(self.writer.close()?)
     }

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use engine::{Database, DatabaseError, Engine, Piece, Pinned};
+pub use engine::{Chunk, Database, DatabaseError, Engine, Pinned};
 pub use error::{Cause, Failure, Location};
 pub use log::LogStore;
 pub use pages::BoltEngine;
@@ -88,6 +88,11 @@ pub struct Backend {
 
 impl Backend {
     /// Commits writes durably in one transaction. They must be in the order the member issued them.
+    ///
+    /// # Errors
+    ///
+    /// If the transaction cannot be written or synced, or a defragmented copy cannot replace the
+    /// database first.
     pub fn commit(&mut self, mut writes: Vec<DatabaseWrite>) -> Result<DatabaseReceipt, Failure> {
         self.settle_copy()?;
         let mut last = writes.pop().expect("there is something to commit");
@@ -106,12 +111,20 @@ impl Backend {
     }
 
     /// Commits rows that no entry wrote, before the member starts.
+    ///
+    /// # Errors
+    ///
+    /// If the transaction cannot be written or synced.
     pub fn repair(&mut self, rows: Vec<BucketChange>) -> Result<(), Failure> {
         assert_eq!(self.committed.0, 0, "a repair precedes the member's writes");
         self.database.commit(rows).map(drop).map_err(Failure::fatal("failed to commit tx"))
     }
 
     /// Like `repair`, for the database received for `index`, before it is installed.
+    ///
+    /// # Errors
+    ///
+    /// If that database cannot be opened, or the transaction cannot be written or synced.
     pub fn repair_received(&mut self, index: u64, rows: Vec<BucketChange>) -> Result<(), Cause> {
         assert!(self.arrived.contains(&index), "a database is repaired after it has arrived");
         self.engine.open(&self.disk, &self.at(&files::received(index)))?.commit(rows)?;
@@ -124,6 +137,10 @@ impl Backend {
     }
 
     /// Pins the database's current state and returns its log position.
+    ///
+    /// # Errors
+    ///
+    /// If the database cannot be read, or its log position is malformed.
     pub fn pin(&mut self, pin: PinId) -> Result<SnapshotMark, Failure> {
         let pinned = self.database.pin().map_err(Failure::fatal("failed to begin tx"))?;
         let meta = pinned.meta().map_err(Failure::fatal("failed to begin tx"))?;
@@ -139,9 +156,13 @@ impl Backend {
     }
 
     /// The chunk at byte `offset` of a pinned state, or `None` if it is no longer pinned.
-    pub fn piece(&self, pin: PinId, offset: u64) -> Result<Option<Piece>, Failure> {
-        let piece = self.pins.get(&pin).map(|pinned| pinned.piece(offset)).transpose();
-        piece.map_err(Failure::fatal("failed to read a snapshot's database"))
+    ///
+    /// # Errors
+    ///
+    /// If the database's file cannot be read.
+    pub fn chunk(&self, pin: PinId, offset: u64) -> Result<Option<Chunk>, Failure> {
+        let chunk = self.pins.get(&pin).map(|pinned| pinned.chunk(offset)).transpose();
+        chunk.map_err(Failure::fatal("failed to read a snapshot's database"))
     }
 
     /// The read transaction of a state, if it is still pinned and the database is a bbolt file.
@@ -156,6 +177,10 @@ impl Backend {
 
     /// Removes received databases older than the saved snapshot at `index`; recovery no longer
     /// needs them.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be listed, or a file cannot be removed.
     pub fn release(&mut self, index: u64) -> Result<(), Failure> {
         files::remove_orphans(&*self.disk, &self.layout.snap_dir, index, &mut self.lines)
             .map_err(Failure::fatal("failed to release Raft snapshots"))
@@ -163,6 +188,10 @@ impl Backend {
 
     /// Removes received databases beyond the retention limit, except those that may still be
     /// installed.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be listed, or a file cannot be removed.
     pub fn purge(&mut self) -> Result<(), Failure> {
         if self.defect.is(Defect::FilesKept) {
             return Ok(());
@@ -175,13 +204,17 @@ impl Backend {
 
     /// Writes the next chunk of a snapshot's database. After the last chunk, the file is synced,
     /// durably renamed and loaded. An existing file for the same index is kept instead.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written, or is complete but no valid database; it is then removed.
     pub fn receive(
         &mut self,
         id: CallId,
         index: u64,
-        piece: &Piece,
+        chunk: &Chunk,
     ) -> Result<Option<DatabaseImage>, Cause> {
-        let written = self.append(id, piece);
+        let written = self.append(id, chunk);
         if written.is_err() {
             // The write error is more useful than a failure to clean up.
             let _ = self.abandon(id);
@@ -193,15 +226,15 @@ impl Backend {
     }
 
     /// Appends a chunk. Returns the file once it is complete.
-    fn append(&mut self, id: CallId, piece: &Piece) -> Result<Option<NewFile>, Cause> {
+    fn append(&mut self, id: CallId, chunk: &Chunk) -> Result<Option<NewFile>, Cause> {
         if !self.arriving.contains_key(&id) {
             self.building += 1;
             let building = self.at(&format!("{}{}", files::BUILDING, self.building));
             self.arriving.insert(id, NewFile::create(&*self.disk, building)?);
         }
         let file = self.arriving.get_mut(&id).expect("it was just put there");
-        file.write(&piece.bytes)?;
-        if !piece.is_last {
+        file.write(&chunk.bytes)?;
+        if !chunk.is_last {
             return Ok(None);
         }
         file.sync()?;
@@ -209,6 +242,10 @@ impl Backend {
     }
 
     /// Aborts a transfer and removes its partial file.
+    ///
+    /// # Errors
+    ///
+    /// If the partial file cannot be removed.
     pub fn abandon(&mut self, id: CallId) -> Result<(), Cause> {
         self.arriving.remove(&id).map_or(Ok(()), |file| files::remove(&*self.disk, file.path()))
     }
@@ -241,6 +278,11 @@ impl Backend {
 
     /// Replaces the database with the one received for `index`, and drops all pins. The snapshot's
     /// log record must already be durable.
+    ///
+    /// # Errors
+    ///
+    /// If the received file is missing or cannot be renamed or opened, or older ones cannot be
+    /// removed.
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
         self.pins.clear();
         self.arrived.clear();
@@ -251,6 +293,10 @@ impl Backend {
     }
 
     /// Runs a task on the whole database.
+    ///
+    /// # Errors
+    ///
+    /// If the database cannot be read, or a finished defragmented copy cannot replace it.
     pub fn perform(&mut self, task: DatabaseTask) -> Result<DatabaseAnswer, Failure> {
         match task {
             DatabaseTask::Defragment => self.defragment(),

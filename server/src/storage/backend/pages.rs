@@ -1,31 +1,31 @@
 //! Databases in etcd's own file format.
 use std::sync::Arc;
 
-use super::engine::{Database, DatabaseError, Engine, Piece, Pinned};
+use super::engine::{Chunk, Database, DatabaseError, Engine, Pinned};
 use crate::storage::bolt::{self, Bolt, BoltOptions, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path};
 use crate::storage::schema::{self, DatabaseImage, bucket};
 
 /// The chunk size for sending a database.
-const PIECE_BYTES: usize = 256 * 1024;
+const CHUNK_BYTES: usize = 256 * 1024;
 
 /// Opens bbolt files.
 #[derive(Clone, Copy, Debug)]
 pub struct BoltEngine {
     options: BoltOptions,
-    piece_bytes: usize,
+    chunk_bytes: usize,
 }
 
 impl BoltEngine {
     /// An engine that creates and opens files with these options.
     pub fn new(options: BoltOptions) -> BoltEngine {
-        BoltEngine { options, piece_bytes: PIECE_BYTES }
+        BoltEngine { options, chunk_bytes: CHUNK_BYTES }
     }
 
     /// Sets the chunk size for sending a database.
-    pub fn in_pieces_of(self, piece_bytes: usize) -> BoltEngine {
-        BoltEngine { piece_bytes, ..self }
+    pub fn in_chunks_of(self, chunk_bytes: usize) -> BoltEngine {
+        BoltEngine { chunk_bytes, ..self }
     }
 }
 
@@ -78,7 +78,7 @@ impl Database for BoltDatabase {
     }
 
     fn pin(&mut self) -> Result<Box<dyn Pinned>, DatabaseError> {
-        Ok(Box::new(PinnedPages { state: self.bolt.read(), piece_bytes: self.engine.piece_bytes }))
+        Ok(Box::new(PinnedPages { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes }))
     }
 
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
@@ -90,7 +90,7 @@ impl Database for BoltDatabase {
 #[derive(Debug)]
 struct PinnedPages {
     state: ReadTx,
-    piece_bytes: usize,
+    chunk_bytes: usize,
 }
 
 impl Pinned for PinnedPages {
@@ -103,13 +103,13 @@ impl Pinned for PinnedPages {
         self.state.size_bytes()
     }
 
-    fn piece(&self, offset: u64) -> Result<Piece, DatabaseError> {
+    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
         let left = self.state.size_bytes().saturating_sub(offset);
-        let mut bytes = vec![0; left.min(self.piece_bytes as u64) as usize];
+        let mut bytes = vec![0; left.min(self.chunk_bytes as u64) as usize];
         let read = self.state.read_body(offset, &mut bytes)?;
         assert_eq!(read, bytes.len(), "a chunk is read whole");
         assert!(read > 0 || left == 0, "every chunk advances the transfer");
-        Ok(Piece { is_last: bytes.len() as u64 == left, bytes: bytes.into() })
+        Ok(Chunk { is_last: bytes.len() as u64 == left, bytes: bytes.into() })
     }
 
     fn pages(&self) -> Option<ReadTx> {

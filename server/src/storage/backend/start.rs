@@ -41,6 +41,11 @@ pub struct Opened {
 
 /// Opens a member's log, snapshots and database, creating an empty database if there is none. Log
 /// lines are appended to `lines`, even on failure.
+///
+/// # Errors
+///
+/// If a file is locked, unreadable or damaged, or the log, the snapshots and the database do not
+/// fit together.
 pub fn open(
     disk: &Arc<dyn Disk>,
     engine: &Rc<dyn Engine>,

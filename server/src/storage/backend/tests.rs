@@ -19,7 +19,7 @@ const WAL: WalSettings = WalSettings { segment_bytes: 1024, ..WalSettings::ETCD 
 const DIR: &str = "d/member/snap";
 
 /// The chunk size for sending a database.
-const PIECE: usize = 7;
+const CHUNK: usize = 7;
 
 /// An engine that stores all rows as text and rewrites the file on every commit.
 #[derive(Debug)]
@@ -119,9 +119,9 @@ impl Pinned for PlainPin {
         text_of(&self.0).len() as u64
     }
 
-    fn piece(&self, offset: u64) -> Result<Piece, DatabaseError> {
+    fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
         let bytes = Bytes::from(text_of(&self.0)).slice(offset as usize..);
-        Ok(Piece { is_last: bytes.len() <= PIECE, bytes: bytes.slice(..PIECE.min(bytes.len())) })
+        Ok(Chunk { is_last: bytes.len() <= CHUNK, bytes: bytes.slice(..CHUNK.min(bytes.len())) })
     }
 }
 
@@ -208,14 +208,14 @@ fn with_snapshot() -> (MemoryDisk, Opened) {
 
 /// Receives a peer's database in chunks.
 fn receive(backend: &mut Backend, index: u64, body: &[u8]) -> Result<DatabaseImage, Cause> {
-    let mut pieces = body.chunks(PIECE).peekable();
-    while let Some(bytes) = pieces.next() {
-        let (bytes, is_last) = (Bytes::copy_from_slice(bytes), pieces.peek().is_none());
-        if let Some(image) = backend.receive(CallId(1), index, &Piece { bytes, is_last })? {
+    let mut chunks = body.chunks(CHUNK).peekable();
+    while let Some(bytes) = chunks.next() {
+        let (bytes, is_last) = (Bytes::copy_from_slice(bytes), chunks.peek().is_none());
+        if let Some(image) = backend.receive(CallId(1), index, &Chunk { bytes, is_last })? {
             return Ok(image);
         }
     }
-    panic!("the last piece is told from others")
+    panic!("the last chunk is told from others")
 }
 
 fn snap_files(disk: &MemoryDisk) -> Vec<String> {
@@ -312,7 +312,7 @@ fn a_corrupt_received_database_does_not_block_a_retry() {
 fn aborted_transfers_leave_no_files() {
     let (disk, mut opened) = with_snapshot();
     let before = snap_files(&disk);
-    let half = Piece { bytes: Bytes::from("ro"), is_last: false };
+    let half = Chunk { bytes: Bytes::from("ro"), is_last: false };
     for id in [1, 2] {
         assert!(opened.backend.receive(CallId(id), 20, &half).unwrap().is_none());
     }
@@ -480,14 +480,14 @@ fn a_pinned_state_does_not_see_later_commits() {
     backend.commit(vec![write(3, 11)]).unwrap();
     let mut body = Vec::new();
     while body.len() < backend.pinned_bytes(PinId(1)).unwrap() as usize {
-        let piece = backend.piece(PinId(1), body.len() as u64).unwrap().unwrap();
-        body.extend_from_slice(&piece.bytes);
-        assert_eq!(piece.is_last, body.len() as u64 == backend.pinned_bytes(PinId(1)).unwrap());
+        let chunk = backend.chunk(PinId(1), body.len() as u64).unwrap().unwrap();
+        body.extend_from_slice(&chunk.bytes);
+        assert_eq!(chunk.is_last, body.len() as u64 == backend.pinned_bytes(PinId(1)).unwrap());
     }
     let pinned = image_of(std::str::from_utf8(&body).unwrap()).unwrap();
     assert_eq!(row(&pinned), Some(&b"10"[..]));
     backend.unpin(PinId(1));
-    assert_eq!(backend.piece(PinId(1), 0).unwrap(), None);
+    assert_eq!(backend.chunk(PinId(1), 0).unwrap(), None);
 }
 
 #[test]

@@ -24,8 +24,12 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks a file that is not open elsewhere. Subtrees of unreadable pages are skipped. Fails if
-/// neither meta page is valid, or if the file is shorter than the meta page claims.
+/// Checks a file that is not open elsewhere. Subtrees of unreadable pages are skipped.
+///
+/// # Errors
+///
+/// If the file cannot be opened, neither meta page is valid, or the file is shorter than the meta
+/// page claims.
 pub fn check(disk: &dyn Disk, path: &Path) -> Result<Vec<Finding>, BoltError> {
     let mut pager = Pager::open(disk, path, 0)?;
     let meta = pager.read_meta()?;

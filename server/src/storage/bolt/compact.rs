@@ -20,7 +20,12 @@ enum Copy {
 
 impl Bolt {
     /// Copies the last committed state to a new file at `path` on `disk`, replacing any existing
-    /// file. Nested buckets are an error; etcd does not use them.
+    /// file.
+    ///
+    /// # Errors
+    ///
+    /// If a page is unreadable, the copy cannot be written, or there are nested buckets, which etcd
+    /// does not use.
     pub fn compact_into(
         &self,
         disk: Arc<dyn Disk>,

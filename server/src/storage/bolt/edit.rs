@@ -44,29 +44,29 @@ impl LeafEdit {
     }
 
     pub(super) fn has_buckets(&self) -> bool {
-        (0..self.page.len()).any(|place| self.page.is_bucket(place))
+        (0..self.page.len()).any(|index| self.page.is_bucket(index))
             || self.rows.iter().any(|row| row.is_bucket)
     }
 
-    fn value(&self, place: usize) -> Bytes {
-        let changed = self.values.iter().find(|(at, _)| *at == place);
-        changed.map_or_else(|| self.page.value(place), |(_, value)| value.clone())
+    fn value(&self, index: usize) -> Bytes {
+        let changed = self.values.iter().find(|(at, _)| *at == index);
+        changed.map_or_else(|| self.page.value(index), |(_, value)| value.clone())
     }
 
-    fn row(&self, place: usize) -> Row {
+    fn row(&self, index: usize) -> Row {
         Row {
-            key: self.page.key_bytes(place),
-            value: self.value(place),
-            is_bucket: self.page.is_bucket(place),
+            key: self.page.key_bytes(index),
+            value: self.value(index),
+            is_bucket: self.page.is_bucket(index),
         }
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<Row> {
-        if let Ok(place) = self.page.find(key) {
-            return Some(self.row(place));
+        if let Ok(index) = self.page.find(key) {
+            return Some(self.row(index));
         }
-        let place = self.rows.binary_search_by(|row| row.key[..].cmp(key)).ok()?;
-        Some(self.rows[place].clone())
+        let index = self.rows.binary_search_by(|row| row.key[..].cmp(key)).ok()?;
+        Some(self.rows[index].clone())
     }
 
     pub(super) fn first_key(&self) -> Option<Bytes> {
@@ -82,20 +82,20 @@ impl LeafEdit {
             self.rows.push(row);
             return Put::Done;
         }
-        let place = match self.page.find(&row.key) {
-            Ok(place) => place,
-            Err(place) if place < self.page.len() => return Put::Refused(row),
+        let index = match self.page.find(&row.key) {
+            Ok(index) => index,
+            Err(index) if index < self.page.len() => return Put::Refused(row),
             Err(_) => return self.append_row(row),
         };
-        if self.page.is_bucket(place) != row.is_bucket {
+        if self.page.is_bucket(index) != row.is_bucket {
             return Put::Incompatible;
         }
-        if self.page.value_len(place) != row.value.len() {
+        if self.page.value_len(index) != row.value.len() {
             return Put::Refused(row);
         }
-        match self.values.iter_mut().find(|(at, _)| *at == place) {
+        match self.values.iter_mut().find(|(at, _)| *at == index) {
             Some((_, value)) => *value = row.value,
-            None => self.values.push((place, row.value)),
+            None => self.values.push((index, row.value)),
         }
         Put::Done
     }
@@ -112,15 +112,15 @@ impl LeafEdit {
     /// All rows.
     pub(super) fn unpack(self) -> Vec<Row> {
         let mut rows = Vec::with_capacity(self.len());
-        rows.extend((0..self.page.len()).map(|place| self.row(place)));
+        rows.extend((0..self.page.len()).map(|index| self.row(index)));
         rows.extend(self.rows);
         rows
     }
 
     /// Appends the encoded page to `to`.
-    pub(super) fn encode(&self, to: &mut BytesMut, place: PageLocation) {
+    pub(super) fn encode(&self, to: &mut BytesMut, index: PageLocation) {
         let begin = to.len();
-        encode_header(to, place, LEAF, self.len());
+        encode_header(to, index, LEAF, self.len());
         let shift = self.rows.len() * ELEMENT;
         copy_table(&self.page, to, 4, shift);
         let data = &self.page.bytes()[HEADER + self.page.len() * ELEMENT..self.page.used()];
@@ -164,17 +164,17 @@ impl BranchEdit {
 
     /// The child that covers `key`: its link if already visited, or else its page ID.
     pub(super) fn find(&self, key: &[u8]) -> Result<&Link, u64> {
-        let place = self.page.child_of(key);
-        let held = self.below.binary_search_by_key(&place, |(place, _)| *place);
-        held.map(|at| &self.below[at].1).map_err(|_| self.page.child(place))
+        let index = self.page.child_of(key);
+        let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
+        held.map(|at| &self.below[at].1).map_err(|_| self.page.child(index))
     }
 
     /// The mutable link to the child that covers `key`.
     pub(super) fn link(&mut self, key: &[u8]) -> &mut Link {
-        let place = self.page.child_of(key);
-        let held = self.below.binary_search_by_key(&place, |(place, _)| *place);
+        let index = self.page.child_of(key);
+        let held = self.below.binary_search_by_key(&index, |(index, _)| *index);
         let at = held.unwrap_or_else(|at| {
-            self.below.insert(at, (place, Link::Page(self.page.child(place))));
+            self.below.insert(at, (index, Link::Page(self.page.child(index))));
             at
         });
         &mut self.below[at].1
@@ -185,8 +185,8 @@ impl BranchEdit {
         let page = self.page;
         let child = |at| Child { key: page.key_bytes(at), link: Link::Page(page.child(at)) };
         let mut children: Vec<Child> = (0..page.len()).map(child).collect();
-        for (place, link) in self.below {
-            children[place].link = link;
+        for (index, link) in self.below {
+            children[index].link = link;
         }
         children
     }
@@ -199,9 +199,9 @@ pub(super) type Spilled = [(usize, Vec<(Bytes, u64)>)];
 /// The children to append to the branch, or `None` if anything else but page IDs has changed.
 pub(super) fn behind<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(Bytes, u64)]> {
     let mut behind: &[(Bytes, u64)] = &[];
-    for (place, parts) in spilled {
+    for (index, parts) in spilled {
         let (first, more) = parts.split_first()?;
-        if first.0[..] != *page.key(*place) || (!more.is_empty() && *place + 1 < page.len()) {
+        if first.0[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
             return None;
         }
         behind = more;
@@ -213,10 +213,10 @@ pub(super) fn behind<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [(Byte
 pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<(Bytes, u64)>)>) -> Vec<(Bytes, u64)> {
     let mut all = Vec::with_capacity(page.len() + 2);
     let mut spilled = spilled.into_iter().peekable();
-    for place in 0..page.len() {
-        match spilled.next_if(|(changed, _)| *changed == place) {
+    for index in 0..page.len() {
+        match spilled.next_if(|(changed, _)| *changed == index) {
             Some((_, mut parts)) => all.append(&mut parts),
-            None => all.push((page.key_bytes(place), page.child(place))),
+            None => all.push((page.key_bytes(index), page.child(index))),
         }
     }
     all
@@ -225,13 +225,13 @@ pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<(Bytes, u64)>)>) -> V
 /// Encodes a branch whose only changes are new child page IDs and the appended children `behind`.
 pub(super) fn encode_branch_edit(
     to: &mut BytesMut,
-    place: PageLocation,
+    index: PageLocation,
     page: &Page,
     spilled: &Spilled,
     behind: &[(Bytes, u64)],
 ) {
     let begin = to.len() + HEADER;
-    encode_header(to, place, BRANCH, page.len() + behind.len());
+    encode_header(to, index, BRANCH, page.len() + behind.len());
     let shift = behind.len() * ELEMENT;
     copy_table(page, to, 0, shift);
     for (changed, parts) in spilled {
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
     use crate::storage::bolt::node::{encode_branch, encode_leaf};
 
-    const PLACE: PageLocation = PageLocation { id: 7, overflow: 0 };
+    const LOCATION: PageLocation = PageLocation { id: 7, overflow: 0 };
 
     fn encoded(encode: impl FnOnce(&mut BytesMut)) -> Bytes {
         let mut bytes = BytesMut::from(&b"before"[..]);
@@ -277,7 +277,7 @@ mod tests {
         let mut done = [0; 3];
         for round in 0..300 {
             let rows: Vec<Row> = (0..below(8)).map(|n| row(10 * n + 1, &[1; 4])).collect();
-            let page = encoded(|to| encode_leaf(to, PLACE, &rows));
+            let page = encoded(|to| encode_leaf(to, LOCATION, &rows));
             let mut edit = LeafEdit::new(Page::parse(7, page).unwrap());
             let mut expected = rows;
             for _ in 0..below(8) {
@@ -286,29 +286,29 @@ mod tests {
                 let mut new = row(number, value);
                 new.is_bucket ^= below(10) == 0;
                 let key = new.key.clone();
-                let place = expected.binary_search_by(|held| held.key.cmp(&new.key));
-                match (edit.put(new.clone()), place) {
-                    (Put::Done, Ok(place)) => expected[place] = new,
-                    (Put::Done, Err(place)) => expected.insert(place, new),
-                    (Put::Incompatible, place) => {
-                        assert_ne!(expected[place.unwrap()].is_bucket, new.is_bucket);
+                let index = expected.binary_search_by(|held| held.key.cmp(&new.key));
+                match (edit.put(new.clone()), index) {
+                    (Put::Done, Ok(index)) => expected[index] = new,
+                    (Put::Done, Err(index)) => expected.insert(index, new),
+                    (Put::Incompatible, index) => {
+                        assert_ne!(expected[index.unwrap()].is_bucket, new.is_bucket);
                         done[1] += 1;
                     }
                     (Put::Refused(_), _) => done[2] += 1,
                 }
                 done[0] += 1;
-                let place = expected.binary_search_by(|held| held.key.cmp(&key)).ok();
+                let index = expected.binary_search_by(|held| held.key.cmp(&key)).ok();
                 let found = edit.get(&key).map(|row| (row.value, row.is_bucket));
                 assert_eq!(
                     found,
-                    place.map(|at| &expected[at]).map(|row| (row.value.clone(), row.is_bucket))
+                    index.map(|at| &expected[at]).map(|row| (row.value.clone(), row.is_bucket))
                 );
             }
-            let whole = encoded(|to| encode_leaf(to, PLACE, &expected));
+            let whole = encoded(|to| encode_leaf(to, LOCATION, &expected));
             assert_eq!((edit.len(), edit.size()), (expected.len(), whole.len()));
             assert_eq!(edit.first_key(), expected.first().map(|row| row.key.clone()));
-            assert_eq!(encoded(|to| edit.encode(to, PLACE)), whole);
-            assert_eq!(encoded(|to| encode_leaf(to, PLACE, &edit.unpack())), whole);
+            assert_eq!(encoded(|to| edit.encode(to, LOCATION)), whole);
+            assert_eq!(encoded(|to| encode_leaf(to, LOCATION, &edit.unpack())), whole);
         }
         assert!(done[1] > 10 && done[2] > 50 && done[0] > done[2] + 300, "{done:?}");
     }
@@ -316,16 +316,16 @@ mod tests {
     #[test]
     fn an_edited_branch_encodes_like_an_unpacked_one() {
         let children: Vec<_> = (0..9).map(|n| (key(n * 7), u64::from(n) + 100)).collect();
-        let page = encoded(|to| encode_branch(to, PLACE, &children));
+        let page = encoded(|to| encode_branch(to, LOCATION, &children));
         let page = Page::parse(7, page).unwrap();
-        let first = |place: usize, id| (children[place].0.clone(), id);
+        let first = |index: usize, id| (children[index].0.clone(), id);
         let more = [(key(60), 203), (key(66), 204)];
         for last in [vec![first(8, 202)], [&[first(8, 202)][..], &more].concat()] {
             let spilled = vec![(0, vec![first(0, 200)]), (5, vec![first(5, 201)]), (8, last)];
             let behind = behind(&page, &spilled).unwrap();
-            let edited = encoded(|to| encode_branch_edit(to, PLACE, &page, &spilled, behind));
+            let edited = encoded(|to| encode_branch_edit(to, LOCATION, &page, &spilled, behind));
             let merged = merged(&page, spilled.clone());
-            assert_eq!(edited, encoded(|to| encode_branch(to, PLACE, &merged)));
+            assert_eq!(edited, encoded(|to| encode_branch(to, LOCATION, &merged)));
         }
         let in_between = vec![(5, [&[first(5, 201)][..], &more].concat())];
         let other_key = vec![(5, vec![(key(36), 201)])];

@@ -67,17 +67,17 @@ impl Meta {
         })
     }
 
-    /// Encodes the full meta page for page ID `place` (0 or 1).
-    pub(super) fn encode(&self, place: u64) -> BytesMut {
+    /// Encodes the full meta page for page ID `page_id` (0 or 1).
+    pub(super) fn encode(&self, page_id: u64) -> BytesMut {
         let mut page = BytesMut::with_capacity(self.page_bytes as usize);
-        self.encode_to(place, &mut page);
+        self.encode_to(page_id, &mut page);
         page
     }
 
     /// Like `encode`, but appends to `to`.
-    pub(super) fn encode_to(&self, place: u64, to: &mut BytesMut) {
+    pub(super) fn encode_to(&self, page_id: u64, to: &mut BytesMut) {
         let begin = to.len();
-        Header { id: place, flags: META, count: 0, overflow: 0 }.encode(to);
+        Header { id: page_id, flags: META, count: 0, overflow: 0 }.encode(to);
         for field in [MAGIC, VERSION, self.page_bytes, 0] {
             to.put_u32_le(field);
         }

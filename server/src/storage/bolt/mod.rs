@@ -102,12 +102,20 @@ pub struct Bolt {
 
 impl Bolt {
     /// Opens an existing database. A zero-length file is initialized as an empty database.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing, locked, unreadable or not a valid database.
     pub fn open(disk: Arc<dyn Disk>, path: &Path, options: BoltOptions) -> Result<Bolt, BoltError> {
         Bolt::over(Bolt::pager(&*disk, path, options)?, options, false)
     }
 
     /// Like `open`, for a caller that keeps all rows in memory. If the disk supports mapping, the
     /// rows share the file's pages.
+    ///
+    /// # Errors
+    ///
+    /// If the file is missing, locked, unreadable or not a valid database.
     pub fn open_mapped(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -126,6 +134,10 @@ impl Bolt {
 
     /// Atomically creates an empty database, and its directory if needed. Replaces an existing
     /// file.
+    ///
+    /// # Errors
+    ///
+    /// If the directory or the file cannot be created, written, renamed or synced.
     pub fn create(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -149,6 +161,10 @@ impl Bolt {
     }
 
     /// Opens a database, or creates it where there is none.
+    ///
+    /// # Errors
+    ///
+    /// As `open` if the file exists, and otherwise as `create`.
     pub fn open_or_create(
         disk: Arc<dyn Disk>,
         path: &Path,
@@ -187,8 +203,12 @@ impl Bolt {
         Ok(Bolt { shared: Rc::new(RefCell::new(shared)), options })
     }
 
-    /// Applies changes in order, in one durable transaction. After a disk error, further writes are
-    /// refused, and the file holds either this transaction or the previous one.
+    /// Applies changes in order, in one durable transaction.
+    ///
+    /// # Errors
+    ///
+    /// If a change is invalid, a page is damaged or the disk fails. After a disk error, further
+    /// writes are refused, and the file holds either this transaction or the previous one.
     pub fn commit<C: Into<BucketChange>>(
         &mut self,
         changes: impl IntoIterator<Item = C>,
@@ -214,6 +234,10 @@ impl Bolt {
     }
 
     /// Creates any missing buckets, durably.
+    ///
+    /// # Errors
+    ///
+    /// If a name is invalid, a page is damaged, or the disk fails or has failed before.
     pub fn create_buckets(&mut self, names: &[&str]) -> Result<Committed, BoltError> {
         self.transact(|transaction| {
             names.iter().try_for_each(|name| transaction.create(name.as_bytes()))
@@ -234,6 +258,10 @@ impl Bolt {
 
     /// Like the `check` function, but also verifies that the in-memory freelist holds exactly the
     /// unreachable pages.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read far enough to begin; damage is reported in the result.
     pub fn check(&self) -> Result<Vec<Finding>, BoltError> {
         let shared = self.shared.borrow();
         let free = shared.free.pages();
@@ -317,19 +345,19 @@ impl Shared {
         self.pager.sync()
     }
 
-    /// Grows the file to at least `wanted` bytes, preallocating as bbolt does.
-    fn grow(&mut self, wanted: u64, options: &BoltOptions) -> Result<(), BoltError> {
-        if wanted >= self.map_bytes {
-            self.map_bytes = map_size(wanted.max(self.file_bytes));
+    /// Grows the file to at least `needed` bytes, preallocating as bbolt does.
+    fn grow(&mut self, needed: u64, options: &BoltOptions) -> Result<(), BoltError> {
+        if needed >= self.map_bytes {
+            self.map_bytes = map_size(needed.max(self.file_bytes));
         }
-        if wanted <= self.file_bytes {
+        if needed <= self.file_bytes {
             return Ok(());
         }
         let len = match self.map_bytes <= options.growth_bytes {
             true => self.map_bytes,
-            false => wanted + options.growth_bytes,
+            false => needed + options.growth_bytes,
         };
-        assert!(len >= wanted, "the file grows to hold all pages");
+        assert!(len >= needed, "the file grows to hold all pages");
         self.pager.set_len(len)?;
         self.file_bytes = len;
         Ok(())

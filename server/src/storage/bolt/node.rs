@@ -16,7 +16,7 @@ const KEYS_MIN: usize = 2;
 #[derive(Debug)]
 pub(super) enum Link {
     Page(u64),
-    Node(Box<Node>),
+    TreeNode(Box<TreeNode>),
 }
 
 /// An element of a leaf.
@@ -44,7 +44,7 @@ pub(super) enum Elements {
 }
 
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct TreeNode {
     /// The pages that the node was read from.
     pub source: Option<Extent>,
     pub elements: Elements,
@@ -52,17 +52,17 @@ pub(super) struct Node {
     pub is_unbalanced: bool,
 }
 
-impl Node {
-    pub(super) fn empty_leaf() -> Node {
-        Node { source: None, elements: Elements::Leaf(Vec::new()), is_unbalanced: false }
+impl TreeNode {
+    pub(super) fn empty_leaf() -> TreeNode {
+        TreeNode { source: None, elements: Elements::Leaf(Vec::new()), is_unbalanced: false }
     }
 
-    pub(super) fn from_page(page: Page, source: Option<Extent>) -> Node {
+    pub(super) fn from_page(page: Page, source: Option<Extent>) -> TreeNode {
         let elements = match page.is_leaf() {
             true => Elements::EditedLeaf(LeafEdit::new(page)),
             false => Elements::EditedBranch(BranchEdit::new(page)),
         };
-        Node { source, elements, is_unbalanced: false }
+        TreeNode { source, elements, is_unbalanced: false }
     }
 
     pub(super) fn is_leaf(&self) -> bool {
@@ -92,8 +92,8 @@ impl Node {
     pub(super) fn below(&mut self, key: &[u8]) -> &mut Link {
         match &mut self.elements {
             Elements::Branch(children) => {
-                let place = child_of(children, key);
-                &mut children[place].link
+                let index = child_of(children, key);
+                &mut children[index].link
             }
             Elements::EditedBranch(edit) => edit.link(key),
             _ => unreachable!("it is a branch"),
@@ -103,7 +103,7 @@ impl Node {
     /// Whether an element was removed from this node or a descendant.
     pub(super) fn needs_rebalance(&self) -> bool {
         let needs_rebalance =
-            |link: &Link| matches!(link, Link::Node(node) if node.needs_rebalance());
+            |link: &Link| matches!(link, Link::TreeNode(node) if node.needs_rebalance());
         self.is_unbalanced
             || match &self.elements {
                 Elements::Leaf(_) | Elements::EditedLeaf(_) => false,
@@ -159,10 +159,10 @@ impl Node {
         let mut value = BytesMut::with_capacity(BUCKET_HEAD + self.size());
         value.put_u64_le(0);
         value.put_u64_le(sequence);
-        let place = PageLocation { id: 0, overflow: 0 };
+        let index = PageLocation { id: 0, overflow: 0 };
         match &self.elements {
-            Elements::EditedLeaf(edit) => edit.encode(&mut value, place),
-            Elements::Leaf(rows) => encode_leaf(&mut value, place, rows),
+            Elements::EditedLeaf(edit) => edit.encode(&mut value, index),
+            Elements::Leaf(rows) => encode_leaf(&mut value, index, rows),
             _ => unreachable!("only a leaf is inlined"),
         }
         assert_eq!(value.len(), BUCKET_HEAD + self.size(), "a bucket is encoded in its size");
@@ -173,7 +173,7 @@ impl Node {
 /// The index of the branch element whose subtree covers `key`.
 pub(super) fn child_of(children: &[Child], key: &[u8]) -> usize {
     match children.binary_search_by(|child| child.key[..].cmp(key)) {
-        Ok(place) => place,
+        Ok(index) => index,
         Err(after) => after.saturating_sub(1),
     }
 }
@@ -211,9 +211,9 @@ pub(super) fn split(
         }
         let mut size = HEADER;
         let mut taken = 0;
-        for (place, element) in sizes.clone().take(len - KEYS_MIN).enumerate() {
-            taken = place;
-            if place >= KEYS_MIN && size + element > threshold {
+        for (index, element) in sizes.clone().take(len - KEYS_MIN).enumerate() {
+            taken = index;
+            if index >= KEYS_MIN && size + element > threshold {
                 break;
             }
             size += element;
@@ -235,14 +235,14 @@ fn count(elements: usize) -> u16 {
     u16::try_from(elements).expect("a page of the largest size holds fewer elements")
 }
 
-pub(super) fn encode_header(to: &mut BytesMut, place: PageLocation, flags: u16, elements: usize) {
-    let header = Header { id: place.id, flags, count: count(elements), overflow: place.overflow };
+pub(super) fn encode_header(to: &mut BytesMut, index: PageLocation, flags: u16, elements: usize) {
+    let header = Header { id: index.id, flags, count: count(elements), overflow: index.overflow };
     header.encode(to);
 }
 
 /// Appends the page of a leaf.
-pub(super) fn encode_leaf(to: &mut BytesMut, place: PageLocation, rows: &[Row]) {
-    encode_header(to, place, LEAF, rows.len());
+pub(super) fn encode_leaf(to: &mut BytesMut, index: PageLocation, rows: &[Row]) {
+    encode_header(to, index, LEAF, rows.len());
     put_leaf_table(to, ELEMENT * rows.len(), rows);
     put_rows(to, rows);
 }
@@ -266,8 +266,8 @@ pub(super) fn put_rows(to: &mut BytesMut, rows: &[Row]) {
 }
 
 /// Appends the page of a branch.
-pub(super) fn encode_branch(to: &mut BytesMut, place: PageLocation, children: &[(Bytes, u64)]) {
-    encode_header(to, place, BRANCH, children.len());
+pub(super) fn encode_branch(to: &mut BytesMut, index: PageLocation, children: &[(Bytes, u64)]) {
+    encode_header(to, index, BRANCH, children.len());
     put_branch_table(to, ELEMENT * children.len(), children);
     for (key, _) in children {
         to.put_slice(key);

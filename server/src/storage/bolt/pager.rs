@@ -109,15 +109,15 @@ impl Pager {
     pub(super) fn read_meta(&mut self) -> Result<Meta, BoltError> {
         let mut bytes = [0; META_END];
         let first = self.decode_meta(0, &mut bytes)?;
-        let places = match first {
+        let locations = match first {
             Ok(meta) => vec![u64::from(meta.page_bytes)],
             Err(_) => (9..=20).map(|power| 1 << power).collect(),
         };
         let mut best = first;
-        for place in places {
-            let second = self.decode_meta(place, &mut bytes)?;
+        for index in locations {
+            let second = self.decode_meta(index, &mut bytes)?;
             let Ok(second) = second else { continue };
-            if first.is_err() && u64::from(second.page_bytes) != place {
+            if first.is_err() && u64::from(second.page_bytes) != index {
                 continue;
             }
             if best.is_err() || best.is_ok_and(|best| best.txid < second.txid) {
@@ -150,8 +150,8 @@ impl Pager {
             return Err(invalid());
         }
         let size = self.file_bytes()?;
-        let wanted = meta.high_water.checked_mul(u64::from(meta.page_bytes));
-        if wanted.is_none_or(|wanted| wanted > size) {
+        let needed = meta.high_water.checked_mul(u64::from(meta.page_bytes));
+        if needed.is_none_or(|needed| needed > size) {
             return Err(BoltError::TooSmall { path: self.path.clone(), size });
         }
         Ok(())
@@ -212,7 +212,7 @@ impl Pager {
         if count > (bytes.len() - from) as u64 / 8 {
             return Err(self.fault(id, PageFault::Count { count }));
         }
-        let ids = (0..count as usize).map(|place| u64_at(&bytes, from + place * 8)).collect();
+        let ids = (0..count as usize).map(|index| u64_at(&bytes, from + index * 8)).collect();
         Ok((ids, u64::from(header.overflow) + 1))
     }
 
@@ -272,8 +272,8 @@ impl Pager {
     /// Fills a page's buffer from `from` on.
     fn fill(&self, id: u64, bytes: &mut [u8], from: usize) -> Result<(), BoltError> {
         let at = id * self.page_bytes as u64 + from as u64;
-        let wanted = bytes.len() - from;
-        if self.read_at(at, &mut bytes[from..])? < wanted {
+        let needed = bytes.len() - from;
+        if self.read_at(at, &mut bytes[from..])? < needed {
             return Err(self.fault(id, PageFault::PastEnd));
         }
         Ok(())
@@ -299,9 +299,9 @@ impl Pager {
         let mut run = std::mem::take(&mut self.run);
         run.clear();
         let mut from = 0;
-        for (place, (id, bytes)) in pages.iter().enumerate() {
+        for (index, (id, bytes)) in pages.iter().enumerate() {
             let at = id * self.page_bytes as u64;
-            let next = pages.get(place + 1).map(|(id, _)| id * self.page_bytes as u64);
+            let next = pages.get(index + 1).map(|(id, _)| id * self.page_bytes as u64);
             assert!(*id >= 2, "only `write_meta` writes the meta pages");
             assert_eq!(u64_at(bytes, 0), *id, "a page is written where its header says");
             assert!(bytes.len().is_multiple_of(self.page_bytes), "pages are written whole");
@@ -328,10 +328,10 @@ impl Pager {
     /// Writes a meta page, alternating between pages 0 and 1.
     pub(super) fn write_meta(&mut self, meta: &Meta) -> Result<(), BoltError> {
         assert_eq!(meta.page_bytes as usize, self.page_bytes, "a file keeps its page size");
-        let place = meta.txid % 2;
+        let index = meta.txid % 2;
         let mut page = self.buffer(1);
-        meta.encode_to(place, &mut page);
-        let written = self.write_at(place * u64::from(meta.page_bytes), &page);
+        meta.encode_to(index, &mut page);
+        let written = self.write_at(index * u64::from(meta.page_bytes), &page);
         self.cache.keep_spare(page);
         written
     }

@@ -54,6 +54,10 @@ impl ReadTx {
     }
 
     /// The names of all buckets, in order.
+    ///
+    /// # Errors
+    ///
+    /// If a page cannot be read, or is damaged.
     pub fn buckets(&self) -> Result<Vec<Bytes>, BoltError> {
         let rows = Rows::begin(self, Start::Root(self.meta.root), b"");
         let mut names = Vec::new();
@@ -67,26 +71,42 @@ impl ReadTx {
     }
 
     /// The value of a key, or `None` if the key is missing or names a bucket.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, BoltError> {
         let leaf = match self.start(bucket)? {
             Start::Inline(page) => page,
             Start::Root(root) => self.leaf(root, key)?,
         };
-        let place = leaf.find(key).ok().filter(|&place| !leaf.is_bucket(place));
-        Ok(place.map(|place| leaf.value(place)))
+        let index = leaf.find(key).ok().filter(|&index| !leaf.is_bucket(index));
+        Ok(index.map(|index| leaf.value(index)))
     }
 
     /// All rows of a bucket, by key; buckets within it are left out.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn rows(&self, bucket: &[u8]) -> Result<Rows<'_>, BoltError> {
         self.rows_from(bucket, b"")
     }
 
     /// The rows of a bucket, starting at `key`.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn rows_from(&self, bucket: &[u8], key: &[u8]) -> Result<Rows<'_>, BoltError> {
         Ok(Rows::begin(self, self.start(bucket)?, key))
     }
 
     /// All rows of a bucket, read at once.
+    ///
+    /// # Errors
+    ///
+    /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn leaves(&self, bucket: &[u8]) -> Result<Leaves, BoltError> {
         let start = self.start(bucket)?;
         let opened = match start {
@@ -107,39 +127,43 @@ impl ReadTx {
     /// Reads the snapshot body at an offset below `size_bytes`. The body is this state's meta page,
     /// a copy with the previous transaction ID, then all other pages unchanged. Returns the number
     /// of bytes read, which is short only at the end of the body.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or is shorter than its meta page claims.
     pub fn read_body(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, BoltError> {
-        let wanted = self.size_bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
+        let needed = self.size_bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
         let metas_end = 2 * u64::from(self.meta.page_bytes);
-        let from_metas = metas_end.saturating_sub(offset).min(wanted as u64) as usize;
+        let from_metas = metas_end.saturating_sub(offset).min(needed as u64) as usize;
         if from_metas > 0 {
             let from = offset as usize;
             buffer[..from_metas].copy_from_slice(&self.metas()[from..from + from_metas]);
         }
-        let rest = &mut buffer[from_metas..wanted];
+        let rest = &mut buffer[from_metas..needed];
         let at = offset + from_metas as u64;
         let shared = self.shared.borrow();
         if shared.pager.read_at(at, rest)? < rest.len() {
             let page = at / u64::from(self.meta.page_bytes);
             return Err(shared.pager.fault(page, PageFault::PastEnd));
         }
-        Ok(wanted)
+        Ok(needed)
     }
 
-    /// The snapshot body in chunks of `piece_bytes`; the last may be shorter.
-    pub fn body(&self, piece_bytes: usize) -> impl Iterator<Item = Result<Bytes, BoltError>> + '_ {
+    /// The snapshot body in chunks of `chunk_bytes`; the last may be shorter.
+    pub fn body(&self, chunk_bytes: usize) -> impl Iterator<Item = Result<Bytes, BoltError>> + '_ {
         let mut offset = 0;
         std::iter::from_fn(move || {
             let left = self.size_bytes() - offset;
             if left == 0 {
                 return None;
             }
-            let mut piece = vec![0; left.min(piece_bytes as u64) as usize];
-            let read = self.read_body(offset, &mut piece);
-            offset += piece.len() as u64;
+            let mut chunk = vec![0; left.min(chunk_bytes as u64) as usize];
+            let read = self.read_body(offset, &mut chunk);
+            offset += chunk.len() as u64;
             if read.is_err() {
                 offset = self.size_bytes();
             }
-            Some(read.map(|_| piece.into()))
+            Some(read.map(|_| chunk.into()))
         })
     }
 
@@ -211,8 +235,8 @@ impl<'t> Rows<'t> {
         let mut rows = Rows { tx, stack: Vec::new(), failed: None };
         match start {
             Start::Inline(page) => {
-                let place = page.find(key).unwrap_or_else(|place| place);
-                rows.stack.push((page, place));
+                let index = page.find(key).unwrap_or_else(|index| index);
+                rows.stack.push((page, index));
             }
             Start::Root(root) => rows.failed = rows.descend(root, key).err(),
         }
@@ -225,13 +249,13 @@ impl<'t> Rows<'t> {
             // A scan from the start of a page needs no search.
             let is_first = key.is_empty();
             if page.is_leaf() {
-                let place = if is_first { 0 } else { page.find(key).unwrap_or_else(|place| place) };
-                self.stack.push((page, place));
+                let index = if is_first { 0 } else { page.find(key).unwrap_or_else(|index| index) };
+                self.stack.push((page, index));
                 return Ok(());
             }
-            let place = if is_first { 0 } else { page.child_of(key) };
-            id = page.child(place);
-            self.stack.push((page, place + 1));
+            let index = if is_first { 0 } else { page.child_of(key) };
+            id = page.child(index);
+            self.stack.push((page, index + 1));
         }
         Err(self.tx.fault(id, PageFault::TooDeep))
     }
@@ -241,13 +265,13 @@ impl<'t> Rows<'t> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
-        while let Some((page, place)) = self.stack.last_mut() {
-            if *place == page.len() {
+        while let Some((page, index)) = self.stack.last_mut() {
+            if *index == page.len() {
                 self.stack.pop();
                 continue;
             }
-            let at = *place;
-            *place += 1;
+            let at = *index;
+            *index += 1;
             if page.is_leaf() {
                 return Ok(Some((page.key_bytes(at), page.value(at), page.is_bucket(at))));
             }
@@ -262,13 +286,13 @@ impl<'t> Rows<'t> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
-        while let Some((page, place)) = self.stack.pop() {
+        while let Some((page, index)) = self.stack.pop() {
             if page.is_leaf() {
                 return Ok(Some(page));
             }
-            if place < page.len() {
-                let child = page.child(place);
-                self.stack.push((page, place + 1));
+            if index < page.len() {
+                let child = page.child(index);
+                self.stack.push((page, index + 1));
                 self.descend(child, b"")?;
             }
         }
@@ -309,19 +333,19 @@ pub struct Leaves {
 impl Leaves {
     /// The rows by key; buckets within the bucket are left out.
     pub fn rows(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
-        self.places().map(|(page, place)| (page.key(place), page.value(place)))
+        self.positions().map(|(page, index)| (page.key(index), page.value(index)))
     }
 
     /// Like `rows`, but with owned keys that share the pages' memory.
     pub fn shared_rows(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
-        self.places().map(|(page, place)| (page.key_bytes(place), page.value(place)))
+        self.positions().map(|(page, index)| (page.key_bytes(index), page.value(index)))
     }
 
     /// The page and element index of each row.
-    fn places(&self) -> impl Iterator<Item = (&Page, usize)> {
+    fn positions(&self) -> impl Iterator<Item = (&Page, usize)> {
         self.pages.iter().flat_map(|page| {
-            let places = (0..page.len()).filter(|&place| !page.is_bucket(place));
-            places.map(move |place| (page, place))
+            let positions = (0..page.len()).filter(|&index| !page.is_bucket(index));
+            positions.map(move |index| (page, index))
         })
     }
 }

@@ -10,7 +10,7 @@ use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::node::{
-    Child, Elements, Link, Node, PageLocation, Row, child_of, encode_branch, encode_leaf,
+    Child, Elements, Link, PageLocation, Row, TreeNode, child_of, encode_branch, encode_leaf,
     fits_one_page, split,
 };
 use super::page::{ELEMENT, HEADER, Page};
@@ -50,15 +50,15 @@ impl Work<'_> {
     }
 
     /// The node of a link, loaded on first use.
-    pub(super) fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut Node, BoltError> {
+    pub(super) fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
         if let Link::Page(id) = *link {
             let page = self.load(id)?;
             let pages = (page.bytes().len() / self.pager.page_bytes()) as u64;
-            let node = Node::from_page(page, Some(Extent { id, pages }));
-            *link = Link::Node(Box::new(node));
+            let node = TreeNode::from_page(page, Some(Extent { id, pages }));
+            *link = Link::TreeNode(Box::new(node));
         }
         match link {
-            Link::Node(node) => Ok(node),
+            Link::TreeNode(node) => Ok(node),
             Link::Page(_) => unreachable!("it was read"),
         }
     }
@@ -66,7 +66,7 @@ impl Work<'_> {
     fn too_deep(&self, link: &Link) -> BoltError {
         let page = match link {
             Link::Page(id) => *id,
-            Link::Node(node) => node.source.map_or(0, |extent| extent.id),
+            Link::TreeNode(node) => node.source.map_or(0, |extent| extent.id),
         };
         self.pager.fault(page, PageFault::TooDeep)
     }
@@ -77,10 +77,10 @@ impl Work<'_> {
         for _ in 0..DEPTH_MAX {
             match link {
                 Link::Page(id) => return self.get_from_page(*id, key),
-                Link::Node(node) => match &node.elements {
+                Link::TreeNode(node) => match &node.elements {
                     Elements::Leaf(rows) => {
-                        let place = rows.binary_search_by(|row| row.key[..].cmp(key));
-                        return Ok(place.ok().map(|place| rows[place].clone()));
+                        let index = rows.binary_search_by(|row| row.key[..].cmp(key));
+                        return Ok(index.ok().map(|index| rows[index].clone()));
                     }
                     Elements::EditedLeaf(edit) => return Ok(edit.get(key)),
                     Elements::Branch(children) => link = &children[child_of(children, key)].link,
@@ -101,17 +101,17 @@ impl Work<'_> {
                 id = page.child(page.child_of(key));
                 continue;
             }
-            return Ok(page.find(key).ok().map(|place| Row {
-                key: page.key_bytes(place),
-                value: page.value(place),
-                is_bucket: page.is_bucket(place),
+            return Ok(page.find(key).ok().map(|index| Row {
+                key: page.key_bytes(index),
+                value: page.value(index),
+                is_bucket: page.is_bucket(index),
             }));
         }
         Err(self.pager.fault(id, PageFault::TooDeep))
     }
 
     /// The leaf that covers `key`. Loads all nodes on the path to it.
-    fn leaf<'l>(&mut self, root: &'l mut Link, key: &[u8]) -> Result<&'l mut Node, BoltError> {
+    fn leaf<'l>(&mut self, root: &'l mut Link, key: &[u8]) -> Result<&'l mut TreeNode, BoltError> {
         let mut link = root;
         for _ in 0..DEPTH_MAX {
             let node = self.node(link)?;
@@ -145,9 +145,9 @@ impl Work<'_> {
             return Ok(Ok(()));
         }
         match rows.binary_search_by(|held| held.key.cmp(&row.key)) {
-            Ok(place) if rows[place].is_bucket != row.is_bucket => return Ok(Err(Incompatible)),
-            Ok(place) => rows[place] = row,
-            Err(place) => rows.insert(place, row),
+            Ok(index) if rows[index].is_bucket != row.is_bucket => return Ok(Err(Incompatible)),
+            Ok(index) => rows[index] = row,
+            Err(index) => rows.insert(index, row),
         }
         Ok(Ok(()))
     }
@@ -165,8 +165,8 @@ impl Work<'_> {
         }
         let leaf = self.leaf(root, key)?;
         let rows = leaf.rows();
-        if let Ok(place) = rows.binary_search_by(|row| row.key[..].cmp(key)) {
-            rows.remove(place);
+        if let Ok(index) = rows.binary_search_by(|row| row.key[..].cmp(key)) {
+            rows.remove(index);
             leaf.is_unbalanced = true;
         }
         Ok(Ok(true))
@@ -179,11 +179,11 @@ impl Work<'_> {
     /// Merges underfull nodes, and reduces the tree's height where possible.
     pub(super) fn rebalance(&mut self, root: &mut Link) -> Result<(), BoltError> {
         match root {
-            Link::Node(node) if node.needs_rebalance() => self.settle(node, 0)?,
+            Link::TreeNode(node) if node.needs_rebalance() => self.settle(node, 0)?,
             _ => return Ok(()),
         }
         loop {
-            let Link::Node(node) = root else { return Ok(()) };
+            let Link::TreeNode(node) = root else { return Ok(()) };
             node.unpack();
             let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
             if !node.is_unbalanced || children.len() > 1 {
@@ -203,39 +203,39 @@ impl Work<'_> {
     }
 
     /// Merges a branch's underfull children with their siblings, recursively.
-    fn settle(&mut self, node: &mut Node, depth: usize) -> Result<(), BoltError> {
+    fn settle(&mut self, node: &mut TreeNode, depth: usize) -> Result<(), BoltError> {
         node.unpack();
         let Elements::Branch(children) = &mut node.elements else { return Ok(()) };
         if depth == DEPTH_MAX {
             return Err(self.too_deep(&Link::Page(node.source.map_or(0, |extent| extent.id))));
         }
         for child in children.iter_mut() {
-            if let Link::Node(below) = &mut child.link
+            if let Link::TreeNode(below) = &mut child.link
                 && below.needs_rebalance()
             {
                 self.settle(below, depth + 1)?;
             }
         }
-        let mut place = 0;
-        while place < children.len() {
-            let Link::Node(child) = &mut children[place].link else {
-                place += 1;
+        let mut index = 0;
+        while index < children.len() {
+            let Link::TreeNode(child) = &mut children[index].link else {
+                index += 1;
                 continue;
             };
             let is_unbalanced = std::mem::take(&mut child.is_unbalanced);
             if !is_unbalanced || child.is_full_enough(self.pager.page_bytes()) {
-                place += 1;
+                index += 1;
             } else if child.len() == 0 {
                 self.free_pending(child.source);
-                children.remove(place);
+                children.remove(index);
                 node.is_unbalanced = true;
             } else if children.len() == 1 {
-                place += 1;
+                index += 1;
             } else {
-                let left = place.saturating_sub(1);
+                let left = index.saturating_sub(1);
                 self.join(children, left)?;
                 node.is_unbalanced = true;
-                place = left + 1;
+                index = left + 1;
             }
         }
         Ok(())
@@ -265,7 +265,7 @@ impl Work<'_> {
     pub(super) fn spill(&mut self, root: Link, fill_percent: usize) -> Result<u64, BoltError> {
         let node = match root {
             Link::Page(id) => return Ok(id),
-            Link::Node(node) => *node,
+            Link::TreeNode(node) => *node,
         };
         let mut parts = self.spill_node(node, fill_percent)?;
         while parts.len() > 1 {
@@ -280,7 +280,7 @@ impl Work<'_> {
     /// Spills a node. Returns the first key and ID of each resulting page; none for an empty node.
     fn spill_node(
         &mut self,
-        node: Node,
+        node: TreeNode,
         fill_percent: usize,
     ) -> Result<Vec<(Bytes, u64)>, BoltError> {
         self.free_pending(node.source);
@@ -293,7 +293,7 @@ impl Work<'_> {
                 for child in children {
                     match child.link {
                         Link::Page(id) => below.push((child.key, id)),
-                        Link::Node(node) => {
+                        Link::TreeNode(node) => {
                             below.append(&mut self.spill_node(*node, fill_percent)?)
                         }
                     }
@@ -309,7 +309,7 @@ impl Work<'_> {
         if !fits_one_page(edit.len(), size, self.pager.page_bytes()) {
             return self.write_leaves(&edit.unpack(), fill_percent);
         }
-        let id = self.write_page(size, |page, place| edit.encode(page, place));
+        let id = self.write_page(size, |page, index| edit.encode(page, index));
         vec![(first, id)]
     }
 
@@ -320,9 +320,9 @@ impl Work<'_> {
     ) -> Result<Vec<(Bytes, u64)>, BoltError> {
         let BranchEdit { page, below } = edit;
         let mut spilled = Vec::with_capacity(below.len());
-        for (place, link) in below {
-            if let Link::Node(node) = link {
-                spilled.push((place, self.spill_node(*node, fill_percent)?));
+        for (index, link) in below {
+            if let Link::TreeNode(node) = link {
+                spilled.push((index, self.spill_node(*node, fill_percent)?));
             }
         }
         if let Some(behind) = edit::behind(&page, &spilled) {
@@ -330,7 +330,7 @@ impl Work<'_> {
             let (len, size) = (page.len() + behind.len(), page.used() + more);
             if fits_one_page(len, size, self.pager.page_bytes()) {
                 let encode =
-                    |to: &mut _, place| encode_branch_edit(to, place, &page, &spilled, behind);
+                    |to: &mut _, index| encode_branch_edit(to, index, &page, &spilled, behind);
                 let id = self.write_page(size, encode);
                 return Ok(vec![(page.key_bytes(0), id)]);
             }
@@ -355,7 +355,7 @@ impl Work<'_> {
 
     fn write_leaf(&mut self, rows: &[Row]) -> u64 {
         let size = HEADER + rows.iter().map(Row::size).sum::<usize>();
-        self.write_page(size, |page, place| encode_leaf(page, place, rows))
+        self.write_page(size, |page, index| encode_leaf(page, index, rows))
     }
 
     fn write_branches(
@@ -372,7 +372,7 @@ impl Work<'_> {
         for part in parts {
             let (these, rest) = below.split_at(part);
             let size = HEADER + these.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>();
-            let id = self.write_page(size, |page, place| encode_branch(page, place, these));
+            let id = self.write_page(size, |page, index| encode_branch(page, index, these));
             written.push((these[0].0.clone(), id));
             below = rest;
         }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::meta::{Meta, NO_FREELIST};
-use super::node::{Link, Node};
+use super::node::{Link, TreeNode};
 use super::page::{BUCKET_HEAD, BucketValue};
 use super::pager::Pager;
 use super::tree::{Put, Work};
@@ -77,9 +77,9 @@ impl<'a> Transaction<'a> {
         if value.len() > VALUE_BYTES_MAX {
             return Err(BoltError::ValueTooLarge { size: value.len() });
         }
-        let place = self.bucket(bucket)?;
+        let index = self.bucket(bucket)?;
         let put = Put { key, value, is_bucket: false };
-        let open = &mut self.open[place];
+        let open = &mut self.open[index];
         open.is_changed = true;
         let done = self.work.put(&mut open.tree, put)?;
         done.map_err(|_| incompatible(bucket))
@@ -87,8 +87,8 @@ impl<'a> Transaction<'a> {
 
     /// Deletes a row from an existing bucket.
     pub(super) fn delete(&mut self, bucket: &[u8], key: &[u8]) -> Result<(), BoltError> {
-        let place = self.bucket(bucket)?;
-        let open = &mut self.open[place];
+        let index = self.bucket(bucket)?;
+        let open = &mut self.open[index];
         let done = self.work.delete(&mut open.tree, key)?;
         open.is_changed |= done.map_err(|_| incompatible(bucket))?;
         Ok(())
@@ -96,8 +96,8 @@ impl<'a> Transaction<'a> {
 
     /// Raises the fill factor of a bucket whose keys are inserted in ascending order.
     pub(super) fn set_sequential(&mut self, bucket: &[u8]) -> Result<(), BoltError> {
-        let place = self.bucket(bucket)?;
-        self.open[place].fill_percent = FILL_PERCENT_SEQUENTIAL;
+        let index = self.bucket(bucket)?;
+        self.open[index].fill_percent = FILL_PERCENT_SEQUENTIAL;
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl<'a> Transaction<'a> {
             Err(BoltError::BucketNotFound { .. }) => {}
             other => return other.map(|_| ()),
         }
-        let tree = Link::Node(Box::new(Node::empty_leaf()));
+        let tree = Link::TreeNode(Box::new(TreeNode::empty_leaf()));
         let name = Bytes::copy_from_slice(bucket);
         let fill_percent = FILL_PERCENT;
         self.add(Open { name, tree, sequence: 0, fill_percent, is_changed: true });
@@ -128,8 +128,8 @@ impl<'a> Transaction<'a> {
     /// Opens a bucket if needed, and returns its index in `open`.
     fn bucket(&mut self, name: &[u8]) -> Result<usize, BoltError> {
         // There are few buckets, so a linear search is enough.
-        if let Some(place) = self.open.iter().position(|open| open.name == name) {
-            return Ok(place);
+        if let Some(position) = self.open.iter().position(|open| open.name == name) {
+            return Ok(position);
         }
         let Some(row) = self.work.get(&self.root, name)? else {
             return Err(BoltError::BucketNotFound { bucket: text(name) });
@@ -141,7 +141,7 @@ impl<'a> Transaction<'a> {
         let value = BucketValue::parse(row.value)
             .map_err(|cause| self.work.pager.fault(page, PageFault::Bucket { index: 0, cause }))?;
         let tree = match value.inline {
-            Some(page) => Link::Node(Box::new(Node::from_page(page, None))),
+            Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
         let (sequence, fill_percent) = (value.sequence, FILL_PERCENT);
@@ -192,7 +192,7 @@ impl<'a> Transaction<'a> {
         sequence: u64,
         fill_percent: usize,
     ) -> Result<Bytes, BoltError> {
-        if let Link::Node(node) = &tree
+        if let Link::TreeNode(node) = &tree
             && let Some(value) = node.inline(sequence, self.work.pager.page_bytes())
         {
             self.work.freed.extend(node.source);

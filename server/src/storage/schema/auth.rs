@@ -66,6 +66,10 @@ impl DatabaseImage {
     }
 
     /// Whether authentication is switched on.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not one byte long.
     pub fn auth_enabled(&self) -> Result<bool, SchemaError> {
         match self.get(AUTH, ENABLED).map(|value| &value[..]) {
             None => Ok(false),
@@ -78,6 +82,10 @@ impl DatabaseImage {
     }
 
     /// The auth revision, or `None` in a database that no member has opened.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not an eight-byte number.
     pub fn auth_revision(&self) -> Result<Option<u64>, SchemaError> {
         let value = self.get(AUTH, REVISION);
         value.map(|value| number(AUTH, REVISION.as_bytes(), value)).transpose()

@@ -34,12 +34,20 @@ pub fn downgrade(downgrade: &Downgrade) -> BucketChange {
 
 impl DatabaseImage {
     /// The cluster's version, if it was decided.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not a version.
     pub fn cluster_version(&self) -> Result<Option<Version>, SchemaError> {
         let value = self.get(CLUSTER, CLUSTER_VERSION);
         value.map(|value| version(CLUSTER, CLUSTER_VERSION, value)).transpose()
     }
 
     /// The stored downgrade status, if any.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not the JSON that etcd writes.
     pub fn downgrade(&self) -> Result<Option<Downgrade>, SchemaError> {
         let Some(value) = self.get(CLUSTER, DOWNGRADE) else { return Ok(None) };
         let text: DowngradeText = serde_json::from_slice(value).map_err(|error| {

@@ -45,6 +45,10 @@ impl Rows {
 
     /// Calls `take` on each row in key order, stopping at the first error. Cheaper than `iter` for
     /// rows that come from a file.
+    ///
+    /// # Errors
+    ///
+    /// The first error that `take` returns.
     pub fn try_each<E>(
         &self,
         mut take: impl FnMut(&[u8], Bytes) -> Result<(), E>,

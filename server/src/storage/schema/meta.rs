@@ -83,16 +83,28 @@ fn revision(main: i64) -> Bytes {
 
 impl DatabaseImage {
     /// The index of the last applied entry. `None` or 0 before the first entry.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not an eight-byte number.
     pub fn consistent_index(&self) -> Result<Option<u64>, SchemaError> {
         self.meta_number(CONSISTENT_INDEX)
     }
 
     /// The term of that entry; 3.4 does not store it.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not an eight-byte number.
     pub fn term(&self) -> Result<Option<u64>, SchemaError> {
         self.meta_number(TERM)
     }
 
     /// Raft's configuration; 3.4 does not store it.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not the JSON that etcd writes.
     pub fn conf_state(&self) -> Result<Option<ConfState>, SchemaError> {
         let Some(value) = self.get(META, CONF_STATE) else { return Ok(None) };
         let text: ConfStateText = serde_json::from_slice(value)
@@ -107,6 +119,10 @@ impl DatabaseImage {
     }
 
     /// The database's log position. Missing values default to zero.
+    ///
+    /// # Errors
+    ///
+    /// If the row of the index, the term or raft's configuration is malformed.
     pub fn mark(&self) -> Result<SnapshotMark, SchemaError> {
         Ok(SnapshotMark {
             index: self.consistent_index()?.unwrap_or(0),
@@ -116,6 +132,10 @@ impl DatabaseImage {
     }
 
     /// The storage version, stored since 3.6.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not a version.
     pub fn storage_version(&self) -> Result<Option<Version>, SchemaError> {
         let value = self.get(META, STORAGE_VERSION);
         value.map(|value| version(META, STORAGE_VERSION, value)).transpose()
@@ -127,11 +147,19 @@ impl DatabaseImage {
     }
 
     /// The revision of the last scheduled compaction.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not an encoded revision, or is one above `Revision::LOADED_MAX`.
     pub fn scheduled_compact_revision(&self) -> Result<Option<i64>, SchemaError> {
         self.meta_revision(SCHEDULED_COMPACT)
     }
 
     /// The revision of the last finished compaction.
+    ///
+    /// # Errors
+    ///
+    /// If the row is not an encoded revision, or is one above `Revision::LOADED_MAX`.
     pub fn finished_compact_revision(&self) -> Result<Option<i64>, SchemaError> {
         self.meta_revision(FINISHED_COMPACT)
     }

@@ -6,21 +6,29 @@ use crate::storage::bolt::{Bolt, BoltError, ReadTx};
 
 impl DatabaseImage {
     /// Reads all buckets.
+    ///
+    /// # Errors
+    ///
+    /// If a page cannot be read, or is damaged.
     pub fn read(tx: &ReadTx) -> Result<DatabaseImage, BoltError> {
         DatabaseImage::read_where(tx, |_| true)
     }
 
     /// Reads the named buckets, skipping those that do not exist.
+    ///
+    /// # Errors
+    ///
+    /// If a page cannot be read, or is damaged.
     pub fn read_buckets(tx: &ReadTx, names: &[&str]) -> Result<DatabaseImage, BoltError> {
-        DatabaseImage::read_where(tx, |name| names.iter().any(|wanted| name == wanted.as_bytes()))
+        DatabaseImage::read_where(tx, |name| names.iter().any(|sought| name == sought.as_bytes()))
     }
 
     fn read_where(
         tx: &ReadTx,
-        is_wanted: impl Fn(&[u8]) -> bool,
+        predicate: impl Fn(&[u8]) -> bool,
     ) -> Result<DatabaseImage, BoltError> {
         let mut image = DatabaseImage::new();
-        for name in tx.buckets()?.into_iter().filter(|name| is_wanted(name)) {
+        for name in tx.buckets()?.into_iter().filter(|name| predicate(name)) {
             let rows = Rows::of(tx.leaves(&name)?);
             image.add(name, rows);
         }
@@ -29,6 +37,10 @@ impl DatabaseImage {
 }
 
 /// Writes a new member's initial buckets and rows to an empty database.
+///
+/// # Errors
+///
+/// If the database cannot be written or synced.
 pub fn initialize(database: &mut Bolt) -> Result<(), BoltError> {
     database.create_buckets(&CREATED)?;
     database.commit([super::auth_revision(1)])?;

@@ -126,8 +126,8 @@ fn members_leases_alarms_and_the_cluster_are_written_as_etcd_does() {
     check(&changes[3], "members_removed b = removed");
     changes.push(cluster_version(&Version::new(3, 5, 0)));
     check(&changes[4], "cluster clusterVersion = 3.5.0");
-    let asked = Downgrade { enabled: true, target: "3.5.0".to_owned() };
-    changes.push(downgrade(&asked));
+    let requested = Downgrade { enabled: true, target: "3.5.0".to_owned() };
+    changes.push(downgrade(&requested));
     check(&changes[5], r#"cluster downgrade = {"target-version":"3.5.0","enabled":true}"#);
     let alarm = pb::AlarmMember { member_id: 1, alarm: 1 };
     changes.push(alarm_activated(&alarm));
@@ -143,7 +143,7 @@ fn members_leases_alarms_and_the_cluster_are_written_as_etcd_does() {
     assert_eq!(members, [started, learner]);
     assert_eq!(image.removed_members().map(Result::unwrap).collect::<Vec<_>>(), [MemberId(0xb)]);
     assert_eq!(image.cluster_version().unwrap(), Some(Version::new(3, 5, 0)));
-    assert_eq!(image.downgrade().unwrap(), Some(asked));
+    assert_eq!(image.downgrade().unwrap(), Some(requested));
     assert_eq!(image.alarms().map(Result::unwrap).collect::<Vec<_>>(), [alarm]);
     let leases: Vec<_> = image.leases().map(Result::unwrap).collect();
     assert_eq!((leases[0].id, leases[0].ttl, leases[0].remaining_ttl), (0x1234, 60, 0));

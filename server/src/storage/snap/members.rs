@@ -28,13 +28,13 @@ pub struct MembersImage(Bytes);
 
 /// A v2 store that is being filled.
 struct Draft {
-    root: Node,
+    root: EncodedNode,
     events: Vec<Event>,
     stats: Stats,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
-struct Node {
+struct EncodedNode {
     #[serde(rename = "Path")]
     path: String,
     #[serde(rename = "CreatedIndex")]
@@ -46,7 +46,7 @@ struct Node {
     #[serde(rename = "Value")]
     value: String,
     #[serde(rename = "Children")]
-    children: Option<BTreeMap<String, Node>>,
+    children: Option<BTreeMap<String, EncodedNode>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -90,7 +90,7 @@ struct Stats {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Store<'a> {
-    root: &'a Node,
+    root: &'a EncodedNode,
     watcher_hub: WatcherHub<'a>,
     current_index: usize,
     stats: &'a Stats,
@@ -137,14 +137,21 @@ struct Attributes<'a> {
     client_urls: &'a [String],
 }
 
-impl Node {
-    fn new(path: String, index: usize) -> Node {
+impl EncodedNode {
+    fn new(path: String, index: usize) -> EncodedNode {
         let (created, modified) = (index, index);
-        Node { path, created, modified, expires: NEVER, value: String::new(), children: None }
+        EncodedNode {
+            path,
+            created,
+            modified,
+            expires: NEVER,
+            value: String::new(),
+            children: None,
+        }
     }
 
-    fn directory(path: String, index: usize) -> Node {
-        Node { children: Some(BTreeMap::new()), ..Node::new(path, index) }
+    fn directory(path: String, index: usize) -> EncodedNode {
+        EncodedNode { children: Some(BTreeMap::new()), ..EncodedNode::new(path, index) }
     }
 }
 
@@ -156,10 +163,10 @@ impl Default for MembersImage {
 
 impl Default for Draft {
     fn default() -> Draft {
-        let mut root = Node::directory("/".to_owned(), 0);
+        let mut root = EncodedNode::directory("/".to_owned(), 0);
         for name in ["0", "1"] {
             let children = root.children.get_or_insert_default();
-            children.insert(name.to_owned(), Node::directory(format!("/{name}"), 0));
+            children.insert(name.to_owned(), EncodedNode::directory(format!("/{name}"), 0));
         }
         Draft { root, events: Vec::new(), stats: Stats::default() }
     }
@@ -245,7 +252,11 @@ impl Draft {
             let is_leaf = end == path.len();
             let below = || {
                 let path = format!("{above}/{name}");
-                if is_leaf { Node::new(path, index) } else { Node::directory(path, index) }
+                if is_leaf {
+                    EncodedNode::new(path, index)
+                } else {
+                    EncodedNode::directory(path, index)
+                }
             };
             let children = node.children.get_or_insert_default();
             node = children.entry(name.to_owned()).or_insert_with(below);

@@ -31,45 +31,50 @@ pub struct V2StoreError {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Store {
-    root: Node,
+    root: DecodedNode,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Node {
+struct DecodedNode {
     path: String,
     /// RFC 3339; the year 1 for a permanent node.
     expire_time: String,
     value: String,
     /// `None` for a key.
-    children: Option<BTreeMap<String, Node>>,
+    children: Option<BTreeMap<String, DecodedNode>>,
 }
 
 impl V2Store {
     /// Parses the data of a raft snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If the data is not the JSON of a v2 store, or a member or an expiry time in it is malformed.
     pub fn parse(data: &[u8]) -> Result<V2Store, V2StoreError> {
         let Store { root } = serde_json::from_slice(data)
             .map_err(|error| V2StoreError { path: "/".to_owned(), problem: error.to_string() })?;
-        let membership = root.child("0").map(Node::membership).transpose()?.unwrap_or_default();
+        let membership =
+            root.child("0").map(DecodedNode::membership).transpose()?.unwrap_or_default();
         let mut data = V2Data::default();
         let mut pending = vec![&root];
         while let Some(node) = pending.pop() {
             let expires: jiff::Timestamp = node.expire_time.parse().map_err(node.invalid())?;
             let expires_ns = i64::try_from(expires.as_nanosecond()).unwrap_or(0);
             let is_directory = node.children.is_some();
-            data.add(&node.path, v2_data::Node { is_directory, expires_ns });
+            data.add(&node.path, v2_data::V2Node { is_directory, expires_ns });
             pending.extend(node.children());
         }
         Ok(V2Store { membership, data })
     }
 }
 
-impl Node {
-    fn child(&self, name: &str) -> Option<&Node> {
+impl DecodedNode {
+    fn child(&self, name: &str) -> Option<&DecodedNode> {
         self.children.as_ref()?.get(name)
     }
 
-    fn children(&self) -> impl Iterator<Item = &Node> {
+    fn children(&self) -> impl Iterator<Item = &DecodedNode> {
         self.children.iter().flat_map(BTreeMap::values)
     }
 
@@ -79,17 +84,20 @@ impl Node {
 
     /// Reads the directory `/0`.
     fn membership(&self) -> Result<Membership, V2StoreError> {
-        let below = |name| self.child(name).into_iter().flat_map(Node::children);
-        let members: Vec<_> = below("members").map(Node::member).collect::<Result<_, _>>()?;
-        let removed: Vec<_> = below("removed_members").map(Node::id).collect::<Result<_, _>>()?;
-        let version = |node: &Node| Version::parse(&node.value).map_err(node.invalid());
+        let below = |name| self.child(name).into_iter().flat_map(DecodedNode::children);
+        let members: Vec<_> =
+            below("members").map(DecodedNode::member).collect::<Result<_, _>>()?;
+        let removed: Vec<_> =
+            below("removed_members").map(DecodedNode::id).collect::<Result<_, _>>()?;
+        let version = |node: &DecodedNode| Version::parse(&node.value).map_err(node.invalid());
         let version = self.child("version").map(version).transpose()?;
         Ok(Membership::from_parts(members, removed, version, Downgrade::default()))
     }
 
     /// Reads a member's directory, whose two keys each hold a part of the member's JSON.
     fn member(&self) -> Result<MemberInfo, V2StoreError> {
-        let part = |node: &Node| json::decode_member(node.value.as_bytes()).map_err(node.invalid());
+        let part =
+            |node: &DecodedNode| json::decode_member(node.value.as_bytes()).map_err(node.invalid());
         let raft = self.child("raftAttributes").ok_or("raftAttributes is missing");
         let MemberInfo { peer_urls, is_learner, .. } = part(raft.map_err(self.invalid())?)?;
         let published = self.child("attributes").map(part).transpose()?.unwrap_or_default();

@@ -22,14 +22,14 @@ const NAMED_MAX: usize = 3;
 /// The paths that may exist in a v2 store, other than the membership's.
 #[derive(Clone, Debug, Default)]
 pub struct V2Data {
-    nodes: BTreeMap<String, Node>,
+    nodes: BTreeMap<String, V2Node>,
     /// The Unix time in nanoseconds up to which the leader has expired keys.
     synced_ns: i64,
 }
 
 /// A key or a directory.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Node {
+pub(super) struct V2Node {
     pub(super) is_directory: bool,
     /// Unix time in nanoseconds; `PERMANENT` without a TTL.
     pub(super) expires_ns: i64,
@@ -52,8 +52,12 @@ pub struct V2DataError {
 }
 
 impl V2Data {
-    /// Fails if there is data, or returns a warning if the policy gives it up. `holder` says where
-    /// it was found, as the subject of a sentence.
+    /// Returns a warning if there is data that the policy gives up. `holder` says where it was
+    /// found, as the subject of a sentence.
+    ///
+    /// # Errors
+    ///
+    /// If there is data and the policy refuses it.
     pub fn check(
         &self,
         holder: &'static str,
@@ -70,7 +74,7 @@ impl V2Data {
     }
 
     /// Adds a node, whose expiry is 0 without a TTL. Of two expiries the later one is kept.
-    pub(super) fn add(&mut self, path: &str, Node { is_directory, expires_ns }: Node) {
+    pub(super) fn add(&mut self, path: &str, V2Node { is_directory, expires_ns }: V2Node) {
         // The top-level directories cannot be deleted, and `/0` is the membership.
         if path.matches('/').count() < 2 || path.starts_with("/0/") {
             return;
@@ -107,9 +111,9 @@ impl V2Data {
             _ => return,
         };
         for parent in parents(&path) {
-            self.add(parent, Node { is_directory: true, expires_ns: 0 });
+            self.add(parent, V2Node { is_directory: true, expires_ns: 0 });
         }
-        self.add(&path, Node { is_directory: request.dir(), expires_ns: request.expiration() });
+        self.add(&path, V2Node { is_directory: request.dir(), expires_ns: request.expiration() });
     }
 
     fn delete(&mut self, request: &Request) {
@@ -159,7 +163,7 @@ fn parents(path: &str) -> impl Iterator<Item = &str> {
 }
 
 /// A node as a client of the v2 API knows it.
-fn name(path: &str, node: Node) -> Option<String> {
+fn name(path: &str, node: V2Node) -> Option<String> {
     if let Some(rest) = path.strip_prefix("/2/") {
         let (kind, name) = rest.split_once('/')?;
         return Some(format!("{} {name}", kind.trim_end_matches('s')));

@@ -70,6 +70,10 @@ pub struct Wal {
 
 impl Wal {
     /// Creates a log without entries.
+    ///
+    /// # Errors
+    ///
+    /// If `dir` already holds a log, or a file cannot be created, written or synced.
     pub fn create(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -81,6 +85,10 @@ impl Wal {
 
     /// Atomically creates a log in `dir`, which must not already hold one. `dir` is renamed into
     /// place, so it cannot be the disk's root.
+    ///
+    /// # Errors
+    ///
+    /// If `dir` already holds a log, or a file cannot be created, written or synced.
     pub fn create_with(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -137,6 +145,10 @@ impl Wal {
     }
 
     /// Appends a write, volatile until `commit`. Sequence numbers must increase.
+    ///
+    /// # Errors
+    ///
+    /// If the write would create the log again, the disk fails, or an earlier operation has failed.
     pub fn append(&mut self, number: LogNumber, write: &LogWrite) -> Result<(), WalError> {
         assert!(number > self.appended, "log writes come in order");
         self.guarded(|wal| match write {
@@ -160,6 +172,10 @@ impl Wal {
         }
     }
     /// Makes everything appended durable with one sync, unless no write requires it.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn commit(&mut self) -> Result<LogReceipt, WalError> {
         self.guarded(Wal::sync)?;
         assert!(!self.needs_sync, "a receipt follows the sync that its writes need");
@@ -168,6 +184,10 @@ impl Wal {
 
     /// Records a local snapshot at an applied index. On return, the record and all earlier writes
     /// are durable, and recovery can start from the snapshot without anything older.
+    ///
+    /// # Errors
+    ///
+    /// If the record cannot be written or synced, or an earlier operation has failed.
     pub fn record(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
         self.guarded(|wal| {
             if mark.index > wal.state.commit {
@@ -179,6 +199,10 @@ impl Wal {
     }
 
     /// Syncs everything appended, including commit indexes, and closes the log.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn close(mut self) -> Result<LogReceipt, WalError> {
         self.needs_sync = true;
         self.commit()
@@ -186,6 +210,10 @@ impl Wal {
 
     /// Unlocks segments entirely below a snapshot's index, so that `purge` may remove them. Syncs
     /// first: segments must not be removed before the appended records are durable.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn release_to(&mut self, index: u64) -> Result<(), WalError> {
         if !self.settings.planted.is(Defect::WalReleaseBeforeSync) {
             self.guarded(|wal| {
@@ -202,6 +230,10 @@ impl Wal {
 
     /// Removes unlocked segments, oldest first, until `keep` remain, and returns their paths. Each
     /// removal is durable before the next, so that a crash leaves no gap in the sequence.
+    ///
+    /// # Errors
+    ///
+    /// If a segment cannot be listed or durably removed, or an earlier operation has failed.
     pub fn purge(&mut self, keep: usize) -> Result<Vec<String>, WalError> {
         self.guarded(|wal| {
             let (mut segments, _) = segment::list(&*wal.disk, &wal.dir)?;

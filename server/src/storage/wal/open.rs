@@ -20,6 +20,10 @@ const UNOPENED: &str = "failed to open WAL";
 const UNREADABLE: &str = "failed to read WAL, cannot be repaired";
 
 /// Whether a directory holds a log.
+///
+/// # Errors
+///
+/// If the directory exists but cannot be listed.
 pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
     match disk.list(dir) {
         Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
@@ -29,6 +33,10 @@ pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
 }
 
 /// The snapshots that a log can start from, oldest first: those at or below its commit index.
+///
+/// # Errors
+///
+/// If there is no log, or a segment is unreadable or damaged.
 pub fn snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<SnapshotMark>, WalError> {
     let (names, _) = segment::list(disk, dir)?;
     let survey = SnapshotScan::read(&open_all(disk, dir, &names)?)?;
@@ -44,6 +52,10 @@ pub(super) fn newest(disk: &dyn Disk, dir: &Path) -> Result<SnapshotMark, WalErr
 }
 
 /// Every record of a log in order, up to the end or a torn tail, without opening it for appending.
+///
+/// # Errors
+///
+/// If there is no log, or a segment is unreadable or damaged.
 pub fn records(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogRecord>, WalError> {
     let (names, _) = segment::list(disk, dir)?;
     replay::records(&open_all(disk, dir, &names)?)
@@ -51,6 +63,10 @@ pub fn records(disk: &dyn Disk, dir: &Path) -> Result<Vec<LogRecord>, WalError> 
 
 /// The entries after one of a log's `snapshots`, and its hard state. Unlike opening the log, this
 /// changes no file.
+///
+/// # Errors
+///
+/// If the segments do not reach back to the snapshot, or one is unreadable or damaged.
 pub fn entries(
     disk: &dyn Disk,
     dir: &Path,
@@ -65,6 +81,10 @@ pub fn entries(
 impl Wal {
     /// Opens a log at its newest usable snapshot. Also returns its content, and warnings about
     /// ignored files and repairs.
+    ///
+    /// # Errors
+    ///
+    /// If a segment is missing, locked or unreadable, or has damage other than a torn tail.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -75,6 +95,11 @@ impl Wal {
     }
 
     /// Opens a log at one of its `snapshots`.
+    ///
+    /// # Errors
+    ///
+    /// If the log lacks the snapshot, or a segment is missing, locked or unreadable, or has damage
+    /// other than a torn tail.
     pub fn open_at(
         disk: Arc<dyn Disk>,
         dir: &Path,

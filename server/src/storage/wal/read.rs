@@ -6,7 +6,7 @@
 //! sector. These are corruption, and the log is refused.
 
 use super::error::WalError;
-use super::record::{self, Frame, HEADER, Kind, Parsed, SECTOR};
+use super::record::{self, Frame, HEADER, Parsed, RecordKind, SECTOR};
 use crate::storage::disk::File;
 
 const WINDOW: u64 = 64 * 1024;
@@ -21,7 +21,7 @@ pub(super) struct Source {
 /// A record borrowed from the read buffer, with its location.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
-    pub(super) kind: Kind,
+    pub(super) kind: RecordKind,
     pub(super) data: &'a [u8],
     /// The segment's name.
     pub(super) file: &'a str,
@@ -78,12 +78,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads `wanted` bytes at offset `at` of the current segment; fewer at the end of the file.
-    fn bytes(&mut self, at: u64, wanted: u64) -> Result<&[u8], WalError> {
-        let wanted = wanted.min(self.length.saturating_sub(at));
+    /// Reads `needed` bytes at offset `at` of the current segment; fewer at the end of the file.
+    fn bytes(&mut self, at: u64, needed: u64) -> Result<&[u8], WalError> {
+        let needed = needed.min(self.length.saturating_sub(at));
         let held = self.window_start..self.window_start + self.window.len() as u64;
-        if !(held.start <= at && at + wanted <= held.end) {
-            let size = wanted.max(WINDOW).min(self.length.saturating_sub(at));
+        if !(held.start <= at && at + needed <= held.end) {
+            let size = needed.max(WINDOW).min(self.length.saturating_sub(at));
             self.window.resize(size as usize, 0);
             let source = &self.sources[self.current];
             let read = source.file.read_at(at, &mut self.window);
@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
             self.window_start = at;
         }
         let from = (at - self.window_start) as usize;
-        let to = (from + wanted as usize).min(self.window.len());
+        let to = (from + needed as usize).min(self.window.len());
         Ok(&self.window[from.min(to)..to])
     }
 
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Finds the next record, moving to later segments as needed, and updates the checksum chain.
-    fn advance(&mut self) -> Result<Option<(Frame, Parsed, Kind)>, WalError> {
+    fn advance(&mut self) -> Result<Option<(Frame, Parsed, RecordKind)>, WalError> {
         loop {
             if let Some(frame) = self.frame()? {
                 let parsed = self.parse(frame)?;
@@ -187,15 +187,15 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn follow_chain(&mut self, parsed: &Parsed) -> Result<Kind, WalError> {
-        let Some(kind) = Kind::from_number(parsed.kind) else {
+    fn follow_chain(&mut self, parsed: &Parsed) -> Result<RecordKind, WalError> {
+        let Some(kind) = RecordKind::from_number(parsed.kind) else {
             let file = self.sources[self.current].name.clone();
             return Err(WalError::UnexpectedKind { file, kind: parsed.kind });
         };
-        if kind == Kind::Crc && self.chain.is_some_and(|chain| chain != parsed.crc) {
+        if kind == RecordKind::Crc && self.chain.is_some_and(|chain| chain != parsed.crc) {
             return Err(self.checksum());
         }
-        if (kind == Kind::Crc) != (self.offset == 0) {
+        if (kind == RecordKind::Crc) != (self.offset == 0) {
             return Err(self.damaged("not a checksum record at the head of its segment"));
         }
         self.chain = Some(parsed.crc);

@@ -17,7 +17,7 @@ pub(super) const SECTOR: u64 = 512;
 
 /// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RecordKind {
     Metadata,
     Entry,
     State,
@@ -25,19 +25,25 @@ pub(super) enum Kind {
     Snapshot,
 }
 
-impl Kind {
+impl RecordKind {
     fn number(self) -> u8 {
         match self {
-            Kind::Metadata => 1,
-            Kind::Entry => 2,
-            Kind::State => 3,
-            Kind::Crc => 4,
-            Kind::Snapshot => 5,
+            RecordKind::Metadata => 1,
+            RecordKind::Entry => 2,
+            RecordKind::State => 3,
+            RecordKind::Crc => 4,
+            RecordKind::Snapshot => 5,
         }
     }
 
-    pub(super) fn from_number(number: i64) -> Option<Kind> {
-        let kinds = [Kind::Metadata, Kind::Entry, Kind::State, Kind::Crc, Kind::Snapshot];
+    pub(super) fn from_number(number: i64) -> Option<RecordKind> {
+        let kinds = [
+            RecordKind::Metadata,
+            RecordKind::Entry,
+            RecordKind::State,
+            RecordKind::Crc,
+            RecordKind::Snapshot,
+        ];
         kinds.into_iter().find(|kind| i64::from(kind.number()) == number)
     }
 }
@@ -189,7 +195,7 @@ pub(super) fn parse_entry(bytes: &[u8]) -> Option<ParsedEntry<'_>> {
 pub(super) fn begins_with_whole_record(bytes: &[u8], chain: u32) -> bool {
     let Some(rest) = bytes.strip_prefix(&[0x08]) else { return false };
     let Some((kind, length)) = varint(rest) else { return false };
-    if i64::try_from(kind).ok().and_then(Kind::from_number).is_none() {
+    if i64::try_from(kind).ok().and_then(RecordKind::from_number).is_none() {
         return false;
     }
     let Some(rest) = rest[length..].strip_prefix(&[0x10]) else { return false };
@@ -212,7 +218,12 @@ fn varint_len(value: u64) -> u64 {
     u64::from((64 - (value | 1).leading_zeros()).div_ceil(7))
 }
 
-pub(super) fn put_frame(buffer: &mut Vec<u8>, kind: Kind, crc: u32, data: Option<[&[u8]; 2]>) {
+pub(super) fn put_frame(
+    buffer: &mut Vec<u8>,
+    kind: RecordKind,
+    crc: u32,
+    data: Option<[&[u8]; 2]>,
+) {
     let size = data.map(|parts| (parts[0].len() + parts[1].len()) as u64);
     let field = size.map_or(0, |size| 1 + varint_len(size) + size);
     let frame = Frame::of(2 + 1 + varint_len(u64::from(crc)) + field);
@@ -248,7 +259,7 @@ impl Encoder {
         self.chain
     }
 
-    fn put(&mut self, buffer: &mut Vec<u8>, kind: Kind, payload: &[u8]) {
+    fn put(&mut self, buffer: &mut Vec<u8>, kind: RecordKind, payload: &[u8]) {
         self.chain = crc32c::crc32c_append(self.chain, &self.scratch);
         self.chain = crc32c::crc32c_append(self.chain, payload);
         put_frame(buffer, kind, self.chain, Some([&self.scratch, payload]));
@@ -256,12 +267,12 @@ impl Encoder {
 
     /// The record at the head of a segment: the checksum of all that came before.
     pub(super) fn crc(&mut self, buffer: &mut Vec<u8>) {
-        put_frame(buffer, Kind::Crc, self.chain, None);
+        put_frame(buffer, RecordKind::Crc, self.chain, None);
     }
 
     pub(super) fn metadata(&mut self, buffer: &mut Vec<u8>, metadata: &[u8]) {
         self.scratch.clear();
-        self.put(buffer, Kind::Metadata, metadata);
+        self.put(buffer, RecordKind::Metadata, metadata);
     }
 
     pub(super) fn entry(&mut self, buffer: &mut Vec<u8>, entry: &LogEntry) {
@@ -278,7 +289,7 @@ impl Encoder {
             self.scratch.push(0x22);
             put_varint(&mut self.scratch, entry.data.len() as u64);
         }
-        self.put(buffer, Kind::Entry, &entry.data);
+        self.put(buffer, RecordKind::Entry, &entry.data);
     }
 
     pub(super) fn state(&mut self, buffer: &mut Vec<u8>, state: HardState) {
@@ -287,7 +298,7 @@ impl Encoder {
             self.scratch.push(tag);
             put_varint(&mut self.scratch, value);
         }
-        self.put(buffer, Kind::State, &[]);
+        self.put(buffer, RecordKind::State, &[]);
     }
 
     pub(super) fn snapshot(&mut self, buffer: &mut Vec<u8>, mark: &SnapshotMark) {
@@ -317,6 +328,6 @@ impl Encoder {
             self.scratch.push(0x1a);
             put_varint(&mut self.scratch, configuration.len() as u64);
         }
-        self.put(buffer, Kind::Snapshot, &configuration);
+        self.put(buffer, RecordKind::Snapshot, &configuration);
     }
 }

@@ -9,7 +9,7 @@ use prost::Message;
 
 use super::error::WalError;
 use super::read::{Reader, Record, Source};
-use super::record::{Kind, ParsedEntry, parse_entry};
+use super::record::{ParsedEntry, RecordKind, parse_entry};
 use crate::message::SnapshotMark;
 use crate::proto::{raftpb, walpb};
 use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
@@ -95,11 +95,11 @@ pub(super) fn records(sources: &[Source]) -> Result<Vec<LogRecord>, WalError> {
             Err(error) => return Err(error),
         };
         records.push(match record.kind {
-            Kind::Crc => continue,
-            Kind::Metadata => LogRecord::Metadata(Bytes::copy_from_slice(record.data)),
-            Kind::Entry => LogRecord::Entry(with_payload(decode_entry(&record)?)),
-            Kind::State => LogRecord::State(decode_state(&record)?),
-            Kind::Snapshot => LogRecord::Snapshot(decode_snapshot(&record)?),
+            RecordKind::Crc => continue,
+            RecordKind::Metadata => LogRecord::Metadata(Bytes::copy_from_slice(record.data)),
+            RecordKind::Entry => LogRecord::Entry(with_payload(decode_entry(&record)?)),
+            RecordKind::State => LogRecord::State(decode_state(&record)?),
+            RecordKind::Snapshot => LogRecord::Snapshot(decode_snapshot(&record)?),
         });
     }
 }
@@ -145,12 +145,12 @@ impl Replay {
 
     fn take(&mut self, record: &Record<'_>) -> Result<(), WalError> {
         match record.kind {
-            Kind::Crc => Ok(()),
-            Kind::Metadata => self.take_metadata(record),
+            RecordKind::Crc => Ok(()),
+            RecordKind::Metadata => self.take_metadata(record),
             _ if self.metadata.is_none() => Err(damaged(record, "no metadata before it")),
-            Kind::Entry => self.take_entry(record),
-            Kind::State => self.take_state(record),
-            Kind::Snapshot => self.take_snapshot(record),
+            RecordKind::Entry => self.take_entry(record),
+            RecordKind::State => self.take_state(record),
+            RecordKind::Snapshot => self.take_snapshot(record),
         }
     }
 
@@ -177,8 +177,8 @@ impl Replay {
             self.term_at_start = if entry.index == start.index { entry.term } else { 0 };
             return Ok(());
         }
-        let place = usize::try_from(entry.index - start.index - 1).unwrap_or(usize::MAX);
-        if place > self.entries.len() {
+        let position = usize::try_from(entry.index - start.index - 1).unwrap_or(usize::MAX);
+        if position > self.entries.len() {
             return Err(WalError::Gap {
                 file: record.file.to_owned(),
                 snapshot_index: start.index,
@@ -188,7 +188,7 @@ impl Replay {
                 held: self.entries.len(),
             });
         }
-        self.entries.truncate(place);
+        self.entries.truncate(position);
         if self.entries.last().is_some_and(|last| last.term > entry.term) {
             return Err(damaged(record, "an entry of an older term than the one before"));
         }

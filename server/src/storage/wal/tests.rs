@@ -297,8 +297,8 @@ fn stale_bytes_after_a_lost_sector_are_not_read_after_new_records() {
     bytes[1024..1032].copy_from_slice(&[4, 0, 0, 0, 0, 0, 0, 0x84]);
     disk.put(FIRST, bytes);
     let (mut wal, ..) = open(&disk).unwrap();
-    let room = 1024 - wal.tail.offset() as usize;
-    wal.append(LogNumber(1), &save(vec![entry(1, 2, &vec![5; room - 29])], None)).unwrap();
+    let remaining = 1024 - wal.tail.offset() as usize;
+    wal.append(LogNumber(1), &save(vec![entry(1, 2, &vec![5; remaining - 29])], None)).unwrap();
     assert_eq!(wal.tail.offset(), 1024, "the record ends where the remains begin");
     wal.commit().unwrap();
     drop(wal);
@@ -449,18 +449,18 @@ fn mutated_segments_cause_no_panic_and_accepted_logs_are_appendable() {
 }
 
 /// A random record, valid or nearly so, to follow a segment's header.
-fn some_record(index: u8, rng: &mut ChaCha8Rng) -> (record::Kind, Vec<u8>) {
+fn some_record(index: u8, rng: &mut ChaCha8Rng) -> (record::RecordKind, Vec<u8>) {
     let (kind, mut data) = match rng.next_u32() % 4 {
-        0 | 1 => (record::Kind::Entry, vec![8, 0, 16, 1, 24, index, 34, 2, 5, 6]),
-        2 => (record::Kind::State, vec![8, 1, 16, 7, 24, index]),
-        _ => (record::Kind::Snapshot, vec![8, index, 16, 1, 26, 4, 8, 7, 40, 0]),
+        0 | 1 => (record::RecordKind::Entry, vec![8, 0, 16, 1, 24, index, 34, 2, 5, 6]),
+        2 => (record::RecordKind::State, vec![8, 1, 16, 7, 24, index]),
+        _ => (record::RecordKind::Snapshot, vec![8, index, 16, 1, 26, 4, 8, 7, 40, 0]),
     };
     if rng.next_u32().is_multiple_of(4) {
         let at = rng.next_u32() as usize % data.len();
         data[at] = rng.next_u32() as u8;
     }
     if rng.next_u32().is_multiple_of(30) {
-        return (record::Kind::Metadata, data);
+        return (record::RecordKind::Metadata, data);
     }
     (kind, data)
 }
@@ -476,9 +476,9 @@ fn random_records_with_valid_checksums_cause_no_panic() {
             chain = crc32c::crc32c_append(chain, data);
             record::put_frame(&mut segment, kind, chain, Some([data, &[]]));
         };
-        put(record::Kind::Crc, b"");
-        put(record::Kind::Metadata, b"meta");
-        put(record::Kind::Snapshot, &[8, 0, 16, 0]);
+        put(record::RecordKind::Crc, b"");
+        put(record::RecordKind::Metadata, b"meta");
+        put(record::RecordKind::Snapshot, &[8, 0, 16, 0]);
         for index in 1..5 {
             let (kind, data) = some_record(index, &mut rng);
             put(kind, &data);

@@ -22,6 +22,10 @@ pub struct LogWriter {
 impl LogWriter {
     /// Opens the log in `dir`, if there is one. Also returns its content, and warnings about
     /// ignored files and repairs.
+    ///
+    /// # Errors
+    ///
+    /// If a segment is missing, locked or unreadable, or has damage other than a torn tail.
     pub fn open(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -35,6 +39,11 @@ impl LogWriter {
     }
 
     /// Like `open`, but starts from the given snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If the log lacks the snapshot, or a segment is missing, locked or unreadable, or has damage
+    /// other than a torn tail.
     pub fn open_at(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -57,6 +66,10 @@ impl LogWriter {
     }
 
     /// Records a local snapshot. On return, the record and all earlier writes are durable.
+    ///
+    /// # Errors
+    ///
+    /// If the log is not created yet, the disk fails, or an earlier operation has failed.
     pub fn record(&mut self, mark: &SnapshotMark) -> Result<(), WalError> {
         match &mut self.wal {
             _ if self.has_failed => Err(WalError::Failed),
@@ -67,6 +80,10 @@ impl LogWriter {
 
     /// Appends a write, volatile until `commit`. `LogWrite::Create` comes first on a new member and
     /// never again.
+    ///
+    /// # Errors
+    ///
+    /// If `LogWrite::Create` comes out of turn, the disk fails, or an earlier operation has failed.
     pub fn append(&mut self, number: LogNumber, write: &LogWrite) -> Result<(), WalError> {
         if self.has_failed {
             return Err(WalError::Failed);
@@ -94,6 +111,10 @@ impl LogWriter {
 
     /// Makes everything appended durable with one sync, unless no write requires it. The receipt
     /// covers all writes appended since the writer was opened, if any.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn commit(&mut self) -> Result<LogReceipt, WalError> {
         match &mut self.wal {
             _ if self.has_failed => Err(WalError::Failed),
@@ -103,6 +124,10 @@ impl LogWriter {
     }
 
     /// Syncs everything appended, including commit indexes, and closes the log.
+    ///
+    /// # Errors
+    ///
+    /// If the sync fails, or an earlier operation on the log has failed.
     pub fn close(mut self) -> Result<LogReceipt, WalError> {
         match self.wal.take() {
             Some(wal) if !self.has_failed => wal.close(),

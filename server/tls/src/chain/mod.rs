@@ -25,6 +25,7 @@ use crate::certificate::{
     self, Certificate, UNDERSTOOD, describe, describe_extension, describe_name, extension,
     is_self_issued, unhandled_extension,
 };
+use crate::error::CredentialError;
 use crate::files::File;
 use crate::signature::{Algorithm, KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
 
@@ -63,12 +64,28 @@ impl From<String> for Rejection {
     }
 }
 
+impl From<CredentialError> for Rejection {
+    fn from(error: CredentialError) -> Rejection {
+        error.0.into()
+    }
+}
+
 impl Roots {
-    /// Reads a PEM file. As in etcd, one malformed certificate makes it unusable.
-    pub fn parse(file: &File) -> Result<Roots, String> {
+    /// Reads a PEM file.
+    ///
+    /// # Errors
+    ///
+    /// If the PEM or one of the certificates is malformed: as in etcd, that makes the whole file
+    /// unusable.
+    pub fn parse(file: &File) -> Result<Roots, CredentialError> {
         let mut roots = Roots { path: Some(file.path.clone()), by_subject: BTreeMap::new() };
         for der in file.certificates()? {
-            let fail = |why| format!("{}: {why}; remove it from the file or replace it", file.path);
+            let fail = |why| {
+                CredentialError(format!(
+                    "{}: {why}; remove it from the file or replace it",
+                    file.path
+                ))
+            };
             roots.add(&der).map_err(fail)?;
         }
         Ok(roots)
@@ -81,7 +98,7 @@ impl Roots {
         roots
     }
 
-    fn add(&mut self, der: &[u8]) -> Result<(), String> {
+    fn add(&mut self, der: &[u8]) -> Result<(), CredentialError> {
         let subject = certificate::parse(der)?.subject.as_raw().to_vec();
         self.by_subject.entry(subject).or_default().push(der.to_vec());
         Ok(())
@@ -211,7 +228,7 @@ impl Rules {
             }
             check_usage(certificate, self.usage)?;
         }
-        name_constraints::check(chain)?;
+        name_constraints::check(chain).map_err(|error| error.0)?;
         policies::are_met(chain).then_some(()).ok_or_else(|| {
             format!(
                 "no certificate policy is valid for the whole chain of {}, as its policy \
@@ -254,7 +271,7 @@ fn rfc_3339(time: ASN1Time) -> String {
     format!("{}T{hour:02}:{minute:02}:{second:02}Z", time.date())
 }
 
-/// The conditions that do not depend on a certificate's place in a path.
+/// The conditions that do not depend on a certificate's position in a path.
 fn check_alone(certificate: &Certificate<'_>, now: Wall) -> Result<(), String> {
     check_dates(certificate, now)?;
     let why = match (unhandled_extension(certificate), KeyType::of(certificate.public_key())) {

@@ -9,6 +9,7 @@ use x509_parser::prelude::{GeneralName, GeneralSubtree};
 use crate::certificate::{
     Certificate, address, alternative_names, describe, extension, is_domain, mailbox, quote,
 };
+use crate::error::CredentialError;
 
 /// A subject alternative name, reduced to what constraints look at.
 enum Name<'a> {
@@ -27,7 +28,11 @@ enum List {
 }
 
 /// Checks the names of each certificate against the constraints of all CAs above it.
-pub fn check(chain: &[&Certificate<'_>]) -> Result<(), String> {
+///
+/// # Errors
+///
+/// If a name is excluded, is not permitted, or cannot be matched against the constraints.
+pub fn check(chain: &[&Certificate<'_>]) -> Result<(), CredentialError> {
     for (at, authority) in chain.iter().enumerate() {
         let Some(constraints) = extension!(authority, NameConstraints) else { continue };
         let permitted = constraints.permitted_subtrees.as_deref().unwrap_or_default();
@@ -45,13 +50,13 @@ pub fn check(chain: &[&Certificate<'_>]) -> Result<(), String> {
                     }
                     Some(_) => continue,
                 };
-                return Err(format!(
+                return Err(CredentialError(format!(
                     "the name {} in {} {why} the name constraints of {}; issue it without that \
                      name, or from another CA",
                     quote(&text),
                     describe(certificate),
                     describe(authority)
-                ));
+                )));
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use detcd::api::ApiError;
@@ -9,6 +10,7 @@ use detcd::config::CompatVersion;
 use detcd::id::RequestId;
 use detcd::member::io::Input;
 use detcd::proto::etcdserverpb as pb;
+use detcd::time::Monotonic;
 use detcd_wire::client::{ClientConnection, ClientSettings, PortRole};
 use detcd_wire::grpc::{Channel, GrpcSettings};
 use detcd_wire::h2::{Connection, Event, Limits, PREFACE};
@@ -16,15 +18,15 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message;
 
-use crate::{finished, frames, pieces};
+use crate::{chunk_sizes, finished, frames};
 
 const LIMITS: Limits = Limits { streams: 3, header_bytes: 1000 };
 
-/// A connection's events, output and final state after receiving `bytes` in pieces.
-fn heard(bytes: &[u8], piece: usize) -> (Vec<Event>, Vec<u8>, bool) {
+/// A connection's events, output and final state after receiving `bytes` in chunks.
+fn events_of(bytes: &[u8], chunk_bytes: usize) -> (Vec<Event>, Vec<u8>, bool) {
     let (mut connection, mut input) = (Connection::new(LIMITS), BytesMut::new());
     let mut events = Vec::new();
-    for part in bytes.chunks(piece) {
+    for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         connection.receive(&mut input, &mut events);
         assert!(connection.open_streams() <= LIMITS.streams as usize);
@@ -34,9 +36,9 @@ fn heard(bytes: &[u8], piece: usize) -> (Vec<Event>, Vec<u8>, bool) {
 
 /// Requests over HTTP/2.
 pub fn http2(bytes: &[u8]) {
-    let [all, others @ ..] = pieces(bytes);
-    let expected = heard(bytes, all);
-    others.into_iter().for_each(|piece| assert_eq!(heard(bytes, piece), expected));
+    let [all, others @ ..] = chunk_sizes(bytes);
+    let expected = events_of(bytes, all);
+    others.into_iter().for_each(|chunk_bytes| assert_eq!(events_of(bytes, chunk_bytes), expected));
     answer(bytes);
 }
 
@@ -68,55 +70,58 @@ pub fn client(bytes: &[u8]) {
         return;
     }
     let bytes = &finished(bytes);
-    let [all, others @ ..] = pieces(bytes);
+    let [all, others @ ..] = chunk_sizes(bytes);
     for is_secure in [false, true] {
         let expected = served(bytes, all, is_secure);
-        others.into_iter().for_each(|piece| assert_eq!(served(bytes, piece, is_secure), expected));
+        others
+            .into_iter()
+            .for_each(|chunk_bytes| assert_eq!(served(bytes, chunk_bytes, is_secure), expected));
     }
 }
 
 /// The member's inputs, the output to the client, and whether the connection ended.
-fn served(bytes: &[u8], piece: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
+fn served(bytes: &[u8], chunk_bytes: usize, is_secure: bool) -> (String, Vec<u8>, bool) {
     let (compat, message_bytes, streams) = (CompatVersion::V3_6, 1000, 3);
     let has_traces = true;
     let grpc = GrpcSettings {
         compat,
         message_bytes,
         streams,
-        pings_apart_ns: 0,
+        pings_apart: Duration::ZERO,
         keep_alive: None,
         has_traces,
     };
     let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     let mut connection = ClientConnection::new(1, settings, PortRole::All, is_secure);
     let (mut input, mut inputs) = (BytesMut::new(), Vec::new());
-    for part in bytes.chunks(piece) {
+    for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
-        connection.receive(&mut input, 0, &mut inputs);
+        connection.receive(&mut input, Monotonic::ZERO, &mut inputs);
     }
     // On HTTP/1.1 the next request is read only after a response.
-    let mut asked = 0;
-    while asked < inputs.len() {
-        if let Input::Request { id: RequestId(id), .. } = inputs[asked] {
+    let mut requests = 0;
+    while requests < inputs.len() {
+        if let Input::Request { id: RequestId(id), .. } = inputs[requests] {
             connection.reply(RequestId(id), &Err(ApiError::NoLeader.into()), &mut inputs);
-            connection.receive(&mut input, 0, &mut inputs);
+            connection.receive(&mut input, Monotonic::ZERO, &mut inputs);
         }
-        asked += 1;
+        requests += 1;
     }
-    connection.drained(0, &mut inputs);
+    connection.drained(Monotonic::ZERO, &mut inputs);
     connection.close(&mut inputs);
     (format!("{inputs:?}"), std::mem::take(connection.output()), connection.is_over())
 }
 
 /// Responses to our own calls, such as those of a trace collector.
 pub fn channel(bytes: &[u8]) {
-    let [all, others @ ..] = pieces(bytes).map(|piece| {
+    let [all, others @ ..] = chunk_sizes(bytes).map(|chunk_bytes| {
         let (mut channel, mut events) = (Channel::new(1000), Vec::new());
         for _ in 0..2 {
             let stream = channel.call("/a/b", Vec::new());
             channel.send(stream, &[0; 40_000], true);
         }
-        let read = bytes.chunks(piece).try_for_each(|part| channel.receive(part, &mut events));
+        let read =
+            bytes.chunks(chunk_bytes).try_for_each(|part| channel.receive(part, &mut events));
         (events, read.is_ok())
     });
     others.iter().for_each(|other| assert_eq!(*other, all));

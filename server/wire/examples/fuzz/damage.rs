@@ -31,26 +31,26 @@ fn part(bytes: &[u8], draws: &mut ChaCha8Rng) -> std::ops::Range<usize> {
 pub fn damaged(messages: &[Vec<u8>], draws: &mut ChaCha8Rng) -> Vec<u8> {
     let mut bytes = messages[below(draws, messages.len())].clone();
     for _ in 0..=below(draws, 4) {
-        let place = part(&bytes, draws);
+        let range = part(&bytes, draws);
         match below(draws, 8) {
-            0 => bytes.truncate(place.end),
-            1 => drop(bytes.drain(place)),
+            0 => bytes.truncate(range.end),
+            1 => drop(bytes.drain(range)),
             2 => {
-                let again = bytes[place.clone()].to_vec();
-                bytes.splice(place.start..place.start, again);
+                let again = bytes[range.clone()].to_vec();
+                bytes.splice(range.start..range.start, again);
             }
             3 => {
                 let other = &messages[below(draws, messages.len())];
                 let other = other[part(other, draws)].to_vec();
-                bytes.splice(place, other);
+                bytes.splice(range, other);
             }
             4 | 5 => {
                 let huge = HUGE[below(draws, HUGE.len())];
-                let end = (place.start + huge.len()).min(bytes.len());
-                bytes.splice(place.start..end, huge.iter().copied());
+                let end = (range.start + huge.len()).min(bytes.len());
+                bytes.splice(range.start..end, huge.iter().copied());
             }
             _ => {
-                if let Some(byte) = bytes.get_mut(place.start) {
+                if let Some(byte) = bytes.get_mut(range.start) {
                     *byte ^= 1 << below(draws, 8);
                 }
             }

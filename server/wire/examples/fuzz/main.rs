@@ -104,7 +104,7 @@ fn main() -> io::Result<()> {
 }
 
 /// Chunk sizes for delivering the input: all at once, byte by byte, and in between.
-fn pieces(bytes: &[u8]) -> [usize; 4] {
+fn chunk_sizes(bytes: &[u8]) -> [usize; 4] {
     [bytes.len().max(1), 1, 7, 100]
 }
 

@@ -13,14 +13,18 @@ use detcd::proto::raftpb::{self, MessageType};
 use detcd_wire::h1::{self, Malformed, Message, Reader, Start};
 use detcd_wire::peer::{self, StreamReader, StreamWriter};
 
-use crate::{finished, pieces};
+use crate::{chunk_sizes, finished};
 
 const BODY_MAX: usize = 1 << 20;
 
 /// Parses messages up to the first error.
-fn messages(mut reader: Reader, bytes: &[u8], piece: usize) -> (Vec<Message>, Option<Malformed>) {
+fn messages(
+    mut reader: Reader,
+    bytes: &[u8],
+    chunk_bytes: usize,
+) -> (Vec<Message>, Option<Malformed>) {
     let (mut input, mut messages) = (BytesMut::new(), Vec::new());
-    for part in bytes.chunks(piece) {
+    for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         loop {
             match reader.next(&mut input, BODY_MAX) {
@@ -37,10 +41,12 @@ fn messages(mut reader: Reader, bytes: &[u8], piece: usize) -> (Vec<Message>, Op
 /// HTTP/1.1 in both directions.
 pub fn http1(bytes: &[u8]) {
     let bytes = &finished(bytes);
-    let [all, others @ ..] = pieces(bytes);
+    let [all, others @ ..] = chunk_sizes(bytes);
     for reader in [Reader::of_requests, Reader::of_responses] {
         let expected = messages(reader(), bytes, all);
-        others.iter().for_each(|piece| assert_eq!(messages(reader(), bytes, *piece), expected));
+        others
+            .iter()
+            .for_each(|chunk_bytes| assert_eq!(messages(reader(), bytes, *chunk_bytes), expected));
         expected.0.iter().for_each(write_again);
     }
 }
@@ -65,12 +71,12 @@ fn write_again(message: &Message) {
 /// Peer requests and responses.
 pub fn peer(bytes: &[u8]) {
     for Message { head, body } in messages(Reader::of_requests(), bytes, bytes.len().max(1)).0 {
-        if let Some((asked, header)) = peer::read(&head) {
+        if let Some((request, header)) = peer::read(&head) {
             let Start::Request { method, target } = &head.start else { unreachable!() };
             let mut out = Vec::new();
             h1::request_head(&mut out, (method, target, "a"), &peer::fields(&header), 0);
             let (again, _) = messages(Reader::of_requests(), &out, out.len());
-            assert_eq!(peer::read(&again[0].head), Some((asked, header)));
+            assert_eq!(peer::read(&again[0].head), Some((request, header)));
         }
         if let Ok(call) = peer::read_call(&head, &body) {
             let mut out = Vec::new();
@@ -92,10 +98,10 @@ pub fn peer(bytes: &[u8]) {
 }
 
 /// The messages of a stream, and how it ended.
-fn read(kind: Stream, bytes: &[u8], piece: usize) -> (Vec<RaftMessage>, Option<String>) {
+fn read(kind: Stream, bytes: &[u8], chunk_bytes: usize) -> (Vec<RaftMessage>, Option<String>) {
     let mut reader = StreamReader::new(kind, MemberId(1), MemberId(2));
     let (mut input, mut messages) = (BytesMut::new(), Vec::new());
-    for part in bytes.chunks(piece) {
+    for part in bytes.chunks(chunk_bytes) {
         input.extend_from_slice(part);
         loop {
             match reader.next(&mut input) {
@@ -110,10 +116,10 @@ fn read(kind: Stream, bytes: &[u8], piece: usize) -> (Vec<RaftMessage>, Option<S
 
 /// Streams of raft messages.
 pub fn stream(bytes: &[u8]) {
-    let [all, others @ ..] = pieces(bytes);
+    let [all, others @ ..] = chunk_sizes(bytes);
     for kind in Stream::ALL {
         let expected = read(kind, bytes, all);
-        others.iter().for_each(|piece| assert_eq!(read(kind, bytes, *piece), expected));
+        others.iter().for_each(|chunk_bytes| assert_eq!(read(kind, bytes, *chunk_bytes), expected));
         // The append stream carries only plain appends, since it omits all other fields.
         let is_plain = |message: &RaftMessage| {
             let plain = (MemberId(1), MemberId(2), MessageType::MsgApp);
@@ -141,7 +147,7 @@ pub fn body(bytes: &[u8]) {
     let mut rest = BytesMut::from(&*bytes);
     if let Ok(Some(message)) = peer::read_snapshot(&mut rest) {
         let mut again = BytesMut::from(&*[&peer::snapshot_start(&message)[..], &rest].concat());
-        assert_eq!(peer::read_snapshot(&mut again), Ok(Some(message)));
+        assert_eq!(peer::read_snapshot(&mut again).ok(), Some(Some(message)));
         assert_eq!(again, rest);
     }
     if let Ok(members) = decode_members(&bytes) {

@@ -59,13 +59,13 @@ fn pair(flags: &Settings) -> [Session; 2] {
 
 /// Completes the handshake and sends data both ways. Returns the bytes that each end sent.
 fn converse(ends: &mut [Session; 2]) -> [Vec<u8>; 2] {
-    let (mut sent, mut heard) = ([Vec::new(), Vec::new()], BytesMut::new());
+    let (mut sent, mut received) = ([Vec::new(), Vec::new()], BytesMut::new());
     for from in [0, 1].repeat(3) {
         let start = sent[from].len();
         ends[from].encrypt(b"word", &mut sent[from]).expect("it is open");
-        ends[1 - from].decrypt(&sent[from][start..], &mut heard).expect("it is genuine");
+        ends[1 - from].decrypt(&sent[from][start..], &mut received).expect("it is genuine");
     }
-    assert!(heard.starts_with(b"word"));
+    assert!(received.starts_with(b"word"));
     sent
 }
 
@@ -79,12 +79,12 @@ pub fn records(bytes: &[u8]) {
     for flags in &*FLAGS {
         let mut established = pair(flags);
         converse(&mut established);
-        for (ends, piece) in [(pair(flags), usize::MAX), (pair(flags), 7), (established, 100)] {
+        for (ends, chunk) in [(pair(flags), usize::MAX), (pair(flags), 7), (established, 100)] {
             for mut end in ends {
-                let (was_handshaking, mut heard) = (end.is_handshaking(), BytesMut::new());
-                drop(bytes.chunks(piece).try_for_each(|part| end.decrypt(part, &mut heard)));
+                let (was_handshaking, mut received) = (end.is_handshaking(), BytesMut::new());
+                drop(bytes.chunks(chunk).try_for_each(|part| end.decrypt(part, &mut received)));
                 let taken = end.encrypt(b"secret", &mut Vec::new()).unwrap_or_default();
-                assert!(heard.is_empty());
+                assert!(received.is_empty());
                 assert!(!was_handshaking || taken == 0 && end.common_name().is_none());
             }
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use detcd::api::Code;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{CallOptions, Credentials, Input, StreamKind};
+use detcd::time::Monotonic;
 use prost::DecodeError;
 
 use super::health;
@@ -37,7 +38,7 @@ pub(super) struct Call {
     pub method: Method,
     options: CallOptions,
     /// The client's deadline, if it set one.
-    pub deadline_ns: Option<u64>,
+    pub deadline: Option<Monotonic>,
     /// Trace data, if calls are timed.
     pub traced: Option<Traced>,
     /// The content type of the response.
@@ -63,6 +64,10 @@ pub(super) struct Call {
 
 impl Call {
     /// Creates a call. Its credentials are the request's token, if any, or else `caller`.
+    ///
+    /// # Errors
+    ///
+    /// `Unimplemented` if the request is compressed with anything but gzip.
     pub fn new(method: Method, head: &Head, caller: &Credentials) -> Result<Call, Status> {
         let compresses = match head.field("grpc-encoding").map(|value| &**value) {
             None | Some(b"identity") => false,
@@ -85,7 +90,7 @@ impl Call {
         Ok(Call {
             method,
             options,
-            deadline_ns: None,
+            deadline: None,
             traced: None,
             kind: answer_type(head),
             messages: Messages::default(),
@@ -126,6 +131,11 @@ impl Call {
     }
 
     /// Processes a chunk of request data.
+    ///
+    /// # Errors
+    ///
+    /// The status that ends the call, if a message is too large or undecodable, or the request ends
+    /// early.
     pub fn take(
         &mut self,
         data: Bytes,

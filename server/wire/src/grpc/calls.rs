@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detcd::time::Monotonic;
+
 use super::call::Call;
 use super::methods::Method;
 
@@ -11,8 +13,8 @@ use super::methods::Method;
 pub(super) struct Calls {
     /// Boxed, because the tree shifts its values whenever the oldest call ends.
     calls: BTreeMap<u32, Box<Call>>,
-    /// Deadlines in nanoseconds, and the streams of their calls.
-    deadlines: BTreeSet<(u64, u32)>,
+    /// Deadlines, and the streams of their calls.
+    deadlines: BTreeSet<(Monotonic, u32)>,
     /// Buffered bytes of incomplete messages.
     pub unfinished: usize,
 }
@@ -28,7 +30,7 @@ impl Calls {
 
     pub fn insert(&mut self, stream: u32, call: Box<Call>) {
         self.unfinished += call.unfinished();
-        self.deadlines.extend(call.deadline_ns.map(|at_ns| (at_ns, stream)));
+        self.deadlines.extend(call.deadline.map(|at| (at, stream)));
         let replaced = self.calls.insert(stream, call);
         assert!(replaced.is_none(), "a stream carries one call");
     }
@@ -36,8 +38,8 @@ impl Calls {
     pub fn remove(&mut self, stream: u32) -> Option<Box<Call>> {
         let call = self.calls.remove(&stream)?;
         self.unfinished -= call.unfinished();
-        if let Some(at_ns) = call.deadline_ns {
-            let was_indexed = self.deadlines.remove(&(at_ns, stream));
+        if let Some(at) = call.deadline {
+            let was_indexed = self.deadlines.remove(&(at, stream));
             assert!(was_indexed, "a call keeps its deadline");
         }
         assert!(self.unfinished == 0 || !self.is_empty(), "buffered bytes have a call");
@@ -57,13 +59,13 @@ impl Calls {
     }
 
     /// The earliest deadline.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
-        self.deadlines.first().map(|(at_ns, _)| *at_ns)
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// Removes a call whose deadline has passed.
-    pub fn pop_late(&mut self, now_ns: u64) -> Option<(u32, Box<Call>)> {
-        let &(_, stream) = self.deadlines.first().filter(|(at_ns, _)| *at_ns <= now_ns)?;
+    pub fn pop_late(&mut self, now: Monotonic) -> Option<(u32, Box<Call>)> {
+        let &(_, stream) = self.deadlines.first().filter(|(at, _)| *at <= now)?;
         Some((stream, self.remove(stream).expect("only an open call has a deadline")))
     }
 }

@@ -47,7 +47,7 @@ pub enum Ending {
 struct Call {
     messages: Messages,
     /// The remaining receive window, as advertised to the server.
-    room: u32,
+    window: u32,
     /// Bytes of messages delivered to the application but not yet consumed.
     untaken: u32,
     /// Bytes consumed but not yet returned in a window update.
@@ -61,13 +61,13 @@ impl Call {
     /// a partial message needs more window and the application has nothing else to read.
     fn window_increment(&mut self, window_bytes: u32) -> u32 {
         let missing = self.messages.missing() as u32;
-        let lacking = if self.untaken == 0 { missing.saturating_sub(self.room) } else { 0 };
+        let lacking = if self.untaken == 0 { missing.saturating_sub(self.window) } else { 0 };
         if lacking == 0 && self.unacknowledged < window_bytes / 4 {
             return 0;
         }
         let more = lacking.max(self.unacknowledged);
         self.ahead += more - self.unacknowledged;
-        (self.room, self.unacknowledged) = (self.room + more, 0);
+        (self.window, self.unacknowledged) = (self.window + more, 0);
         more
     }
 
@@ -118,7 +118,7 @@ impl Channel {
         ];
         fields.extend(more);
         let stream = self.caller.begin(&fields);
-        let call = Call { room: self.window_bytes, ..Call::default() };
+        let call = Call { window: self.window_bytes, ..Call::default() };
         self.calls.insert(stream, call);
         stream
     }
@@ -143,6 +143,10 @@ impl Channel {
     }
 
     /// Processes received bytes.
+    ///
+    /// # Errors
+    ///
+    /// If the server violates HTTP/2 or gRPC; the connection is then unusable.
     pub fn receive(
         &mut self,
         bytes: &[u8],
@@ -200,8 +204,8 @@ impl Channel {
         received: &mut Vec<ChannelEvent>,
     ) -> Result<(), Broken> {
         let Some(call) = self.calls.get_mut(&stream) else { return Ok(()) };
-        let room = call.room.checked_sub(data.len() as u32);
-        call.room = room.ok_or("the flow-control window was exceeded")?;
+        let window = call.window.checked_sub(data.len() as u32);
+        call.window = window.ok_or(Broken("the flow-control window was exceeded"))?;
         let mut next = call.messages.push(data);
         loop {
             let message = match next.take() {
@@ -209,7 +213,7 @@ impl Channel {
                 None => match call.messages.next(MESSAGE_MAX) {
                     Ok(Some(message)) => message,
                     Ok(None) => break,
-                    Err(_) => return Err("a message cannot be read"),
+                    Err(_) => return Err(Broken("a message cannot be read")),
                 },
             };
             let bytes = (PREFIX_BYTES + message.len()) as u32;
@@ -231,7 +235,7 @@ const REFUSED: u32 = 7;
 /// Reads the outcome of a call from its trailers.
 fn ending(fields: &[Field]) -> Result<Ending, Broken> {
     let field = |name: &str| fields.iter().find(|field| field.name == name.as_bytes());
-    let code = field("grpc-status").ok_or("a call has no status")?;
+    let code = field("grpc-status").ok_or(Broken("a call has no status"))?;
     if &*code.value == b"0" {
         return Ok(Ending::Done);
     }
@@ -257,12 +261,15 @@ fn unescaped(text: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bytes::BytesMut;
     use detcd::api::{ApiError, CallError, Request, Response};
     use detcd::config::CompatVersion;
     use detcd::id::{RequestId, StreamId};
     use detcd::member::io::{Credentials, Input, StreamItem, StreamMessage};
     use detcd::proto::etcdserverpb as pb;
+    use detcd::time::Monotonic;
 
     use super::*;
     use crate::grpc::{GrpcConnection, GrpcSettings, encode_message, question, read_item};
@@ -280,7 +287,7 @@ mod tests {
                 compat: CompatVersion::V3_7,
                 message_bytes: 1 << 20,
                 streams: u32::MAX,
-                pings_apart_ns: 0,
+                pings_apart: Duration::ZERO,
                 keep_alive: None,
                 has_traces: false,
             };
@@ -295,17 +302,17 @@ mod tests {
             let mut received = Vec::new();
             loop {
                 let (up, down) = (self.channel.take_output(), std::mem::take(self.server.output()));
-                self.server.drained(0, &mut self.inputs);
+                self.server.drained(Monotonic::ZERO, &mut self.inputs);
                 if up.is_empty() && down.is_empty() {
                     return received;
                 }
                 let mut input = BytesMut::new();
-                for piece in up.chunks(7) {
-                    input.extend_from_slice(piece);
-                    self.server.receive(&mut input, 0, &mut self.inputs);
+                for chunk in up.chunks(7) {
+                    input.extend_from_slice(chunk);
+                    self.server.receive(&mut input, Monotonic::ZERO, &mut self.inputs);
                 }
-                for piece in down.chunks(1_000) {
-                    self.channel.receive(piece, &mut received).expect("the server keeps the rules");
+                for chunk in down.chunks(1_000) {
+                    self.channel.receive(chunk, &mut received).expect("the server keeps the rules");
                 }
             }
         }
@@ -328,18 +335,18 @@ mod tests {
     #[test]
     fn request_and_response_round_trip() {
         let mut both = Both::with_window(65_535);
-        let asked = Request::Put(pb::PutRequest {
+        let put = Request::Put(pb::PutRequest {
             value: vec![b'v'; 300_000].into(),
             ..pb::PutRequest::default()
         });
-        let question = question(&asked);
+        let question = question(&put);
         let stream = both.channel.call(question.path, Fields::new());
         both.channel.send(stream, &question.message, true);
         assert_eq!(both.exchange(), []);
         let [Input::Request { id, request, .. }] = &both.inputs[..] else {
             panic!("one request: {:?}", both.inputs.len())
         };
-        assert_eq!((**request).clone(), asked);
+        assert_eq!((**request).clone(), put);
         let (id, answer) = (*id, Response::Put(pb::PutResponse::default()));
         both.server.reply(id, &Ok(answer.clone()));
         let received = both.exchange();
@@ -407,7 +414,7 @@ mod tests {
     #[test]
     fn calls_after_goaway_are_reported_as_unprocessed() {
         let mut both = Both::with_window(65_535);
-        let (heard, _) = both.watch();
+        let (incoming, _) = both.watch();
         both.server.shut_down();
         let question = question(&Request::Put(pb::PutRequest::default()));
         let unheard = both.channel.call(question.path, Fields::new());
@@ -420,12 +427,12 @@ mod tests {
                 ChannelEvent::Ended { stream: unheard, ending: Ending::Unprocessed }
             ]
         );
-        assert!(both.channel.calls.contains_key(&heard));
+        assert!(both.channel.calls.contains_key(&incoming));
     }
 
     #[test]
     fn protocol_violations_by_the_server_are_errors() {
-        let read = |bytes: &[u8]| Channel::new(100).receive(bytes, &mut Vec::new()).unwrap_err();
+        let read = |bytes: &[u8]| Channel::new(100).receive(bytes, &mut Vec::new()).unwrap_err().0;
         assert_eq!(
             read(&[0, 0, 8, 6, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]),
             "the first frame is not SETTINGS"

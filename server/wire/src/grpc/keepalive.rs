@@ -1,27 +1,33 @@
 //! Server-side keepalive: idle clients are pinged, and disconnected if they do not respond
 //! (contract-api.md, section 9.4).
 
+use std::time::Duration;
+
 use detcd::config::flags::Settings;
+use detcd::time::Monotonic;
 
 /// The minimum ping interval of gRPC servers.
-const INTERVAL_MIN_NS: u64 = 1_000_000_000;
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Keepalive timing.
 #[derive(Clone, Copy, Debug)]
 pub struct KeepAlive {
     /// Idle time before a ping is sent.
-    pub interval_ns: u64,
+    pub interval: Duration,
     /// Time to wait for a response to the ping.
-    pub timeout_ns: u64,
+    pub timeout: Duration,
 }
 
 impl KeepAlive {
     /// Reads the server's flags. Setting either one to zero disables keepalive.
     pub(super) fn of(flags: &Settings) -> Option<KeepAlive> {
-        let span = |name| u64::try_from(flags.nanos(name)).ok().filter(|nanos| *nanos > 0);
+        let span = |name| {
+            let nanos = u64::try_from(flags.nanos(name)).ok().filter(|nanos| *nanos > 0);
+            nanos.map(Duration::from_nanos)
+        };
         Some(KeepAlive {
-            interval_ns: span("grpc-keepalive-interval")?.max(INTERVAL_MIN_NS),
-            timeout_ns: span("grpc-keepalive-timeout")?,
+            interval: span("grpc-keepalive-interval")?.max(INTERVAL_MIN),
+            timeout: span("grpc-keepalive-timeout")?,
         })
     }
 }
@@ -31,19 +37,17 @@ impl KeepAlive {
 pub(super) enum KeepAliveState {
     /// No frame has been received yet.
     New,
-    ReceivedAt(u64),
-    PingedAt(u64),
+    ReceivedAt(Monotonic),
+    PingedAt(Monotonic),
     TimedOut,
 }
 
 impl KeepAliveState {
     /// When the current state times out.
-    pub fn due_ns(self, keep_alive: Option<KeepAlive>) -> Option<u64> {
+    pub fn due(self, keep_alive: Option<KeepAlive>) -> Option<Monotonic> {
         match self {
-            KeepAliveState::ReceivedAt(at_ns) => {
-                Some(at_ns.saturating_add(keep_alive?.interval_ns))
-            }
-            KeepAliveState::PingedAt(at_ns) => Some(at_ns.saturating_add(keep_alive?.timeout_ns)),
+            KeepAliveState::ReceivedAt(at) => Some(at.after(keep_alive?.interval)),
+            KeepAliveState::PingedAt(at) => Some(at.after(keep_alive?.timeout)),
             KeepAliveState::New | KeepAliveState::TimedOut => None,
         }
     }

@@ -83,6 +83,10 @@ impl Messages {
     }
 
     /// The next message, if it is complete.
+    ///
+    /// # Errors
+    ///
+    /// If the message exceeds `max_bytes`, or its compression is unknown or damaged.
     pub fn next(&mut self, max_bytes: usize) -> Result<Option<Bytes>, Status> {
         let Some((compressed, length)) = prefix(&self.parts) else { return Ok(None) };
         if length > max_bytes {
@@ -258,14 +262,14 @@ mod tests {
 
     #[test]
     fn oversized_messages_are_rejected_before_and_after_decompression() {
-        for (compresses, said) in [(false, "(306 vs. 100)"), (true, "(101 vs. 100)")] {
+        for (compresses, expected) in [(false, "(306 vs. 100)"), (true, "(101 vs. 100)")] {
             let mut messages = Messages::default();
             let framed = frame(&put(), compresses);
             messages.push(framed.slice(..20));
             messages.push(framed.slice(20..));
             let status = messages.next(100).unwrap_err();
             assert_eq!(status.code, Code::ResourceExhausted);
-            assert!(status.message.ends_with(said), "{}", status.message);
+            assert!(status.message.ends_with(expected), "{}", status.message);
         }
     }
 }

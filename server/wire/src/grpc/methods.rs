@@ -9,6 +9,20 @@ use prost::{DecodeError, Message};
 
 use super::message::{Framed, frame, frame_pairs};
 
+/// Why a path names no method, in the words of grpc-go.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnknownMethod {
+    /// The path is not of the form `/service/method`.
+    #[error("malformed method name: {0:?}")]
+    Malformed(String),
+    /// No service has this name.
+    #[error("unknown service {0}")]
+    Service(String),
+    /// The service, which comes second, lacks the method.
+    #[error("unknown method {0} for service {1}")]
+    Method(String, String),
+}
+
 /// A method with one request and one response.
 #[derive(Debug)]
 pub struct Unary {
@@ -225,6 +239,10 @@ pub fn encode_message(message: &StreamMessage) -> (&'static Streaming, Bytes) {
 }
 
 /// Decodes a stream response on the client side.
+///
+/// # Errors
+///
+/// If the bytes are not a response of this kind of stream.
 pub fn read_item(kind: StreamKind, message: Bytes) -> Result<StreamItem, DecodeError> {
     match kind {
         StreamKind::Watch => Message::decode(message).map(StreamItem::Watch),
@@ -242,8 +260,12 @@ pub fn method_paths(compat: CompatVersion) -> impl Iterator<Item = &'static str>
     own.chain([HEALTH_CHECK, HEALTH_WATCH]).filter(move |path| find(path, compat).is_ok())
 }
 
-/// Looks up a path among the methods of this etcd version, or returns the error message.
-pub fn find(path: &str, compat: CompatVersion) -> Result<Method, String> {
+/// Looks up a path among the methods of this etcd version.
+///
+/// # Errors
+///
+/// If the path is malformed, or this version lacks the service or the method.
+pub fn find(path: &str, compat: CompatVersion) -> Result<Method, UnknownMethod> {
     if let Some(unary) = UNARY.iter().chain(AUTH).find(|method| method.path == path) {
         return Ok(Method::Unary(unary));
     }
@@ -260,13 +282,13 @@ pub fn find(path: &str, compat: CompatVersion) -> Result<Method, String> {
     }
     let named = path.strip_prefix('/').and_then(|path| path.rsplit_once('/'));
     let Some((service, method)) = named else {
-        return Err(format!("malformed method name: {path:?}"));
+        return Err(UnknownMethod::Malformed(path.to_owned()));
     };
     let prefix = &path[..path.len() - method.len()];
     let mut paths = UNARY.iter().chain(AUTH).map(|method| method.path);
     Err(match paths.any(|path| path.starts_with(prefix)) {
-        true => format!("unknown method {method} for service {service}"),
-        false => format!("unknown service {service}"),
+        true => UnknownMethod::Method(method.to_owned(), service.to_owned()),
+        false => UnknownMethod::Service(service.to_owned()),
     })
 }
 
@@ -321,7 +343,7 @@ mod tests {
 
     #[test]
     fn paths_resolve_or_report_the_unknown_service_or_method() {
-        let refusal = |path| find(path, CompatVersion::V3_6).unwrap_err();
+        let refusal = |path| find(path, CompatVersion::V3_6).unwrap_err().to_string();
         assert!(matches!(find("/etcdserverpb.KV/Put", CompatVersion::V3_6), Ok(Method::Unary(_))));
         let newer = find("/etcdserverpb.KV/RangeStream", CompatVersion::V3_7);
         assert!(matches!(newer, Ok(Method::Streaming(_))));

@@ -16,12 +16,15 @@ mod status;
 mod tests;
 mod trace;
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use detcd::api::{CallError, Code, Response};
 use detcd::config::flags::Tracing;
 use detcd::config::{CompatVersion, Config};
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::{Credentials, Input, Recipient, StreamItem};
+use detcd::time::Monotonic;
 
 pub use self::broadcast::{Broadcasts, SharedResponses};
 pub use self::call::STREAM_WINDOW;
@@ -34,10 +37,10 @@ pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
 use self::message::Framed;
 pub use self::methods::{
-    EncodedRequest, Method, Streaming, encode_message, find as find_method, method_paths, question,
-    read_item,
+    EncodedRequest, Method, Streaming, UnknownMethod, encode_message, find as find_method,
+    method_paths, question, read_item,
 };
-pub(crate) use self::opening::timeout_ns;
+pub(crate) use self::opening::parse_timeout;
 use self::opening::{answer_type, first_fields};
 #[cfg(test)]
 pub(crate) use self::paths::PATHS;
@@ -62,10 +65,10 @@ pub const STREAMS_MAX: u32 = 1 << 17;
 const KEPT_MESSAGES_MAX: usize = 512;
 
 /// The minimum ping interval for a client without open calls (contract-api.md, section 9.4).
-const IDLE_PINGS_APART_NS: u64 = 2 * 3600 * 1_000_000_000;
+const IDLE_PINGS_APART: Duration = Duration::from_secs(2 * 3600);
 
 /// gRPC's own minimum ping interval, which applies if the flag sets none.
-const DEFAULT_PINGS_APART_NS: u64 = 5 * 60 * 1_000_000_000;
+const DEFAULT_PINGS_APART: Duration = Duration::from_secs(5 * 60);
 
 /// Early pings tolerated before the connection is closed.
 const PING_STRIKES: u32 = 2;
@@ -79,8 +82,8 @@ pub struct GrpcSettings {
     pub message_bytes: usize,
     /// The maximum number of concurrent streams.
     pub streams: u32,
-    /// The minimum interval between client pings, in nanoseconds.
-    pub pings_apart_ns: u64,
+    /// The minimum interval between client pings.
+    pub pings_apart: Duration,
     /// Server-side keepalive, if enabled.
     pub keep_alive: Option<KeepAlive>,
     /// Whether calls are timed, for tracing or metrics.
@@ -98,9 +101,9 @@ impl GrpcSettings {
                 0 => STREAMS_MAX,
                 streams => streams.min(STREAMS_MAX.into()) as u32,
             },
-            pings_apart_ns: match flags.nanos("grpc-keepalive-min-time") {
-                ..=0 => DEFAULT_PINGS_APART_NS,
-                nanos => nanos.unsigned_abs(),
+            pings_apart: match flags.nanos("grpc-keepalive-min-time") {
+                ..=0 => DEFAULT_PINGS_APART,
+                nanos => Duration::from_nanos(nanos.unsigned_abs()),
             },
             keep_alive: KeepAlive::of(flags),
             has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",
@@ -125,7 +128,7 @@ pub struct GrpcConnection {
     pub(crate) bridge: Option<Box<Bridge>>,
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
-    pinged_ns: Option<u64>,
+    pinged_at: Option<Monotonic>,
     strikes: u32,
     silence: KeepAliveState,
     health: Health,
@@ -150,7 +153,7 @@ impl GrpcConnection {
             calls: Calls::default(),
             bridge: None,
             events: Vec::new(),
-            pinged_ns: None,
+            pinged_at: None,
             strikes: 0,
             silence: KeepAliveState::New,
             health: Health::Serving,
@@ -177,17 +180,17 @@ impl GrpcConnection {
 
     /// Processes received frames until the output buffer is full, since replies can be much larger
     /// than the input. The rest stays in `bytes` until some output is written.
-    pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
         while self.http.output().len() <= OUTPUT_MAX && self.http.receive_one(bytes, &mut events) {
-            self.silence = KeepAliveState::ReceivedAt(now_ns);
-            self.handle(&mut events, now_ns, inputs);
+            self.silence = KeepAliveState::ReceivedAt(now);
+            self.handle(&mut events, now, inputs);
         }
         self.events = events;
     }
 
     /// Resumes sending when the socket can accept more.
-    pub fn drained(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn drained(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
         let mut events = std::mem::take(&mut self.events);
         self.http.resume(&mut events);
         if let Some(bridge) = self.bridge.as_mut().filter(|bridge| !bridge.is_empty()) {
@@ -200,7 +203,7 @@ impl GrpcConnection {
                 inputs,
             );
         }
-        self.handle(&mut events, now_ns, inputs);
+        self.handle(&mut events, now, inputs);
         self.events = events;
     }
 
@@ -216,10 +219,10 @@ impl GrpcConnection {
     }
 
     /// When `tick` is due: the earliest call deadline or keepalive timer.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
-        let silence = self.silence.due_ns(self.settings.keep_alive);
-        let pages = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline_ns());
-        self.calls.next_deadline_ns().into_iter().chain(silence).chain(pages).min()
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        let silence = self.silence.due(self.settings.keep_alive);
+        let pages = self.bridge.as_ref().and_then(|bridge| bridge.next_deadline());
+        self.calls.next_deadline().into_iter().chain(silence).chain(pages).min()
     }
 
     /// Whether a keepalive ping timed out. Such a client will not read pending output either.
@@ -228,19 +231,19 @@ impl GrpcConnection {
     }
 
     /// Fails calls past their deadline and runs the keepalive timer.
-    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
-        if self.silence.due_ns(self.settings.keep_alive).is_some_and(|due_ns| due_ns <= now_ns) {
+    pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        if self.silence.due(self.settings.keep_alive).is_some_and(|due| due <= now) {
             if let KeepAliveState::ReceivedAt(_) = self.silence {
                 self.http.send_ping();
-                self.silence = KeepAliveState::PingedAt(now_ns);
+                self.silence = KeepAliveState::PingedAt(now);
             } else {
                 self.silence = KeepAliveState::TimedOut;
             }
         }
         if let Some(bridge) = &mut self.bridge {
-            bridge.all().for_each(|http| http.tick(now_ns, inputs));
+            bridge.all().for_each(|http| http.tick(now, inputs));
         }
-        while let Some((stream, call)) = self.calls.pop_late(now_ns) {
+        while let Some((stream, call)) = self.calls.pop_late(now) {
             inputs.extend(cancellation(self.id(stream), &call));
             if self.http.has_unsent(stream) {
                 // Trailers would queue behind data that the client is not reading.
@@ -257,16 +260,16 @@ impl GrpcConnection {
         self.http.shut_down(b"graceful_stop");
     }
 
-    fn handle(&mut self, events: &mut Vec<Event>, now_ns: u64, inputs: &mut Vec<Input>) {
+    fn handle(&mut self, events: &mut Vec<Event>, now: Monotonic, inputs: &mut Vec<Input>) {
         for event in events.drain(..) {
             if let Some(bridge) = &mut self.bridge
-                && bridge.take(&event, &mut self.http, now_ns, inputs)
+                && bridge.take(&event, &mut self.http, now, inputs)
             {
                 continue;
             }
             match event {
                 Event::Request { stream, head, is_whole } => {
-                    self.begin(stream, &head, is_whole, now_ns, inputs);
+                    self.begin(stream, &head, is_whole, now, inputs);
                 }
                 Event::Data { stream, data, is_last } => {
                     self.data(stream, data, is_last, inputs);
@@ -279,25 +282,25 @@ impl GrpcConnection {
                     inputs.extend(call.and_then(|call| cancellation(self.id(stream), &call)));
                 }
                 Event::Sent { stream, bytes } => {
-                    (self.pinged_ns, self.strikes) = (None, 0);
+                    (self.pinged_at, self.strikes) = (None, 0);
                     let id = StreamId(self.id(stream));
                     let taken = self.calls.get_mut(stream).and_then(|call| call.sent(bytes));
                     inputs.extend(taken.map(|bytes| Input::StreamWindow { id, bytes }));
                 }
-                Event::Ping => self.ping(now_ns),
+                Event::Ping => self.ping(now),
             }
         }
     }
 
     /// Counts pings that come too early (contract-api.md, section 9.4).
-    fn ping(&mut self, now_ns: u64) {
+    fn ping(&mut self, now: Monotonic) {
         let has_pages = self.bridge.as_ref().is_some_and(|bridge| !bridge.is_empty());
         let apart = match self.calls.is_empty() && !has_pages {
-            true => IDLE_PINGS_APART_NS.max(self.settings.pings_apart_ns),
-            false => self.settings.pings_apart_ns,
+            true => IDLE_PINGS_APART.max(self.settings.pings_apart),
+            false => self.settings.pings_apart,
         };
-        let is_early = self.pinged_ns.is_some_and(|before| now_ns < before + apart);
-        self.pinged_ns = Some(now_ns);
+        let is_early = self.pinged_at.is_some_and(|before| now < before.after(apart));
+        self.pinged_at = Some(now);
         match is_early {
             true => self.strikes += 1,
             false => self.http.refill_flood_budget(),
@@ -312,16 +315,18 @@ impl GrpcConnection {
         stream: u32,
         head: &Head,
         is_whole: bool,
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
     ) {
-        let timeout_ns = match opening::check(head) {
-            Ok(timeout_ns) => timeout_ns,
+        let timeout = match opening::check(head) {
+            Ok(timeout) => timeout,
             Err((http_status, status)) => return self.refuse(stream, http_status, head, &status),
         };
         let call = std::str::from_utf8(&head.path)
             .map_err(|_| "malformed method name".to_owned())
-            .and_then(|path| methods::find(path, self.settings.compat))
+            .and_then(|path| {
+                methods::find(path, self.settings.compat).map_err(|error| error.to_string())
+            })
             .map_err(|text| Status::new(Code::Unimplemented, text))
             .and_then(|method| Call::new(method, head, &self.caller));
         let mut call = match call {
@@ -330,8 +335,8 @@ impl GrpcConnection {
         };
         let parent = || head.field("traceparent").and_then(|field| Parent::read(field));
         let has_traces = self.settings.has_traces;
-        call.traced = has_traces.then(|| Traced { parent: parent(), began_ns: now_ns });
-        call.deadline_ns = timeout_ns.map(|timeout_ns| now_ns.saturating_add(timeout_ns));
+        call.traced = has_traces.then(|| Traced { parent: parent(), began_at: now });
+        call.deadline = timeout.map(|timeout| now.after(timeout));
         inputs.extend(call.open(StreamId(self.id(stream))));
         self.started.push(call.method.path());
         self.tally
@@ -344,7 +349,7 @@ impl GrpcConnection {
 
     /// Rejects an invalid call with a trailers-only response (contract-api.md, section 8.1).
     fn refuse(&mut self, stream: u32, http_status: &'static str, head: &Head, status: &Status) {
-        (self.pinged_ns, self.strikes) = (None, 0);
+        (self.pinged_at, self.strikes) = (None, 0);
         let mut fields = first_fields(http_status, answer_type(head));
         fields.extend(status.fields());
         self.http.refuse(stream, &fields);
@@ -458,7 +463,7 @@ impl GrpcConnection {
         self.tally.of(call.method.path()).sent += shared.count();
         let parts = shared.messages(to.watch_id);
         call.record_queued(parts.iter().map(|part| part.len() as u64).sum(), to.bytes);
-        (self.pinged_ns, self.strikes) = (None, 0);
+        (self.pinged_at, self.strikes) = (None, 0);
         self.http.send(stream, parts.iter().cloned(), &mut self.events);
     }
 
@@ -477,7 +482,7 @@ impl GrpcConnection {
         if let Some(fields) = first_fields {
             self.http.respond(stream, &fields);
         }
-        (self.pinged_ns, self.strikes) = (None, 0);
+        (self.pinged_at, self.strikes) = (None, 0);
         let events = &mut self.events;
         if !message.whole().is_some_and(|whole| self.http.send_at_once(stream, whole, events)) {
             self.http.send(stream, message.parts(), events);
@@ -492,7 +497,7 @@ impl GrpcConnection {
 
     /// Ends a call, with a trailers-only response if no headers were sent yet.
     fn end(&mut self, stream: u32, call: &Call, status: Status) {
-        (self.pinged_ns, self.strikes) = (None, 0);
+        (self.pinged_at, self.strikes) = (None, 0);
         self.ended(call, status.code);
         if call.has_begun {
             self.http.end(stream, status.fields(), &mut self.events);

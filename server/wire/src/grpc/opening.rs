@@ -2,6 +2,7 @@
 //! the order of checks match grpc-go.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use detcd::api::Code;
 
@@ -36,14 +37,14 @@ fn subtype(head: &Head) -> Option<&[u8]> {
     }
 }
 
-/// Validates request headers. Returns the client's timeout in nanoseconds, if any.
-pub(super) fn check(head: &Head) -> Result<Option<u64>, Refusal> {
+/// Validates request headers. Returns the client's timeout, if any.
+pub(super) fn check(head: &Head) -> Result<Option<Duration>, Refusal> {
     if subtype(head).is_none() {
         let kind = head.field("content-type").map_or(Cow::default(), |kind| text(kind));
         let text = format!("invalid gRPC request content-type {kind:?}");
         return Err(("415", Status::new(Code::InvalidArgument, text)));
     }
-    let timeout = head.field("grpc-timeout").map(|field| timeout_ns(field)).transpose();
+    let timeout = head.field("grpc-timeout").map(|field| parse_timeout(field)).transpose();
     let timeout = timeout.map_err(|wrong| {
         let text = format!("malformed grpc-timeout: {wrong}");
         ("400", Status::new(Code::Internal, text))
@@ -54,7 +55,7 @@ pub(super) fn check(head: &Head) -> Result<Option<u64>, Refusal> {
         return Err(("405", Status::new(Code::Internal, text)));
     }
     match timeout {
-        Some(0) => Err(("200", Status::DEADLINE_EXCEEDED)),
+        Some(Duration::ZERO) => Err(("200", Status::DEADLINE_EXCEEDED)),
         _ => Ok(timeout),
     }
 }
@@ -63,8 +64,8 @@ fn text(field: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(field)
 }
 
-/// Parses a `grpc-timeout` (at most eight digits and a unit) into nanoseconds.
-pub(crate) fn timeout_ns(field: &[u8]) -> Result<u64, String> {
+/// Parses a `grpc-timeout` (at most eight digits and a unit).
+pub(crate) fn parse_timeout(field: &[u8]) -> Result<Duration, String> {
     let wrong = |what| Err(format!("transport: timeout {what}: {:?}", text(field)));
     let (number, unit) = match field {
         [] | [_] => return wrong("string is too short"),
@@ -82,7 +83,9 @@ pub(crate) fn timeout_ns(field: &[u8]) -> Result<u64, String> {
     };
     let number = text(number);
     match number.parse::<u64>() {
-        Ok(count) if !number.starts_with('+') => Ok(count.saturating_mul(unit_ns)),
+        Ok(count) if !number.starts_with('+') => {
+            Ok(Duration::from_nanos(count.saturating_mul(unit_ns)))
+        }
         _ => Err(format!("strconv.ParseUint: parsing {number:?}: invalid syntax")),
     }
 }
@@ -94,18 +97,18 @@ mod tests {
     #[test]
     fn a_timeout_is_a_number_of_at_most_eight_digits_and_a_unit() {
         for (text, ns) in [("5S", 5_000_000_000), ("0n", 0), ("00000070u", 70_000)] {
-            assert_eq!(timeout_ns(text.as_bytes()), Ok(ns), "{text}");
+            assert_eq!(parse_timeout(text.as_bytes()), Ok(Duration::from_nanos(ns)), "{text}");
         }
-        assert_eq!(timeout_ns(b"99999999H"), Ok(u64::MAX));
-        for (text, said) in [
+        assert_eq!(parse_timeout(b"99999999H"), Ok(Duration::from_nanos(u64::MAX)));
+        for (text, expected) in [
             ("5", "string is too short: \"5\""),
             ("123456789S", "string is too long: \"123456789S\""),
             ("5s", "unit is not recognized: \"5s\""),
             ("-5S", "parsing \"-5\": invalid syntax"),
             ("+5S", "parsing \"+5\": invalid syntax"),
         ] {
-            let wrong = timeout_ns(text.as_bytes()).unwrap_err();
-            assert!(wrong.ends_with(said), "{wrong}");
+            let wrong = parse_timeout(text.as_bytes()).unwrap_err();
+            assert!(wrong.ends_with(expected), "{wrong}");
         }
     }
 }

@@ -1,8 +1,11 @@
 //! Byte-level tests of gRPC calls.
 
+use std::time::Duration;
+
 use detcd::api::{ApiError, Request};
 use detcd::member::io::{CallOptions, StreamKind, StreamMessage};
 use detcd::proto::etcdserverpb as pb;
+use detcd::time::Monotonic;
 use prost::Message;
 
 use super::message::frame as message;
@@ -10,11 +13,11 @@ use super::*;
 use crate::h2::PREFACE;
 use crate::h2::testing::{Kind, flag, frame, frames, head};
 
-const SECOND_NS: u64 = 1_000_000_000;
+const SECOND: Duration = Duration::from_secs(1);
 
 struct Client {
     server: GrpcConnection,
-    now_ns: u64,
+    now: Monotonic,
     inputs: Vec<Input>,
 }
 
@@ -23,12 +26,12 @@ fn client() -> Client {
         compat: CompatVersion::V3_6,
         message_bytes: 1000,
         streams: u32::MAX,
-        pings_apart_ns: 5 * SECOND_NS,
+        pings_apart: 5 * SECOND,
         keep_alive: None,
         has_traces: false,
     };
     let server = GrpcConnection::new(7, settings, Credentials::Certificate("host".to_owned()));
-    let mut client = Client { server, now_ns: 0, inputs: vec![] };
+    let mut client = Client { server, now: Monotonic::ZERO, inputs: vec![] };
     client.send_bytes(PREFACE);
     client.send_bytes(&frame(Kind::Settings, 0, 0, &[]));
     client.hear();
@@ -42,7 +45,7 @@ const fn id(stream: u32) -> u64 {
 
 impl Client {
     fn send_bytes(&mut self, bytes: &[u8]) {
-        self.server.receive(&mut BytesMut::from(bytes), self.now_ns, &mut self.inputs);
+        self.server.receive(&mut BytesMut::from(bytes), self.now, &mut self.inputs);
     }
 
     fn begin(&mut self, stream: u32, path: &str, fields: &[(&str, &str)]) {
@@ -62,13 +65,13 @@ impl Client {
 
     /// The frames that the server sent: headers as text, others as type and length.
     fn hear(&mut self) -> Vec<String> {
-        self.server.drained(self.now_ns, &mut self.inputs);
-        let told =
+        self.server.drained(self.now, &mut self.inputs);
+        let received =
             frames(self.server.output()).into_iter().map(|(kind, _, _, payload)| match kind {
                 Kind::Headers => format!("fields {}", String::from_utf8_lossy(&payload)),
                 _ => format!("{kind:?} {}", payload.len()),
             });
-        told.collect()
+        received.collect()
     }
 
     fn inputs(&mut self) -> Vec<Input> {
@@ -85,17 +88,17 @@ fn a_request_reaches_the_member_with_its_metadata_and_is_answered() {
     client.send(1, &put);
     client.finish(1);
     let inputs = client.inputs();
-    let [Input::Request { id: asked, request, options }] = &inputs[..] else {
+    let [Input::Request { id: request_id, request, options }] = &inputs[..] else {
         panic!("one request: {inputs:?}")
     };
-    assert_eq!((asked.0, &**request), (id(1), &Request::Put(put)));
+    assert_eq!((request_id.0, &**request), (id(1), &Request::Put(put)));
     let credentials = Credentials::Token("t".into());
     assert_eq!(*options, CallOptions { require_leader: true, credentials });
     client.server.reply(RequestId(id(1)), &Ok(Response::Put(pb::PutResponse::default())));
-    let told = client.hear();
-    assert_eq!(told.len(), 3, "{told:?}");
-    assert!(told[0].contains("application/grpc") && told[1] == "Data 5", "{told:?}");
-    assert!(told[2].contains("grpc-status"), "{told:?}");
+    let received = client.hear();
+    assert_eq!(received.len(), 3, "{received:?}");
+    assert!(received[0].contains("application/grpc") && received[1] == "Data 5", "{received:?}");
+    assert!(received[2].contains("grpc-status"), "{received:?}");
 }
 
 #[test]
@@ -106,9 +109,9 @@ fn errors_are_trailers_only_responses() {
         client.send(stream, &pb::PutRequest::default());
         client.finish(stream);
         client.server.reply(RequestId(id(stream)), &Err(ApiError::EmptyKey.into()));
-        let told = client.hear();
+        let received = client.hear();
         let text = if stream == 1 { ApiError::EmptyKey.text() } else { "unknown method Nothing" };
-        assert!(told[0].contains("grpc-status") && told[0].contains(text), "{told:?}");
+        assert!(received[0].contains("grpc-status") && received[0].contains(text), "{received:?}");
     }
     client.begin(5, "/etcdserverpb.KV/Put", &[]);
     client.send_bytes(&frame(Kind::Data, 0, 5, &[0, 0, 1, 0, 0]));
@@ -142,19 +145,20 @@ fn a_call_ends_at_its_deadline() {
     }
     client.send(1, &pb::RangeRequest::default());
     client.inputs();
-    for (stream, due_ns) in [(3, SECOND_NS), (1, 2 * SECOND_NS)] {
-        assert_eq!(client.server.next_deadline_ns(), Some(due_ns));
-        client.server.tick(due_ns - 1, &mut client.inputs);
+    for (stream, timeout) in [(3, SECOND), (1, 2 * SECOND)] {
+        let due = Monotonic::ZERO.after(timeout);
+        assert_eq!(client.server.next_deadline(), Some(due));
+        client.server.tick(Monotonic::from_nanos(due.as_nanos() - 1), &mut client.inputs);
         assert!(client.inputs().is_empty() && client.hear().is_empty());
-        client.server.tick(due_ns, &mut client.inputs);
+        client.server.tick(due, &mut client.inputs);
         let given_up = match &client.inputs()[..] {
             [Input::Cancel(RequestId(id)) | Input::StreamClose(StreamId(id))] => *id,
             inputs => panic!("{inputs:?}"),
         };
         assert_eq!(given_up, id(stream));
         // Check only the frame type: HPACK replaces repeated fields with an index.
-        let told = client.hear();
-        assert!(told[0].starts_with("fields"), "{told:?}");
+        let received = client.hear();
+        assert!(received[0].starts_with("fields"), "{received:?}");
     }
     let handled = client.server.handled.iter().map(|(_, code)| *code);
     assert_eq!(handled.collect::<Vec<_>>(), [Code::DeadlineExceeded; 2]);
@@ -171,7 +175,7 @@ fn a_call_that_is_answered_in_time_leaves_no_deadline() {
     }
     assert_eq!(client.inputs().len(), 1, "who does not wait at all asks nothing");
     client.server.reply(RequestId(id(1)), &Ok(Response::Put(pb::PutResponse::default())));
-    assert_eq!(client.server.next_deadline_ns(), None);
+    assert_eq!(client.server.next_deadline(), None);
 }
 
 #[test]
@@ -182,7 +186,7 @@ fn an_expired_stream_with_unread_data_is_reset() {
     let item = StreamItem::Watch(pb::WatchResponse { cancel_reason, ..Default::default() });
     client.server.item(StreamId(id(1)), &item, 1, &mut client.inputs);
     client.hear();
-    client.server.tick(SECOND_NS, &mut client.inputs);
+    client.server.tick(Monotonic::ZERO.after(SECOND), &mut client.inputs);
     assert_eq!(client.hear(), ["ResetStream 4"]);
 }
 
@@ -234,26 +238,27 @@ fn health_check_reports_serving() {
 fn pings_that_come_too_early_end_the_connection() {
     let mut client = client();
     client.begin(1, "/etcdserverpb.Watch/Watch", &[]);
-    let mut pings = |apart_ns, count: u32| {
+    let mut pings = |apart, count: u32| {
         (0..count).all(|_| {
-            client.now_ns += apart_ns;
+            client.now = client.now.after(apart);
             client.send_bytes(&frame(Kind::Ping, 0, 0, &[0; 8]));
             !client.server.is_over()
         })
     };
-    assert!(pings(5 * SECOND_NS, 10), "as often as they may");
-    assert!(pings(SECOND_NS, 2), "two are overlooked");
-    assert!(!pings(SECOND_NS, 1));
+    assert!(pings(5 * SECOND, 10), "as often as they may");
+    assert!(pings(SECOND, 2), "two are overlooked");
+    assert!(!pings(SECOND, 1));
 }
 
 #[test]
 fn an_idle_client_is_pinged_and_dropped_unless_it_responds() {
     let mut client = client();
-    client.server.settings.keep_alive = Some(KeepAlive { interval_ns: 100, timeout_ns: 10 });
+    client.server.settings.keep_alive =
+        Some(KeepAlive { interval: Duration::from_nanos(100), timeout: Duration::from_nanos(10) });
     let wait = |client: &mut Client| {
-        client.now_ns = client.server.next_deadline_ns().unwrap();
-        client.server.tick(client.now_ns, &mut client.inputs);
-        (client.now_ns, client.hear().concat(), client.server.is_timed_out())
+        client.now = client.server.next_deadline().unwrap();
+        client.server.tick(client.now, &mut client.inputs);
+        (client.now.as_nanos(), client.hear().concat(), client.server.is_timed_out())
     };
     assert_eq!(wait(&mut client), (100, "Ping 8".to_owned(), false));
     client.send_bytes(&frame(Kind::Ping, flag::ACK, 0, &[0; 8]));
@@ -274,8 +279,8 @@ fn pings_during_a_response_are_not_strikes() {
     client.server.reply(RequestId(id(1)), &Ok(Response::Range(answer)));
     let mut sent = 0;
     while sent < 200_000 {
-        let told = client.hear();
-        let data = told.iter().filter_map(|told| told.strip_prefix("Data "));
+        let received = client.hear();
+        let data = received.iter().filter_map(|received| received.strip_prefix("Data "));
         sent += data.map(|size| size.parse::<usize>().unwrap()).sum::<usize>();
         client.send_bytes(&frame(Kind::Ping, 0, 0, &[0; 8]));
         for stream in [0, 1] {
@@ -290,11 +295,14 @@ fn invalid_content_type_and_timeout_are_rejected() {
     let mut client = client();
     let all = [(":method", "GET"), (":scheme", "http"), (":path", "/"), ("a", "b")];
     client.send_bytes(&frame(Kind::Headers, flag::END_HEADERS | flag::END_STREAM, 1, &head(&all)));
-    let told = client.hear();
-    assert!(told[0].contains("415") && told[0].contains("invalid gRPC request"), "{told:?}");
+    let received = client.hear();
+    assert!(
+        received[0].contains("415") && received[0].contains("invalid gRPC request"),
+        "{received:?}"
+    );
     client.begin(3, "/etcdserverpb.KV/Put", &[("grpc-timeout", "5x")]);
-    let told = client.hear();
-    assert!(told[0].contains("malformed grpc-timeout"), "{told:?}");
+    let received = client.hear();
+    assert!(received[0].contains("malformed grpc-timeout"), "{received:?}");
 }
 
 #[test]

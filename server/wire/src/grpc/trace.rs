@@ -1,5 +1,7 @@
 //! The trace context of client calls (W3C Trace Context, level 1).
 
+use detcd::time::Monotonic;
+
 /// A parsed `traceparent` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parent {
@@ -17,7 +19,7 @@ pub struct Traced {
     /// The parent span, if the client sent one.
     pub parent: Option<Parent>,
     /// The start time on the monotonic clock.
-    pub began_ns: u64,
+    pub began_at: Monotonic,
 }
 
 impl Parent {
@@ -42,8 +44,8 @@ fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
         return None;
     }
     let mut bytes = [0; N];
-    for (place, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * place..2 * place + 2], 16).ok()?;
+    for (index, byte) in bytes.iter_mut().enumerate() {
+        *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
     }
     Some(bytes)
 }

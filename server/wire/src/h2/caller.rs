@@ -50,7 +50,9 @@ pub enum Answer {
 }
 
 /// A description of a protocol violation by the server.
-pub type Broken = &'static str;
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Broken(pub(crate) &'static str);
 
 /// A request whose response is not complete.
 #[derive(Debug)]
@@ -73,7 +75,7 @@ pub struct Caller {
     is_ready: bool,
     /// An incomplete header block: stream id, END_STREAM flag and bytes so far.
     block: Option<(u32, bool, Vec<u8>)>,
-    asked: BTreeMap<u32, OpenRequest>,
+    requests: BTreeMap<u32, OpenRequest>,
     next: u32,
     window: i64,
     /// The initial send window of a new stream.
@@ -96,7 +98,7 @@ impl Caller {
             output,
             is_ready: false,
             block: None,
-            asked: BTreeMap::new(),
+            requests: BTreeMap::new(),
             next: 1,
             window: WINDOW,
             first_window: WINDOW,
@@ -121,24 +123,24 @@ impl Caller {
             write(&mut self.output, kind, flags, stream, part);
             kind = Kind::Continuation;
         }
-        let asked =
+        let request =
             OpenRequest { window: self.first_window, unsent: BytesMut::new(), is_whole: false };
-        self.asked.insert(stream, asked);
+        self.requests.insert(stream, request);
         stream
     }
 
     /// Queues request data and sends as much as flow control allows.
     pub fn send(&mut self, stream: u32, data: &[u8], is_last: bool) {
-        if let Some(asked) = self.asked.get_mut(&stream) {
-            asked.unsent.extend_from_slice(data);
-            asked.is_whole = is_last;
+        if let Some(request) = self.requests.get_mut(&stream) {
+            request.unsent.extend_from_slice(data);
+            request.is_whole = is_last;
             self.flush();
         }
     }
 
     /// Cancels a request with RST_STREAM.
     pub fn cancel(&mut self, stream: u32) {
-        if self.asked.remove(&stream).is_some() {
+        if self.requests.remove(&stream).is_some() {
             let code = (ErrorCode::Cancel as u32).to_be_bytes();
             write(&mut self.output, Kind::ResetStream, 0, stream, &code);
         }
@@ -146,18 +148,22 @@ impl Caller {
 
     /// Sends a window update for a stream.
     pub fn send_window_update(&mut self, stream: u32, bytes: u32) {
-        if bytes > 0 && self.asked.contains_key(&stream) {
+        if bytes > 0 && self.requests.contains_key(&stream) {
             write(&mut self.output, Kind::WindowUpdate, 0, stream, &bytes.to_be_bytes());
         }
     }
 
     /// Processes received bytes.
+    ///
+    /// # Errors
+    ///
+    /// If the server violates HTTP/2; the connection is then unusable.
     pub fn receive(&mut self, bytes: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
         self.input.extend_from_slice(bytes);
         while let Some(head) = self.input.first_chunk::<HEAD_BYTES>() {
             let head = Head::read(head);
             if head.length > PAYLOAD_MAX {
-                return Err("a frame is too long");
+                return Err(Broken("a frame is too long"));
             }
             if self.input.len() < HEAD_BYTES + head.length {
                 break;
@@ -177,10 +183,10 @@ impl Caller {
     ) -> Result<(), Broken> {
         let (id, is_last) = (head.stream, head.has(flag::END_STREAM));
         if !self.is_ready && head.kind != Some(Kind::Settings) {
-            return Err("the first frame is not SETTINGS");
+            return Err(Broken("the first frame is not SETTINGS"));
         }
         if self.block.is_some() != (head.kind == Some(Kind::Continuation)) {
-            return Err("a header block is interrupted");
+            return Err(Broken("a header block is interrupted"));
         }
         match head.kind {
             Some(Kind::Data) => self.data(id, payload, is_last, answers),
@@ -195,7 +201,7 @@ impl Caller {
             }
             Some(Kind::ResetStream) => {
                 let code = number(&payload)?;
-                if self.asked.remove(&id).is_some() {
+                if self.requests.remove(&id).is_some() {
                     answers.push(Answer::Reset { stream: id, code });
                 }
                 Ok(())
@@ -211,15 +217,15 @@ impl Caller {
             }
             Some(Kind::WindowUpdate) => {
                 let more = i64::from(number(&payload)?);
-                match self.asked.get_mut(&id) {
-                    Some(asked) => asked.window += more,
+                match self.requests.get_mut(&id) {
+                    Some(request) => request.window += more,
                     None if id == 0 => self.window += more,
                     None => {}
                 }
                 self.flush();
                 Ok(())
             }
-            Some(Kind::PushPromise) => Err("unexpected PUSH_PROMISE"),
+            Some(Kind::PushPromise) => Err(Broken("unexpected PUSH_PROMISE")),
             Some(Kind::Settings | Kind::Ping | Kind::Priority) | None => Ok(()),
         }
     }
@@ -233,11 +239,11 @@ impl Caller {
     ) -> Result<(), Broken> {
         self.unacknowledged += data.len() as u32;
         if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {
-            let told = std::mem::take(&mut self.unacknowledged).to_be_bytes();
-            write(&mut self.output, Kind::WindowUpdate, 0, 0, &told);
+            let increment = std::mem::take(&mut self.unacknowledged).to_be_bytes();
+            write(&mut self.output, Kind::WindowUpdate, 0, 0, &increment);
         }
         if id == 0 || id >= self.next {
-            return Err("a frame on an idle stream");
+            return Err(Broken("a frame on an idle stream"));
         }
         if self.is_awaited(id, is_last) {
             answers.push(Answer::Data { stream: id, data, is_last });
@@ -247,14 +253,14 @@ impl Caller {
 
     /// Whether a stream is still open. Removes it if `is_last` is set.
     fn is_awaited(&mut self, id: u32, is_last: bool) -> bool {
-        if is_last { self.asked.remove(&id).is_some() } else { self.asked.contains_key(&id) }
+        if is_last { self.requests.remove(&id).is_some() } else { self.requests.contains_key(&id) }
     }
 
     fn fields(&mut self, answers: &mut Vec<Answer>) -> Result<(), Broken> {
         let (stream, is_last, block) = self.block.take().expect("a header block has just ended");
         let mut fields = Vec::new();
         let read = self.decoder.decode(&block, usize::MAX, &mut fields);
-        read.map_err(|_| "header fields cannot be read")?;
+        read.map_err(|_| Broken("header fields cannot be read"))?;
         if self.is_awaited(stream, is_last) {
             answers.push(Answer::Fields { stream, fields, is_last });
         }
@@ -264,7 +270,7 @@ impl Caller {
     fn settings(&mut self, payload: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
         let (settings, rest) = payload.as_chunks::<6>();
         if !rest.is_empty() {
-            return Err("settings have a wrong length");
+            return Err(Broken("settings have a wrong length"));
         }
         for [high, low, value @ ..] in settings {
             let value = u32::from_be_bytes(*value);
@@ -273,7 +279,7 @@ impl Caller {
                 4 => {
                     let more = i64::from(value) - self.first_window;
                     self.first_window = value.into();
-                    self.asked.values_mut().for_each(|asked| asked.window += more);
+                    self.requests.values_mut().for_each(|request| request.window += more);
                 }
                 _ => {}
             }
@@ -288,17 +294,18 @@ impl Caller {
 
     /// Sends as much as flow control allows, oldest request first.
     fn flush(&mut self) {
-        for (id, asked) in &mut self.asked {
-            while !asked.unsent.is_empty() {
-                let room = asked.window.min(self.window).clamp(0, PAYLOAD_MAX as i64) as usize;
-                if room == 0 {
+        for (id, request) in &mut self.requests {
+            while !request.unsent.is_empty() {
+                let capacity =
+                    request.window.min(self.window).clamp(0, PAYLOAD_MAX as i64) as usize;
+                if capacity == 0 {
                     break;
                 }
-                let part = asked.unsent.split_to(room.min(asked.unsent.len()));
-                (asked.window, self.window) =
-                    (asked.window - part.len() as i64, self.window - part.len() as i64);
-                assert!(asked.window >= 0 && self.window >= 0, "data fits both windows");
-                let ends = asked.is_whole && asked.unsent.is_empty();
+                let part = request.unsent.split_to(capacity.min(request.unsent.len()));
+                (request.window, self.window) =
+                    (request.window - part.len() as i64, self.window - part.len() as i64);
+                assert!(request.window >= 0 && self.window >= 0, "data fits both windows");
+                let ends = request.is_whole && request.unsent.is_empty();
                 let flags = if ends { flag::END_STREAM } else { 0 };
                 write(&mut self.output, Kind::Data, flags, *id, &part);
             }
@@ -308,6 +315,6 @@ impl Caller {
 
 /// Reads the 31-bit integer at the start of a payload.
 fn number(payload: &[u8]) -> Result<u32, Broken> {
-    let number = payload.first_chunk().ok_or("a frame is too short")?;
+    let number = payload.first_chunk().ok_or(Broken("a frame is too short"))?;
     Ok(u32::from_be_bytes(*number) & 0x7fff_ffff)
 }

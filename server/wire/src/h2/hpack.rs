@@ -76,6 +76,11 @@ impl Decoder {
     }
 
     /// Decodes a block. Returns `false` if fields beyond `max_bytes` were decoded but dropped.
+    ///
+    /// # Errors
+    ///
+    /// If the block is truncated, refers to no table entry, has invalid Huffman code, or resizes
+    /// the table wrongly.
     pub fn decode(
         &mut self,
         block: &[u8],
@@ -252,9 +257,9 @@ impl Encoder {
 
     fn field(&mut self, (name, value): &OwnField, out: &mut Vec<u8>) {
         let is_same = |(known, constant): &(&str, &str)| known == name && *constant == &**value;
-        let place = self.table.iter().position(is_same).map(|place| STATIC.len() + place);
-        if let Some(place) = place.or_else(|| STATIC.iter().position(is_same)) {
-            return integer(out, 0x80, 7, place + 1);
+        let index = self.table.iter().position(is_same).map(|index| STATIC.len() + index);
+        if let Some(index) = index.or_else(|| STATIC.iter().position(is_same)) {
+            return integer(out, 0x80, 7, index + 1);
         }
         let named = STATIC.iter().position(|(known, _)| known == name).map_or(0, |at| at + 1);
         match value {

@@ -55,21 +55,21 @@ const fn code() -> Code {
         run += 1;
     }
     let mut code = Code { symbols: [0; 257], first: [0; 31], start: [0; 31], short: [(0, 0); 256] };
-    let (mut length, mut next, mut place) = (1, 0, 0);
+    let (mut length, mut next, mut index) = (1, 0, 0);
     while length <= 30 {
         code.first[length] = next;
-        code.start[length] = place;
+        code.start[length] = index;
         let mut symbol = 0;
         while symbol < 257 {
             if lengths[symbol] as usize == length {
-                code.symbols[place as usize] = symbol as u16;
+                code.symbols[index as usize] = symbol as u16;
                 let mut byte = (next >> 24) as usize;
                 next += 1 << (WORD - length as u32);
                 while length <= 8 && byte < (next >> 24) as usize {
                     code.short[byte] = (symbol as u8, length as u8);
                     byte += 1;
                 }
-                place += 1;
+                index += 1;
             }
             symbol += 1;
         }
@@ -88,8 +88,8 @@ fn first_symbol(word: u32) -> (u16, u32) {
     while length < 30 && u64::from(word) >= CODE.first[length + 1] {
         length += 1;
     }
-    let place = (u64::from(word) - CODE.first[length]) >> (WORD - length as u32);
-    (CODE.symbols[usize::from(CODE.start[length]) + place as usize], length as u32)
+    let index = (u64::from(word) - CODE.first[length]) >> (WORD - length as u32);
+    (CODE.symbols[usize::from(CODE.start[length]) + index as usize], length as u32)
 }
 
 /// Decodes a string. Returns `None` if it contains EOS, or if its padding is longer than seven bits

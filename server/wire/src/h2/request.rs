@@ -39,14 +39,14 @@ impl Head {
                 head.fields.push(field);
                 continue;
             }
-            let place = match &*field.name {
+            let index = match &*field.name {
                 b":method" => &mut method,
                 b":path" => &mut path,
                 b":scheme" => &mut scheme,
                 b":authority" => &mut authority,
                 _ => return None,
             };
-            if !head.fields.is_empty() || place.replace(field.value).is_some() {
+            if !head.fields.is_empty() || index.replace(field.value).is_some() {
                 return None;
             }
         }

@@ -9,7 +9,7 @@ use super::frame::{
     ErrorCode, HEAD_BYTES, Kind, PAYLOAD_MAX, complete_head, flag, write, write_head,
 };
 use super::hpack::Fields;
-use super::stream::{Ending, Piece, Stream};
+use super::stream::{Chunk, Ending, Stream};
 
 /// Bodies stay queued on their streams once the output buffer reaches this size.
 const OUTPUT_BYTES: usize = 1 << 18;
@@ -42,15 +42,15 @@ impl Connection {
         data: impl IntoIterator<Item = Bytes>,
         events: &mut Vec<Event>,
     ) {
-        self.queue(stream, data.into_iter().map(Piece::Data), events);
+        self.queue(stream, data.into_iter().map(Chunk::Data), events);
     }
 
     /// Fast path of `send`: writes `data` directly if it fits one frame and nothing blocks it.
     /// Returns whether it did. Most responses go this way and never allocate a queue.
     pub fn send_at_once(&mut self, id: u32, data: &[u8], events: &mut Vec<Event>) -> bool {
         let size = data.len();
-        let room = self.send_window.min(PAYLOAD_MAX as i64);
-        let fits = |stream: &&mut Stream| size as i64 <= room.min(stream.send_window);
+        let capacity = self.send_window.min(PAYLOAD_MAX as i64);
+        let fits = |stream: &&mut Stream| size as i64 <= capacity.min(stream.send_window);
         let Some(stream) = self.unblocked_stream(id).filter(fits) else { return false };
         stream.send_window -= size as i64;
         self.send_window -= size as i64;
@@ -72,17 +72,17 @@ impl Connection {
             self.write_block(stream, &trailers, true);
             return self.finish(stream);
         }
-        let piece = if trailers.is_empty() { Piece::End } else { Piece::Trailers(trailers) };
-        self.queue(stream, [piece], events);
+        let chunk = if trailers.is_empty() { Chunk::End } else { Chunk::Trailers(trailers) };
+        self.queue(stream, [chunk], events);
     }
 
-    fn queue(&mut self, id: u32, pieces: impl IntoIterator<Item = Piece>, events: &mut Vec<Event>) {
+    fn queue(&mut self, id: u32, chunks: impl IntoIterator<Item = Chunk>, events: &mut Vec<Event>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        for piece in pieces {
-            let is_ended = matches!(stream.queue.back(), Some(Piece::Trailers(_) | Piece::End));
+        for chunk in chunks {
+            let is_ended = matches!(stream.queue.back(), Some(Chunk::Trailers(_) | Chunk::End));
             assert!(!is_ended, "nothing follows the end of a response");
-            self.unsent_bytes += piece.size();
-            stream.queue.push_back(piece);
+            self.unsent_bytes += chunk.size();
+            stream.queue.push_back(chunk);
         }
         self.wait(id);
         self.send_waiting(events);
@@ -120,10 +120,10 @@ impl Connection {
             };
             assert!(stream.is_waiting, "a stream knows that it waits for its turn");
             match stream.queue.front_mut() {
-                Some(Piece::Data(data)) => {
+                Some(Chunk::Data(data)) => {
                     let window = stream.send_window.min(self.send_window).max(0);
-                    let room = PAYLOAD_MAX.min(window as usize);
-                    if room == 0 && !data.is_empty() {
+                    let capacity = PAYLOAD_MAX.min(window as usize);
+                    if capacity == 0 && !data.is_empty() {
                         if stream.send_window > 0 {
                             // The connection window is exhausted; streams keep their order.
                             return;
@@ -134,13 +134,13 @@ impl Connection {
                     }
                     let start = self.output.len();
                     write_head(&mut self.output, 0, Kind::Data, 0, id);
-                    let size = stream.take(room, &mut self.output);
+                    let size = stream.take(capacity, &mut self.output);
                     self.unsent_bytes -= size;
                     stream.send_window -= size as i64;
                     self.send_window -= size as i64;
                     assert!(self.send_window >= 0, "data fits the connection's window");
                     assert!(size == 0 || stream.send_window >= 0, "data fits its stream's window");
-                    let ends = matches!(stream.queue.front(), Some(Piece::End));
+                    let ends = matches!(stream.queue.front(), Some(Chunk::End));
                     let flags = if ends { flag::END_STREAM } else { 0 };
                     complete_head(&mut self.output[start..], size, flags);
                     events.push(Event::Sent { stream: id, bytes: size as u64 });
@@ -149,13 +149,13 @@ impl Connection {
                         self.finish(id);
                     }
                 }
-                Some(Piece::Trailers(_)) => {
-                    if let Some(Piece::Trailers(fields)) = stream.queue.pop_front() {
+                Some(Chunk::Trailers(_)) => {
+                    if let Some(Chunk::Trailers(fields)) = stream.queue.pop_front() {
                         self.write_block(id, &fields, true);
                         self.finish(id);
                     }
                 }
-                Some(Piece::End) => {
+                Some(Chunk::End) => {
                     write(&mut self.output, Kind::Data, flag::END_STREAM, id, &[]);
                     self.finish(id);
                 }
@@ -205,7 +205,7 @@ impl Connection {
 
     pub(super) fn close(&mut self, id: u32, ending: Ending) {
         if let Some(stream) = self.streams.remove(&id) {
-            self.unsent_bytes -= stream.queue.iter().map(Piece::size).sum::<usize>();
+            self.unsent_bytes -= stream.queue.iter().map(Chunk::size).sum::<usize>();
         }
         assert!(self.unsent_bytes == 0 || !self.streams.is_empty(), "unsent bytes have a stream");
         // A stalled client must not be able to fill the queue with closed streams.

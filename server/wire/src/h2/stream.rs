@@ -8,7 +8,7 @@ use super::hpack::Fields;
 
 /// An item in a stream's send queue.
 #[derive(Debug)]
-pub(super) enum Piece {
+pub(super) enum Chunk {
     /// A part of the body.
     Data(Bytes),
     /// Trailers, which end the stream.
@@ -17,10 +17,10 @@ pub(super) enum Piece {
     End,
 }
 
-impl Piece {
+impl Chunk {
     /// The number of body bytes in this item.
     pub fn size(&self) -> usize {
-        if let Piece::Data(data) = self { data.len() } else { 0 }
+        if let Chunk::Data(data) = self { data.len() } else { 0 }
     }
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Stream {
     /// Bytes that may be sent to the client. SETTINGS that shrink the window can make it negative.
     pub send_window: i64,
     /// The send queue.
-    pub queue: VecDeque<Piece>,
+    pub queue: VecDeque<Chunk>,
     /// Whether the stream is in the connection's round-robin queue.
     pub is_waiting: bool,
     /// Request bytes still expected, if `content-length` was given.
@@ -46,15 +46,15 @@ impl Stream {
     pub fn is_due(&self) -> bool {
         match self.queue.front() {
             None => false,
-            Some(Piece::Data(data)) => self.send_window > 0 || data.is_empty(),
-            Some(Piece::Trailers(_) | Piece::End) => true,
+            Some(Chunk::Data(data)) => self.send_window > 0 || data.is_empty(),
+            Some(Chunk::Trailers(_) | Chunk::End) => true,
         }
     }
 
-    /// Moves up to `room` queued body bytes to `out` and returns their count.
-    pub fn take(&mut self, room: usize, out: &mut Vec<u8>) -> usize {
-        let mut left = room;
-        while let Some(Piece::Data(data)) = self.queue.front_mut() {
+    /// Moves up to `capacity` queued body bytes to `out` and returns their count.
+    pub fn take(&mut self, capacity: usize, out: &mut Vec<u8>) -> usize {
+        let mut left = capacity;
+        while let Some(Chunk::Data(data)) = self.queue.front_mut() {
             let part = left.min(data.len());
             out.extend_from_slice(&data[..part]);
             data.advance(part);
@@ -64,7 +64,7 @@ impl Stream {
             }
             self.queue.pop_front();
         }
-        room - left
+        capacity - left
     }
 }
 

@@ -186,8 +186,8 @@ fn a_malformed_request_resets_only_its_stream() {
         vec![("a", "b"), good[0], good[1], good[2]],
     ];
     let mut client = client();
-    for (place, fields) in bad.iter().enumerate() {
-        let stream = place as u32 * 2 + 1;
+    for (index, fields) in bad.iter().enumerate() {
+        let stream = index as u32 * 2 + 1;
         let ends = flag::END_HEADERS | flag::END_STREAM;
         client.frame(Kind::Headers, ends, stream, &head(fields));
         let last = client.resets().pop();
@@ -219,8 +219,8 @@ fn an_invalid_body_resets_only_its_stream_and_is_reported() {
             (7, ErrorCode::ProtocolError)
         ]
     );
-    let told = client.events.iter().filter(|event| matches!(event, Event::Reset { .. }));
-    assert_eq!((told.count(), client.gone()), (4, None));
+    let count = client.events.iter().filter(|event| matches!(event, Event::Reset { .. }));
+    assert_eq!((count.count(), client.gone()), (4, None));
 }
 
 #[test]

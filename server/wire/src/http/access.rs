@@ -28,8 +28,8 @@ impl Default for Access {
     }
 }
 
-fn allows(list: &[String], asked: &str) -> bool {
-    list.iter().any(|one| one == ANY || one == asked)
+fn allows(list: &[String], requested: &str) -> bool {
+    list.iter().any(|one| one == ANY || one == requested)
 }
 
 impl Access {
@@ -75,12 +75,12 @@ impl Access {
         })
     }
 
-    /// The `Access-Control-Allow-Origin` value for a request from the origin `asked`.
-    pub fn origin(&self, asked: Option<&str>) -> Option<String> {
+    /// The `Access-Control-Allow-Origin` value for a request from the origin `requested`.
+    pub fn origin(&self, requested: Option<&str>) -> Option<String> {
         if allows(&self.origins, ANY) {
             return Some(ANY.to_owned());
         }
-        asked.filter(|asked| allows(&self.origins, asked)).map(str::to_owned)
+        requested.filter(|requested| allows(&self.origins, requested)).map(str::to_owned)
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use detcd::member::io::Input;
+use detcd::time::Monotonic;
 
 use super::{Exchange, HttpConnection, MetricsRequest, TEXT};
 use crate::client::{ClientSettings, PortRole};
@@ -111,16 +112,17 @@ impl Bridge {
     }
 
     /// The earliest request deadline.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
-        self.pages.values().filter_map(|page| page.http.next_deadline_ns()).min()
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.pages.values().filter_map(|page| page.http.next_deadline()).min()
     }
 
     /// The next request waiting for metrics, or for a profile.
     pub fn waiting(&mut self, for_profile: bool) -> Option<&mut HttpConnection> {
-        let is_profile = |wanted| matches!(wanted, MetricsRequest::Profile(_));
-        let waiting = self.all().filter(|http| http.wanted().map(is_profile) == Some(for_profile));
+        let is_profile = |page| matches!(page, MetricsRequest::Profile(_));
+        let waiting =
+            self.all().filter(|http| http.metrics_request().map(is_profile) == Some(for_profile));
         waiting.max_by_key(|http| {
-            matches!(http.exchange, Some(Exchange::MetricsRequest { is_asked: true, .. }))
+            matches!(http.exchange, Some(Exchange::MetricsRequest { is_requested: true, .. }))
         })
     }
 
@@ -129,7 +131,7 @@ impl Bridge {
         &mut self,
         event: &Event,
         frames: &mut h2::Connection,
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
     ) -> bool {
         let (stream, data, is_last) = match event {
@@ -152,7 +154,7 @@ impl Bridge {
         if body.len() > http.body_max() {
             http.answer(400, &[TEXT], &format!("400 Bad Request: {}", Malformed::TooLarge));
         } else if is_last {
-            http.request(Message { head, body: body.freeze() }, now_ns, inputs);
+            http.request(Message { head, body: body.freeze() }, now, inputs);
         } else {
             *request = Some((head, body));
         }

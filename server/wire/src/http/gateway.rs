@@ -43,6 +43,10 @@ impl Gateway {
 
     /// Converts the concatenated JSON messages of a body to protobuf. An empty body is one empty
     /// message.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidArgument` if the body is not JSON of the method's request, or has too many messages.
     pub fn read(&self, body: &[u8]) -> Result<Vec<Bytes>, Status> {
         let refuse =
             |error: serde_json::Error| Status::new(Code::InvalidArgument, error.to_string());

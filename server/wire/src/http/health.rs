@@ -7,7 +7,7 @@ use crate::tally::Checked;
 
 /// The endpoint requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum HealthEndpoint {
     Health,
     Live,
     Ready,
@@ -16,7 +16,7 @@ enum Kind {
 /// A health request in progress.
 #[derive(Debug)]
 pub(super) struct Health {
-    kind: Kind,
+    kind: HealthEndpoint,
     /// The single check named in the path, if any.
     only: Option<String>,
     /// Checks or alarms to ignore.
@@ -42,9 +42,9 @@ impl Health {
             Some((kind, only)) => (kind, Some(only)),
         };
         let kind = match kind {
-            "health" if only.is_none() => Kind::Health,
-            "livez" => Kind::Live,
-            "readyz" => Kind::Ready,
+            "health" if only.is_none() => HealthEndpoint::Health,
+            "livez" => HealthEndpoint::Live,
+            "readyz" => HealthEndpoint::Ready,
             _ => return None,
         };
         if only.is_some_and(|only| !checks(kind).contains(&only)) {
@@ -64,7 +64,7 @@ impl Health {
         })
     }
 
-    fn is_wanted(&self, check: &str) -> bool {
+    fn is_selected(&self, check: &str) -> bool {
         let is_only = self.only.as_deref().is_none_or(|only| only == check);
         is_only && !self.excluded.iter().any(|excluded| excluded == check)
     }
@@ -74,24 +74,26 @@ impl Health {
         if self.status.is_none() {
             return Some(Request::Status(pb::StatusRequest {}));
         }
-        let is_asked = |name: &str| self.reads.iter().any(|(asked, _)| *asked == name);
-        let wanted = match self.kind {
-            Kind::Health if self.refusal().is_some() => &[][..],
-            Kind::Health if self.is_serializable => &[SERIALIZABLE],
-            Kind::Health => &[LINEARIZABLE],
-            Kind::Live | Kind::Ready => checks(self.kind),
+        let is_requested = |name: &str| self.reads.iter().any(|(read, _)| *read == name);
+        let selected = match self.kind {
+            HealthEndpoint::Health if self.refusal().is_some() => &[][..],
+            HealthEndpoint::Health if self.is_serializable => &[SERIALIZABLE],
+            HealthEndpoint::Health => &[LINEARIZABLE],
+            HealthEndpoint::Live | HealthEndpoint::Ready => checks(self.kind),
         };
         let reads = [SERIALIZABLE, LINEARIZABLE].into_iter();
-        let mut open = reads.filter(|name| wanted.contains(name) && !is_asked(name));
-        open.find(|name| self.kind == Kind::Health || self.is_wanted(name)).map(|name| {
-            Request::Range(pb::RangeRequest {
-                key: "\0".into(),
-                limit: 1,
-                keys_only: true,
-                serializable: name == SERIALIZABLE,
-                ..pb::RangeRequest::default()
-            })
-        })
+        let mut open = reads.filter(|name| selected.contains(name) && !is_requested(name));
+        open.find(|name| self.kind == HealthEndpoint::Health || self.is_selected(name)).map(
+            |name| {
+                Request::Range(pb::RangeRequest {
+                    key: "\0".into(),
+                    limit: 1,
+                    keys_only: true,
+                    serializable: name == SERIALIZABLE,
+                    ..pb::RangeRequest::default()
+                })
+            },
+        )
     }
 
     /// Records the member's response.
@@ -125,7 +127,7 @@ impl Health {
 
     /// The response for the client.
     pub fn response(&self) -> HealthResponse {
-        if self.kind == Kind::Health {
+        if self.kind == HealthEndpoint::Health {
             let failed = self.reads.iter().find_map(|(_, result)| result.as_ref().err());
             let reason = self.refusal().or(failed.map(|error| format!("RANGE ERROR:{error}")));
             let is_well = reason.is_none();
@@ -135,7 +137,7 @@ impl Health {
         }
         let mut lines = String::new();
         let mut is_well = true;
-        for check in checks(self.kind).iter().filter(|check| self.is_wanted(check)) {
+        for check in checks(self.kind).iter().filter(|check| self.is_selected(check)) {
             match self.check(check) {
                 Ok(()) => lines += &format!("[+]{check} ok\n"),
                 Err(error) => {
@@ -154,12 +156,12 @@ impl Health {
     /// The check results to count in the metrics for a request answered with `status`.
     pub fn results(&self, status: u16) -> Vec<Checked> {
         let endpoint = match self.kind {
-            Kind::Health => return vec![("health", "", status == 200)],
-            Kind::Live => "livez",
-            Kind::Ready => "readyz",
+            HealthEndpoint::Health => return vec![("health", "", status == 200)],
+            HealthEndpoint::Live => "livez",
+            HealthEndpoint::Ready => "readyz",
         };
-        let wanted = checks(self.kind).iter().filter(|check| self.is_wanted(check));
-        wanted.map(|check| (endpoint, *check, self.check(check).is_ok())).collect()
+        let selected = checks(self.kind).iter().filter(|check| self.is_selected(check));
+        selected.map(|check| (endpoint, *check, self.check(check).is_ok())).collect()
     }
 
     fn check(&self, name: &str) -> Result<(), String> {
@@ -176,11 +178,11 @@ impl Health {
     }
 }
 
-fn checks(kind: Kind) -> &'static [&'static str] {
+fn checks(kind: HealthEndpoint) -> &'static [&'static str] {
     match kind {
-        Kind::Health => &[],
-        Kind::Live => &[SERIALIZABLE],
-        Kind::Ready => &["data_corruption", SERIALIZABLE, LINEARIZABLE, "non_learner"],
+        HealthEndpoint::Health => &[],
+        HealthEndpoint::Live => &[SERIALIZABLE],
+        HealthEndpoint::Ready => &["data_corruption", SERIALIZABLE, LINEARIZABLE, "non_learner"],
     }
 }
 
@@ -217,8 +219,8 @@ mod tests {
             ("", &alone, true, 503, "RAFT NO LEADER"),
             ("serializable=true", &alone, true, 200, ""),
         ] {
-            let (told, text) = ask("/health", query, status, read);
-            assert_eq!(told, code, "{text}");
+            let (actual, text) = ask("/health", query, status, read);
+            assert_eq!(actual, code, "{text}");
             assert!(text.contains(&format!(r#""reason":"{reason}""#)), "{text}");
         }
     }

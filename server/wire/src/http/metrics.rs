@@ -48,23 +48,23 @@ impl MetricsRequest {
 
 /// The requested profile duration. Invalid values select the default, as in Go.
 fn seconds(query: &str) -> Duration {
-    let asked = query.split('&').find_map(|pair| pair.strip_prefix("seconds="));
-    let seconds = asked.and_then(|seconds| seconds.parse().ok()).filter(|seconds| *seconds > 0);
+    let requested = query.split('&').find_map(|pair| pair.strip_prefix("seconds="));
+    let seconds = requested.and_then(|seconds| seconds.parse().ok()).filter(|seconds| *seconds > 0);
     seconds.map_or(PROFILE_TIME, Duration::from_secs).min(PROFILE_TIME_MAX)
 }
 
 impl HttpConnection {
     /// Returns the pending metrics request, only once.
-    pub fn take_wanted(&mut self) -> Option<MetricsRequest> {
-        let Some(Exchange::MetricsRequest { wanted, is_asked, .. }) = &mut self.exchange else {
+    pub fn take_metrics_request(&mut self) -> Option<MetricsRequest> {
+        let Some(Exchange::MetricsRequest { page, is_requested, .. }) = &mut self.exchange else {
             return None;
         };
-        (!std::mem::replace(is_asked, true)).then_some(*wanted)
+        (!std::mem::replace(is_requested, true)).then_some(*page)
     }
 
-    pub(super) fn wanted(&self) -> Option<MetricsRequest> {
-        if let Some(Exchange::MetricsRequest { wanted, .. }) = self.exchange {
-            Some(wanted)
+    pub(super) fn metrics_request(&self) -> Option<MetricsRequest> {
+        if let Some(Exchange::MetricsRequest { page, .. }) = self.exchange {
+            Some(page)
         } else {
             None
         }
@@ -72,7 +72,7 @@ impl HttpConnection {
 
     /// Answers the pending metrics request.
     pub fn provide_metrics(&mut self, text: &str) {
-        let kind = match self.wanted() {
+        let kind = match self.metrics_request() {
             Some(MetricsRequest::Metrics) if self.settings.grpc.compat == CompatVersion::V3_5 => {
                 "text/plain; version=0.0.4; charset=utf-8"
             }
@@ -95,7 +95,7 @@ impl HttpConnection {
 
     /// Answers the pending profile request with a profile or an error.
     pub fn profiled(&mut self, profile: &Result<Vec<u8>, String>) {
-        if !matches!(self.wanted(), Some(MetricsRequest::Profile(_))) {
+        if !matches!(self.metrics_request(), Some(MetricsRequest::Profile(_))) {
             return;
         }
         self.exchange = None;

@@ -14,6 +14,8 @@ mod socket;
 mod tests;
 mod timers;
 
+use std::time::Duration;
+
 use bytes::{Bytes, BytesMut};
 use detcd::api::{CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
@@ -21,6 +23,7 @@ use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{
     CallOptions, Credentials, Input, PeerAnswer, PeerCallError, StreamItem, StreamKind,
 };
+use detcd::time::Monotonic;
 
 pub use self::access::Access;
 use self::access::cors;
@@ -31,11 +34,11 @@ use self::health::Health;
 pub use self::metrics::MetricsRequest;
 use self::pairs::Pairs;
 use self::socket::WebSocket;
-use self::timers::HEAD_TIMEOUT_NS;
+use self::timers::HEAD_TIMEOUT;
 use crate::client::{ClientSettings, OUTPUT_MAX, PortRole};
 use crate::grpc::{
-    Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, plain_answer, plain_item,
-    timeout_ns,
+    Method, STREAM_WINDOW, Status, Streaming, bearer, find_method, parse_timeout, plain_answer,
+    plain_item,
 };
 use crate::h1::{self, Framing, Head, Reader, Start};
 use crate::ids;
@@ -65,9 +68,9 @@ enum Exchange {
     Stream(Gateway, &'static Streaming, Form),
     Version,
     MetricsRequest {
-        wanted: MetricsRequest,
+        page: MetricsRequest,
         /// `take_wanted` has already returned this request.
-        is_asked: bool,
+        is_requested: bool,
         /// The response is compressed with gzip.
         compresses: bool,
     },
@@ -92,9 +95,9 @@ pub struct HttpConnection {
     stream: Option<u32>,
     exchange: Option<Exchange>,
     /// The client's deadline for the current request, if it set one.
-    deadline_ns: Option<u64>,
+    deadline: Option<Monotonic>,
     /// The deadline for completing a partially received request head.
-    head_deadline_ns: Option<u64>,
+    head_deadline: Option<Monotonic>,
     /// Call counts for the metrics.
     pub counts: CallCounts,
     /// The head of a streaming response has been written.
@@ -127,8 +130,8 @@ impl HttpConnection {
             sequence: 0,
             stream: None,
             exchange: None,
-            deadline_ns: None,
-            head_deadline_ns: None,
+            deadline: None,
+            head_deadline: None,
             counts: CallCounts::default(),
             has_begun: false,
             sent: 0,
@@ -163,9 +166,9 @@ impl HttpConnection {
     }
 
     /// Processes received bytes.
-    pub fn receive(&mut self, bytes: &mut BytesMut, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         while self.exchange.is_none() && !self.is_over && self.output.len() <= OUTPUT_MAX {
-            let head_deadline_ns = self.head_deadline_ns.take();
+            let head_deadline = self.head_deadline.take();
             let message = self.reader.next(bytes, self.body_max());
             if message.is_ok() {
                 self.reader.write_continue(&mut self.output);
@@ -173,10 +176,10 @@ impl HttpConnection {
             match message {
                 Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
                 Ok(None) => {
-                    self.head_deadline_ns = head_deadline_ns.or(Some(now_ns + HEAD_TIMEOUT_NS));
+                    self.head_deadline = head_deadline.or(Some(now.after(HEAD_TIMEOUT)));
                     return;
                 }
-                Ok(Some(message)) => self.request(message, now_ns, inputs),
+                Ok(Some(message)) => self.request(message, now, inputs),
                 Err(error) => {
                     self.framing = Framing { is_last: true, ..Framing::default() };
                     self.answer(400, &[TEXT], &format!("400 Bad Request: {error}"));
@@ -203,9 +206,9 @@ impl HttpConnection {
                 let id = RequestId(self.id());
                 let options =
                     CallOptions { credentials: Credentials::Process, ..CallOptions::default() };
-                let asked = Box::new(request.clone());
+                let boxed = Box::new(request.clone());
                 self.exchange = Some(Exchange::Health(Box::new((health, request))));
-                inputs.push(Input::Request { id, request: asked, options });
+                inputs.push(Input::Request { id, request: boxed, options });
             }
         }
     }
@@ -216,7 +219,7 @@ impl HttpConnection {
         gateway: Gateway,
         head: &Head,
         body: &[u8],
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
     ) {
         let method = find_method(gateway.method, self.settings.grpc.compat)
@@ -228,10 +231,10 @@ impl HttpConnection {
             return self.no_route(status, Code::Unimplemented, "Method Not Allowed");
         }
         if let Some(field) = head.field("Grpc-Timeout") {
-            match timeout_ns(field.as_bytes()) {
+            match parse_timeout(field.as_bytes()) {
                 // In the gateway, zero means no timeout.
-                Ok(0) => {}
-                Ok(timeout_ns) => self.deadline_ns = Some(now_ns.saturating_add(timeout_ns)),
+                Ok(Duration::ZERO) => {}
+                Ok(timeout) => self.deadline = Some(now.after(timeout)),
                 Err(_) => {
                     let text = format!("invalid grpc-timeout: {field}");
                     return self.fail(400, &Status::new(Code::InvalidArgument, text));
@@ -373,8 +376,8 @@ impl HttpConnection {
                 let status = Status::of(error, self.settings.grpc.compat);
                 self.fail(http_status(status.code), &status);
             }
-            (Some(Exchange::Health(asked)), result) => {
-                let (mut health, request) = *asked;
+            (Some(Exchange::Health(pending)), result) => {
+                let (mut health, request) = *pending;
                 health.take(&request, result);
                 self.ask_health(health, inputs);
             }
@@ -392,7 +395,7 @@ impl HttpConnection {
         {
             let fields = with_common_headers(&fields, self.origin.as_deref(), self.framing);
             h1::chunked_response(&mut self.output, 200, &fields);
-            self.deadline_ns = None;
+            self.deadline = None;
             self.exchange = Some(Exchange::Pairs(Box::new(pairs)));
             return self.write_pairs();
         }

@@ -10,7 +10,7 @@ use prost_reflect::MessageDescriptor;
 
 use super::gateway::{Gateway, POOL, json};
 
-/// Responses with at most this many bytes of keys and values are encoded in one piece.
+/// Responses with at most this many bytes of keys and values are encoded as a whole.
 const WHOLE_MAX: usize = 256 << 10;
 
 /// The target size of a part. A pair is never split.
@@ -28,7 +28,7 @@ pub(super) struct Pairs {
 }
 
 impl Pairs {
-    /// Returns `None` if the response is small enough to encode in one piece.
+    /// Returns `None` if the response is small enough to encode as a whole.
     pub fn of(gateway: &Gateway, answer: &RangeResponse) -> Option<Pairs> {
         let bytes: usize = answer.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
         if bytes <= WHOLE_MAX {

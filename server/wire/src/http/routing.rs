@@ -3,6 +3,7 @@
 use detcd::api::Code;
 use detcd::id::CallId;
 use detcd::member::io::{Input, PeerCall};
+use detcd::time::Monotonic;
 
 use super::gateway::Gateway;
 use super::health::Health;
@@ -17,10 +18,10 @@ const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request agains
                                    ignored and not used as expected\n";
 
 impl HttpConnection {
-    pub(super) fn request(&mut self, message: Message, now_ns: u64, inputs: &mut Vec<Input>) {
+    pub(super) fn request(&mut self, message: Message, now: Monotonic, inputs: &mut Vec<Input>) {
         let Message { head, body } = message;
         self.sequence += 1;
-        self.deadline_ns = None;
+        self.deadline = None;
         self.framing = Framing::of(&head);
         // The bridge to HTTP/2 needs the whole response to find its end.
         self.framing.is_head &= self.stream.is_none();
@@ -53,7 +54,7 @@ impl HttpConnection {
             return self.page(&head, inputs);
         }
         match Gateway::find(path) {
-            Some(gateway) => self.call(gateway, &head, &body, now_ns, inputs),
+            Some(gateway) => self.call(gateway, &head, &body, now, inputs),
             None => self.no_route(404, Code::NotFound, "Not Found"),
         }
     }
@@ -65,7 +66,7 @@ impl HttpConnection {
         let has_methods = self.role != PortRole::Metrics;
         let health = Health::find(path, query);
         let has_profiles = has_methods && self.settings.access.has_profiles;
-        let wanted = MetricsRequest::at(path, query).filter(|wanted| match wanted {
+        let page = MetricsRequest::at(path, query).filter(|page| match page {
             MetricsRequest::Metrics => true,
             MetricsRequest::Variables => has_methods,
             MetricsRequest::CommandLine | MetricsRequest::Profile(_) => has_profiles,
@@ -74,16 +75,17 @@ impl HttpConnection {
             return self.answer(200, &[TEXT], PROFILES);
         }
         let is_version = has_methods && path == "/version";
-        if wanted.is_none() && !is_version && health.is_none() {
+        if page.is_none() && !is_version && health.is_none() {
             return self.answer(404, &[TEXT, NO_SNIFF], "404 page not found\n");
         }
-        let takes_any_method = wanted.is_some_and(|wanted| wanted != MetricsRequest::Variables);
+        let takes_any_method = page.is_some_and(|page| page != MetricsRequest::Variables);
         if method != "GET" && !takes_any_method {
             return self.answer(405, &[TEXT, NO_SNIFF, ("Allow", "GET")], "Method Not Allowed\n");
         }
-        if let Some(wanted) = wanted {
-            let compresses = wanted == MetricsRequest::Metrics && head.prefers_gzip();
-            self.exchange = Some(Exchange::MetricsRequest { wanted, is_asked: false, compresses });
+        if let Some(page) = page {
+            let compresses = page == MetricsRequest::Metrics && head.prefers_gzip();
+            self.exchange =
+                Some(Exchange::MetricsRequest { page, is_requested: false, compresses });
             return;
         }
         match health {

@@ -76,6 +76,10 @@ impl WebSocket {
     }
 
     /// The next message, if it is complete.
+    ///
+    /// # Errors
+    ///
+    /// `Closed` if the client has closed the socket or violated the protocol.
     pub fn read(
         &mut self,
         input: &mut BytesMut,

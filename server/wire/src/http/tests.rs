@@ -1,9 +1,11 @@
 //! Byte-level tests of HTTP requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use detcd::config::CompatVersion;
 use detcd::proto::etcdserverpb as pb;
+use detcd::time::Monotonic;
 
 use super::*;
 use crate::grpc::GrpcSettings;
@@ -12,16 +14,10 @@ const UPGRADE: &str = "Upgrade: websocket\r\nSec-WebSocket-Key: a\r\n";
 
 fn connection() -> HttpConnection {
     let compat = CompatVersion::V3_6;
-    let (message_bytes, streams, pings_apart_ns) = (1000, 1, 0);
+    let (message_bytes, streams, pings_apart) = (1000, 1, Duration::ZERO);
     let has_traces = false;
-    let grpc = GrpcSettings {
-        compat,
-        message_bytes,
-        streams,
-        pings_apart_ns,
-        keep_alive: None,
-        has_traces,
-    };
+    let grpc =
+        GrpcSettings { compat, message_bytes, streams, pings_apart, keep_alive: None, has_traces };
     let settings = ClientSettings { grpc, access: Arc::default(), has_common_name: false };
     HttpConnection::new(1, settings, PortRole::All, false)
 }
@@ -37,9 +33,9 @@ fn pipelined_requests_are_answered_in_order() {
     let put = put.replace("14", &"{\"key\":\"YQ==\"}".len().to_string());
     let mut bytes = BytesMut::from(&*(put.clone() + &put));
     for sequence in [1, 2] {
-        http.receive(&mut bytes, 0, &mut inputs);
-        let asked = inputs.pop().unwrap();
-        assert!(matches!(asked, Input::Request { id, .. } if id.0 == 1 << 32 | sequence));
+        http.receive(&mut bytes, Monotonic::ZERO, &mut inputs);
+        let request = inputs.pop().unwrap();
+        assert!(matches!(request, Input::Request { id, .. } if id.0 == 1 << 32 | sequence));
         assert!(inputs.is_empty());
         let answer = Ok(Response::Put(pb::PutResponse::default()));
         http.reply(RequestId(1 << 32 | sequence), &answer, &mut inputs);
@@ -53,7 +49,7 @@ fn a_stream_is_sent_as_json_lines_until_it_ends() {
     let (mut http, mut inputs) = (connection(), Vec::new());
     let body = r#"{"create_request":{"key":"YQ=="}}"#;
     let head = format!("POST /v3/watch HTTP/1.1\r\nContent-Length: {}\r\n\r\n", body.len());
-    http.receive(&mut BytesMut::from(&*(head + body)), 0, &mut inputs);
+    http.receive(&mut BytesMut::from(&*(head + body)), Monotonic::ZERO, &mut inputs);
     let id = StreamId(1 << 32 | 1);
     assert!(matches!(inputs[..], [Input::StreamOpen { .. }, Input::StreamMessage { .. }]));
     let item = StreamItem::Watch(pb::WatchResponse { created: true, ..Default::default() });
@@ -78,11 +74,11 @@ fn invalid_requests_get_the_matching_http_status() {
         ("OPTIONS /v3/kv/put", "200"),
     ] {
         let request = format!("{line} HTTP/1.1\r\n\r\n");
-        http.receive(&mut BytesMut::from(&*request), 0, &mut inputs);
+        http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
         let response = take_output(&mut http);
         assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{line}: {response}");
     }
-    http.receive(&mut BytesMut::from("no HTTP\r\n\r\n"), 0, &mut inputs);
+    http.receive(&mut BytesMut::from("no HTTP\r\n\r\n"), Monotonic::ZERO, &mut inputs);
     assert!(take_output(&mut http).starts_with("HTTP/1.1 400") && http.is_over());
 }
 
@@ -90,7 +86,7 @@ fn invalid_requests_get_the_matching_http_status() {
 fn a_response_to_head_leaves_the_connection_usable() {
     let mut http = connection();
     let requests = "HEAD /nothing HTTP/1.1\r\n\r\nGET /nothing HTTP/1.1\r\n\r\n";
-    http.receive(&mut BytesMut::from(requests), 0, &mut Vec::new());
+    http.receive(&mut BytesMut::from(requests), Monotonic::ZERO, &mut Vec::new());
     let responses = take_output(&mut http);
     assert!(responses.contains("Content-Length: 19\r\n\r\nHTTP/1.1 404"), "{responses}");
     assert_eq!(responses.matches("page not found").count(), 1);
@@ -101,7 +97,7 @@ fn a_client_that_holds_back_its_body_is_told_to_continue() {
     let (mut http, mut inputs) = (connection(), Vec::new());
     let head = "POST /v3/kv/put HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n";
     for (sent, received) in [(head, "HTTP/1.1 100 Continue\r\n\r\n"), ("{", ""), ("}", "")] {
-        http.receive(&mut BytesMut::from(sent), 0, &mut inputs);
+        http.receive(&mut BytesMut::from(sent), Monotonic::ZERO, &mut inputs);
         assert_eq!(take_output(&mut http), received);
     }
     assert!(matches!(inputs[..], [Input::Request { .. }]));
@@ -113,14 +109,18 @@ fn a_call_is_cancelled_at_its_deadline() {
     let request = |path, timeout: &str| {
         format!("POST /v3/{path} HTTP/1.1\r\nGrpc-Timeout: {timeout}\r\n\r\n")
     };
-    http.receive(&mut BytesMut::from(&*request("kv/range", "5x")), 0, &mut inputs);
+    http.receive(&mut BytesMut::from(&*request("kv/range", "5x")), Monotonic::ZERO, &mut inputs);
     assert!(take_output(&mut http).ends_with(r#"{"code":3,"message":"invalid grpc-timeout: 5x"}"#));
     for path in ["kv/range", "watch"] {
-        http.receive(&mut BytesMut::from(&*request(path, "7n")), 100, &mut inputs);
-        assert_eq!(http.next_deadline_ns(), Some(107));
-        http.tick(106, &mut inputs);
+        http.receive(
+            &mut BytesMut::from(&*request(path, "7n")),
+            Monotonic::from_nanos(100),
+            &mut inputs,
+        );
+        assert_eq!(http.next_deadline(), Some(Monotonic::from_nanos(107)));
+        http.tick(Monotonic::from_nanos(106), &mut inputs);
         assert_eq!(take_output(&mut http), "");
-        http.tick(107, &mut inputs);
+        http.tick(Monotonic::from_nanos(107), &mut inputs);
         let response = take_output(&mut http);
         assert!(response.starts_with("HTTP/1.1 504"), "{response}");
         assert!(
@@ -128,7 +128,7 @@ fn a_call_is_cancelled_at_its_deadline() {
             "{response}"
         );
         assert!(matches!(inputs.pop(), Some(Input::Cancel(_) | Input::StreamClose(_))));
-        assert_eq!(http.next_deadline_ns(), None);
+        assert_eq!(http.next_deadline(), None);
     }
 }
 
@@ -137,7 +137,7 @@ fn the_bearer_websocket_subprotocol_is_echoed() {
     for field in ["Sec-WebSocket-Protocol: Bearer, word.1\r\n", ""] {
         let mut http = connection();
         let request = format!("GET /v3/watch HTTP/1.1\r\n{UPGRADE}{field}\r\n");
-        http.receive(&mut BytesMut::from(&*request), 0, &mut Vec::new());
+        http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut Vec::new());
         let response = take_output(&mut http);
         assert!(response.starts_with("HTTP/1.1 101"), "{response}");
         assert_eq!(
@@ -151,7 +151,7 @@ fn the_bearer_websocket_subprotocol_is_echoed() {
 fn each_renewal_of_a_body_is_answered() {
     let (mut http, mut inputs) = (connection(), Vec::new());
     let request = "POST /v3/lease/keepalive HTTP/1.1\r\nContent-Length: 4\r\n\r\n{}{}";
-    http.receive(&mut BytesMut::from(request), 0, &mut inputs);
+    http.receive(&mut BytesMut::from(request), Monotonic::ZERO, &mut inputs);
     let item = StreamItem::KeepAlive(pb::LeaseKeepAliveResponse::default());
     for is_last in [false, true] {
         http.item(StreamId(1 << 32 | 1), &item, 1, &mut inputs);
@@ -172,11 +172,15 @@ fn a_head_has_five_minutes_from_its_first_byte() {
         (5, "G", Some(305)),
     ] {
         bytes.extend(text.bytes());
-        http.receive(&mut bytes, now_s * 1_000_000_000, &mut Vec::new());
-        assert_eq!(http.next_deadline_ns().map(|ns| ns / 1_000_000_000), deadline_s, "{text}");
+        http.receive(&mut bytes, Monotonic::from_nanos(now_s * 1_000_000_000), &mut Vec::new());
+        assert_eq!(
+            http.next_deadline().map(|at| at.as_nanos() / 1_000_000_000),
+            deadline_s,
+            "{text}"
+        );
     }
-    http.tick(305_000_000_000, &mut Vec::new());
-    assert!(http.is_over() && http.next_deadline_ns().is_none());
+    http.tick(Monotonic::from_nanos(305_000_000_000), &mut Vec::new());
+    assert!(http.is_over() && http.next_deadline().is_none());
 }
 
 #[test]
@@ -185,7 +189,7 @@ fn a_get_that_is_not_upgraded_starts_no_call() {
     for (path, fields) in [("auth/disable", key), ("auth/disable", UPGRADE), ("watch", key)] {
         let (mut http, mut inputs) = (connection(), Vec::new());
         let request = format!("GET /v3/{path} HTTP/1.1\r\n{fields}\r\n");
-        http.receive(&mut BytesMut::from(&*request), 0, &mut inputs);
+        http.receive(&mut BytesMut::from(&*request), Monotonic::ZERO, &mut inputs);
         assert!(
             inputs.is_empty() && take_output(&mut http).starts_with("HTTP/1.1 501"),
             "{request}"

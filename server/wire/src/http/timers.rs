@@ -1,27 +1,30 @@
 //! Timeouts for calls (`Grpc-Timeout`) and for reading request heads.
 
+use std::time::Duration;
+
 use detcd::id::{RequestId, StreamId};
 use detcd::member::io::Input;
+use detcd::time::Monotonic;
 
 use super::{Exchange, HttpConnection, http_status};
 use crate::grpc::Status;
 
 /// How long a head may take from its first byte (contract-api.md, section 8.1). As in etcd, bodies
 /// and idle connections have no limit.
-pub(super) const HEAD_TIMEOUT_NS: u64 = 300_000_000_000;
+pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 impl HttpConnection {
     /// When `tick` is due.
-    pub fn next_deadline_ns(&self) -> Option<u64> {
-        self.deadline_ns.filter(|_| self.exchange.is_some()).or(self.head_deadline_ns)
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.deadline.filter(|_| self.exchange.is_some()).or(self.head_deadline)
     }
 
     /// Fails the call or closes the connection if its deadline has passed.
-    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
-        if self.next_deadline_ns().is_none_or(|at_ns| at_ns > now_ns) {
+    pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        if self.next_deadline().is_none_or(|at| at > now) {
             return;
         }
-        if self.head_deadline_ns.take().is_some() {
+        if self.head_deadline.take().is_some() {
             self.is_over = true;
         } else if let Some(Exchange::Stream(..)) = self.exchange {
             inputs.push(Input::StreamClose(StreamId(self.id())));

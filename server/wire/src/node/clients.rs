@@ -9,6 +9,7 @@ use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::Member;
 use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
+use detcd::time::Monotonic;
 
 use super::metrics::Metrics;
 use super::timers::Timers;
@@ -47,7 +48,7 @@ pub struct Clients {
 pub struct EndedCall {
     pub handled: Handled,
     pub traced: Traced,
-    pub ended_ns: u64,
+    pub ended_at: Monotonic,
     /// The client's address.
     pub client: Option<SocketAddr>,
 }
@@ -135,32 +136,32 @@ impl Clients {
         &mut self,
         number: u32,
         bytes: &mut BytesMut,
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
         metrics: &mut Metrics,
     ) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         let before = bytes.len();
-        client.receive(bytes, now_ns, inputs);
+        client.receive(bytes, now, inputs);
         metrics.received_bytes += (before - bytes.len()) as u64;
-        if let Some(at_ns) = client.next_deadline_ns() {
-            self.timers.set(number, at_ns);
+        if let Some(at) = client.next_deadline() {
+            self.timers.set(number, at);
         }
         self.touched.insert(number);
     }
 
     /// When `tick` is due.
-    pub fn next_deadline_ns(&self) -> u64 {
-        self.timers.next_ns()
+    pub fn next_deadline(&self) -> Monotonic {
+        self.timers.next_at()
     }
 
     /// Handles expired timers.
-    pub fn tick(&mut self, now_ns: u64, inputs: &mut Vec<Input>) {
-        while let Some(number) = self.timers.pop(now_ns) {
+    pub fn tick(&mut self, now: Monotonic, inputs: &mut Vec<Input>) {
+        while let Some(number) = self.timers.pop(now) {
             let Some(client) = self.clients.get_mut(&number) else { continue };
-            client.tick(now_ns, inputs);
-            if let Some(at_ns) = client.next_deadline_ns() {
-                self.timers.set(number, at_ns);
+            client.tick(now, inputs);
+            if let Some(at) = client.next_deadline() {
+                self.timers.set(number, at);
             }
             self.touched.insert(number);
         }
@@ -170,14 +171,14 @@ impl Clients {
     pub fn output(
         &mut self,
         number: u32,
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
         metrics: &mut Metrics,
     ) -> Option<&mut Vec<u8>> {
         let client = self.clients.get_mut(&number).filter(|client| !client.is_timed_out())?;
-        client.drained(now_ns, inputs);
+        client.drained(now, inputs);
         let client_address = self.addresses.get(&number).copied();
-        note_calls(client, client_address, now_ns, metrics, &mut self.traced);
+        note_calls(client, client_address, now, metrics, &mut self.traced);
         Some(client.output())
     }
 
@@ -190,7 +191,7 @@ impl Clients {
     pub fn close(
         &mut self,
         number: u32,
-        now_ns: u64,
+        now: Monotonic,
         inputs: &mut Vec<Input>,
         metrics: &mut Metrics,
     ) {
@@ -198,7 +199,7 @@ impl Clients {
         if let Some(mut client) = self.clients.remove(&number) {
             client.close(inputs);
             let address = self.addresses.remove(&number);
-            note_calls(&mut client, address, now_ns, metrics, &mut self.traced);
+            note_calls(&mut client, address, now, metrics, &mut self.traced);
             metrics.collect(client.tally());
         }
     }
@@ -209,8 +210,8 @@ impl Clients {
     }
 
     /// Returns a client's pending metrics request, only once.
-    pub fn take_wanted(&mut self, number: u32) -> Option<MetricsRequest> {
-        self.clients.get_mut(&number)?.take_wanted()
+    pub fn take_metrics_request(&mut self, number: u32) -> Option<MetricsRequest> {
+        self.clients.get_mut(&number)?.take_metrics_request()
     }
 
     /// Answers a client's profile request with a profile or an error.
@@ -291,7 +292,7 @@ impl Clients {
 fn note_calls(
     client: &mut ClientConnection,
     address: Option<SocketAddr>,
-    now_ns: u64,
+    now: Monotonic,
     metrics: &mut Metrics,
     traces: &mut Vec<EndedCall>,
 ) {
@@ -303,7 +304,7 @@ fn note_calls(
     started.chunk_by(PartialEq::eq).for_each(|run| metrics.started(run[0], run.len()));
     handled.chunk_by(PartialEq::eq).for_each(|run| metrics.handled(run[0], run.len()));
     for (handled, traced) in client.take_traced() {
-        metrics.record_latency(handled.0, now_ns.saturating_sub(traced.began_ns));
-        traces.push(EndedCall { handled, traced, ended_ns: now_ns, client: address });
+        metrics.record_latency(handled.0, now.since(traced.began_at));
+        traces.push(EndedCall { handled, traced, ended_at: now, client: address });
     }
 }

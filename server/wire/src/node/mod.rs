@@ -1,5 +1,5 @@
-//! The node with its transport of bytes, without I/O. The host owns the sockets, threads and clocks:
-//! it reports events to the node and performs the node's actions.
+//! The node with its transport of bytes, without I/O. The host owns the sockets, threads and
+//! clocks: it reports events to the node and performs the node's actions.
 
 mod clients;
 mod metrics;
@@ -23,7 +23,7 @@ pub use detcd::driver::node::NodeAction;
 use detcd::driver::open::OpenError;
 use detcd::member::{DiskImage, Member};
 use detcd::storage::backend::Failure;
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 
 pub use self::metrics::{Histogram, Page};
 use self::peers::PeerContext;
@@ -135,11 +135,11 @@ impl Node {
             if let Some(member) = self.core.member() {
                 self.wire.clients.follow(member);
             }
-            let (now_ns, inputs) = (now.monotonic.as_nanos(), &mut self.core.queues.inputs);
+            let inputs = &mut self.core.queues.inputs;
             return self.wire.clients.receive(
                 connection,
                 bytes,
-                now_ns,
+                now.monotonic,
                 inputs,
                 &mut self.wire.metrics,
             );
@@ -150,8 +150,13 @@ impl Node {
     /// Bytes to write to a connection, or `None` if it must be closed at once.
     pub fn output(&mut self, connection: u32, now: Now) -> Option<&mut Vec<u8>> {
         if self.wire.clients.has(connection) {
-            let (now_ns, inputs) = (now.monotonic.as_nanos(), &mut self.core.queues.inputs);
-            return self.wire.clients.output(connection, now_ns, inputs, &mut self.wire.metrics);
+            let inputs = &mut self.core.queues.inputs;
+            return self.wire.clients.output(
+                connection,
+                now.monotonic,
+                inputs,
+                &mut self.wire.metrics,
+            );
         }
         self.wire.peers.output(connection, &mut self.core.queues.disk)
     }
@@ -161,7 +166,7 @@ impl Node {
         if self.wire.clients.has(connection) {
             self.wire.metrics.sent_bytes += bytes as u64;
         } else {
-            self.wire.peers.wrote(connection, now.monotonic.as_nanos());
+            self.wire.peers.wrote(connection, now.monotonic);
         }
     }
 
@@ -172,10 +177,9 @@ impl Node {
 
     /// Handles a connection that closed or could not be established.
     pub fn closed(&mut self, connection: u32, why: &str, now: Now) {
-        let now_ns = now.monotonic.as_nanos();
         self.wire.clients.close(
             connection,
-            now_ns,
+            now.monotonic,
             &mut self.core.queues.inputs,
             &mut self.wire.metrics,
         );
@@ -183,21 +187,21 @@ impl Node {
     }
 
     /// Returns a client's pending metrics request, only once.
-    pub fn take_wanted(&mut self, connection: u32) -> Option<MetricsRequest> {
-        self.wire.clients.take_wanted(connection)
+    pub fn take_metrics_request(&mut self, connection: u32) -> Option<MetricsRequest> {
+        self.wire.clients.take_metrics_request(connection)
     }
 
     /// Answers a client's metrics request. `process` is the part that the host provides.
     pub fn provide_metrics(
         &mut self,
         connection: u32,
-        wanted: MetricsRequest,
+        request: MetricsRequest,
         process: &str,
         now: Now,
     ) {
         let Some(member) = self.core.member() else { return };
         let peers = (&self.wire.peers.counts, &self.wire.peers.prober.round_trips);
-        let text = match wanted {
+        let text = match request {
             MetricsRequest::Metrics => {
                 self.wire.clients.collect(&mut self.wire.metrics);
                 self.wire.metrics.text(member, self.core.config(), peers, now.monotonic) + process
@@ -243,9 +247,9 @@ impl Node {
     }
 
     /// When `step` is next due if no event occurs.
-    pub fn next_deadline_ns(&self) -> u64 {
-        let connections = self.member().map_or(u64::MAX, |_| self.wire.next_deadline_ns());
-        self.core.next_deadline_ns().min(connections)
+    pub fn next_deadline(&self) -> Monotonic {
+        let connections = self.member().map_or(Monotonic::NEVER, |_| self.wire.next_deadline());
+        self.core.next_deadline().min(connections)
     }
 
     /// Runs due timers, steps the member and starts disk jobs.

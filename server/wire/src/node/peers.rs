@@ -16,13 +16,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use detcd::config::url::{Url, strip_scheme};
 use detcd::driver::disk::{DiskQueue, SentDatabase};
-use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers, READ_TIMEOUT_NS};
+use detcd::driver::peers::{Attempt, Dialed, PeerAction, Peers, READ_TIMEOUT};
 use detcd::id::{CallId, ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, Input, Output, PeerCall, PeerCallError, PeerHeader};
 use detcd::message::RaftMessage;
 use detcd::report::{Level, LogLine};
 use detcd::storage::database::PinId;
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 
 use self::databases::{Outgoing, Upload};
 use self::probing::{Probe, Prober};
@@ -32,6 +32,9 @@ use super::metrics::PeerCounts;
 use crate::h1::{self, Head, Message, Reader, Start};
 use crate::ids;
 use crate::peer::{self, Envelope, RaftRequest, StreamReader, StreamWriter};
+
+/// A timeout that never ends.
+const NO_TIMEOUT: Duration = Duration::from_nanos(u64::MAX);
 
 /// Reading from a peer pauses while this many response bytes are buffered for it.
 const UNREAD_MAX: usize = 1 << 18;
@@ -47,7 +50,7 @@ pub const EOF: &str = "EOF";
 struct Inbound {
     connection: u32,
     /// The raft request to approve and its sender; `None` for a peer call.
-    asked: Option<(RaftRequest, MemberId)>,
+    request: Option<(RaftRequest, MemberId)>,
     body: Bytes,
 }
 
@@ -69,27 +72,27 @@ enum Role {
     /// The connection closes once its last response is written.
     Closing,
     /// A raft stream to a peer.
-    Writer { to: MemberId, writer: StreamWriter, unsent: Unsent, last_write_ns: u64 },
+    Writer { to: MemberId, writer: StreamWriter, unsent: Unsent, last_write: Monotonic },
     /// An outbound request.
     Client {
         purpose: Purpose,
         reader: Reader,
         head: Option<Head>,
         body: BytesMut,
-        limit_ns: u64,
+        deadline: Monotonic,
         /// The response timeout, counted from the first successful write, if it is separate from
         /// the dial timeout.
-        answer_ns: Option<u64>,
+        answer_timeout: Option<Duration>,
     },
     /// Kept open for the next call to this URL.
-    Idle { url: String, limit_ns: u64 },
+    Idle { url: String, deadline: Monotonic },
     /// A raft stream from a peer.
     Reader {
         from: MemberId,
         reader: Reader,
         frames: StreamReader,
         body: BytesMut,
-        last_read_ns: u64,
+        last_read: Monotonic,
     },
 }
 
@@ -118,10 +121,6 @@ pub(super) struct PeerContext<'a> {
 }
 
 impl PeerContext<'_> {
-    fn now_ns(&self) -> u64 {
-        self.now.monotonic.as_nanos()
-    }
-
     fn cluster(&self) -> Option<ClusterId> {
         (self.peer_header)(None).map(|header| header.cluster)
     }
@@ -136,13 +135,13 @@ pub struct PeerConnections {
     /// The most recently assigned connection number.
     pub(super) last: u32,
     /// No timer is due before this time; `None` after a change that may have set an earlier one.
-    due_ns: Cell<Option<u64>>,
+    due: Cell<Option<Monotonic>>,
     /// Scheduled dials.
-    delayed: Vec<(u64, Attempt, String)>,
+    delayed: Vec<(Monotonic, Attempt, String)>,
     /// Connections that may have output.
     pub(super) touched: BTreeSet<u32>,
     /// The timeout for establishing a connection.
-    dial_timeout_ns: u64,
+    dial_timeout: Duration,
     /// Traffic counters.
     pub(super) counts: PeerCounts,
     /// Measures round-trip times and clock drift.
@@ -151,16 +150,16 @@ pub struct PeerConnections {
 
 impl PeerConnections {
     /// Creates a transport without connections.
-    pub(super) fn new(dial_timeout_ns: u64) -> PeerConnections {
+    pub(super) fn new(dial_timeout: Duration) -> PeerConnections {
         PeerConnections {
             peers: Peers::default(),
             connections: BTreeMap::new(),
             inbound: BTreeMap::new(),
             last: 0,
-            due_ns: Cell::new(None),
+            due: Cell::new(None),
             delayed: Vec::new(),
             touched: BTreeSet::new(),
-            dial_timeout_ns,
+            dial_timeout,
             counts: PeerCounts::default(),
             prober: Prober::default(),
         }
@@ -212,14 +211,14 @@ impl PeerConnections {
     }
 
     /// Records a successful write, which shows that the connection is established.
-    pub(super) fn wrote(&mut self, number: u32, now_ns: u64) {
+    pub(super) fn wrote(&mut self, number: u32, now: Monotonic) {
         let Some(connection) = self.connections.get_mut(&number) else { return };
         connection.is_stalling = false;
-        if let Role::Client { limit_ns, answer_ns, .. } = &mut connection.role
-            && let Some(answer_ns) = answer_ns.take()
+        if let Role::Client { deadline, answer_timeout, .. } = &mut connection.role
+            && let Some(answer_timeout) = answer_timeout.take()
         {
-            *limit_ns = now_ns.saturating_add(answer_ns);
-            self.due_ns.set(None);
+            *deadline = now.after(answer_timeout);
+            self.due.set(None);
         }
     }
 
@@ -236,7 +235,7 @@ impl PeerConnections {
         context: &mut PeerContext<'_>,
         change: impl FnOnce(&mut Peers<u32>, &mut Vec<PeerAction<u32>>),
     ) {
-        self.due_ns.set(None);
+        self.due.set(None);
         let mut actions = Vec::new();
         change(&mut self.peers, &mut actions);
         while !actions.is_empty() {
@@ -258,13 +257,13 @@ impl PeerConnections {
                 self.dial(context, attempt, &url);
             }
             PeerAction::Dial { attempt, url, pause } => {
-                self.delayed.push((context.now_ns() + pause.as_nanos() as u64, attempt, url));
+                self.delayed.push((context.now.monotonic.after(pause), attempt, url));
             }
             PeerAction::Post { number, url, message, database } => {
                 self.post(context, number, &url, &message, database);
             }
             PeerAction::Write { to, stream, message } => {
-                if !self.write_message(stream, &message, context.now_ns()) {
+                if !self.write_message(stream, &message, context.now.monotonic) {
                     let text = "dropped internal Raft message since sending buffer is full";
                     let line = LogLine::new(Level::Warn, text)
                         .with("message-type", format!("{:?}", message.kind()))
@@ -305,7 +304,7 @@ impl PeerConnections {
         let fields = peer::fields(&header);
         let mut request = Vec::new();
         h1::request_head(&mut request, ("GET", &target, host_of(url)), &fields, 0);
-        let limits = (self.dial_timeout_ns, Some(READ_TIMEOUT_NS));
+        let limits = (self.dial_timeout, Some(READ_TIMEOUT));
         self.connect(context, url, Purpose::Dial(attempt), (request, None), limits);
     }
 
@@ -319,7 +318,7 @@ impl PeerConnections {
     ) {
         let Some(header) = (context.peer_header)(None) else { return };
         // Snapshot transfers have no time limit.
-        let answer_ns = if database.is_some() { u64::MAX } else { READ_TIMEOUT_NS };
+        let answer_timeout = if database.is_some() { NO_TIMEOUT } else { READ_TIMEOUT };
         let (target, kind, start) = match database {
             Some(_) => ("/raft/snapshot", peer::MIME_STREAM, peer::snapshot_start(message)),
             None => ("/raft", peer::MIME_PROTOBUF, message.encode()),
@@ -334,7 +333,7 @@ impl PeerConnections {
             self.counts.sent_snapshots.begin(number, message.to(), context.now.monotonic);
         }
         let database = database.map(|database| Outgoing::new(database.pin));
-        let limits = (self.dial_timeout_ns, Some(answer_ns));
+        let limits = (self.dial_timeout, Some(answer_timeout));
         self.connect(context, url, Purpose::Post(number), (request, database), limits);
     }
 
@@ -349,7 +348,7 @@ impl PeerConnections {
     ) {
         let mut request = Vec::new();
         peer::request(&mut request, host_of(url), &call);
-        let limits = (timeout.as_nanos() as u64, None);
+        let limits = (timeout, None);
         let purpose = Purpose::Call(id, call, url.to_owned());
         self.connect(context, url, purpose, (request, None), limits);
     }
@@ -360,14 +359,14 @@ impl PeerConnections {
         url: &str,
         purpose: Purpose,
         (output, database): (Vec<u8>, Option<Outgoing>),
-        (timeout_ns, answer_ns): (u64, Option<u64>),
+        (timeout, answer_timeout): (Duration, Option<Duration>),
     ) {
-        self.due_ns.set(None);
-        let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now_ns()));
+        self.due.set(None);
+        let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
         let number = idle.unwrap_or_else(|| self.next_number());
         let (reader, head, body) = (Reader::of_responses(), None, BytesMut::new());
-        let limit_ns = context.now_ns() + timeout_ns;
-        let role = Role::Client { purpose, reader, head, body, limit_ns, answer_ns };
+        let deadline = context.now.monotonic.after(timeout);
+        let role = Role::Client { purpose, reader, head, body, deadline, answer_timeout };
         self.connections.insert(number, Connection { output, database, role, is_stalling: false });
         if idle.is_some() {
             self.touched.insert(number);
@@ -500,11 +499,11 @@ impl PeerConnections {
                     input.clear();
                     return Ok(());
                 }
-                Role::Reader { from, reader, frames, body, last_read_ns } => {
+                Role::Reader { from, reader, frames, body, last_read } => {
                     let before = body.len();
                     let is_over = reader.body(input, body).map_err(|error| error.to_string())?;
                     if body.len() > before {
-                        *last_read_ns = context.now_ns();
+                        *last_read = context.now.monotonic;
                         let traffic = self.counts.traffic.entry(*from).or_default();
                         traffic.received_bytes += (body.len() - before) as u64;
                     }
@@ -557,7 +556,7 @@ impl PeerConnections {
             reader: std::mem::replace(reader, Reader::of_responses()),
             frames: StreamReader::new(attempt.stream, attempt.peer, to),
             body: BytesMut::new(),
-            last_read_ns: context.now_ns(),
+            last_read: context.now.monotonic,
         };
         self.change(context, |peers, out| peers.dialed(attempt, Dialed::Up(number), out));
     }

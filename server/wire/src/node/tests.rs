@@ -33,7 +33,7 @@ fn no_job_follows_one_that_failed() {
     assert!(starts_job(&mut node));
     let source = std::io::ErrorKind::StorageFull.into();
     let cause = Cause::Io { operation: "write", path: "wal".to_owned(), source };
-    let failure = Failure { message: "failed", exit_code: 1, cause, place: None };
+    let failure = Failure { message: "failed", exit_code: 1, cause, location: None };
     node.log_done(Err(failure), Duration::ZERO);
     assert!(!starts_job(&mut node));
 }

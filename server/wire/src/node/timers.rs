@@ -2,40 +2,42 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detcd::time::Monotonic;
+
 /// At most one timer per connection. A timer may fire early, if its request has since completed,
 /// but never late. Most deadlines therefore need no update here.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    times: BTreeSet<(u64, u32)>,
-    by_connection: BTreeMap<u32, u64>,
+    times: BTreeSet<(Monotonic, u32)>,
+    by_connection: BTreeMap<u32, Monotonic>,
 }
 
 impl Timers {
-    /// Ensures that a connection's timer fires no later than `at_ns`.
-    pub fn set(&mut self, connection: u32, at_ns: u64) {
-        let set_ns = self.by_connection.entry(connection).or_insert(u64::MAX);
-        if at_ns < *set_ns {
-            self.times.remove(&(*set_ns, connection));
-            self.times.insert((at_ns, connection));
-            *set_ns = at_ns;
+    /// Ensures that a connection's timer fires no later than `at`.
+    pub fn set(&mut self, connection: u32, at: Monotonic) {
+        let current = self.by_connection.entry(connection).or_insert(Monotonic::NEVER);
+        if at < *current {
+            self.times.remove(&(*current, connection));
+            self.times.insert((at, connection));
+            *current = at;
         }
     }
 
     /// Cancels a connection's timer.
     pub fn unset(&mut self, connection: u32) {
-        if let Some(at_ns) = self.by_connection.remove(&connection) {
-            self.times.remove(&(at_ns, connection));
+        if let Some(at) = self.by_connection.remove(&connection) {
+            self.times.remove(&(at, connection));
         }
     }
 
     /// When the earliest timer fires.
-    pub fn next_ns(&self) -> u64 {
-        self.times.first().map_or(u64::MAX, |(at_ns, _)| *at_ns)
+    pub fn next_at(&self) -> Monotonic {
+        self.times.first().map_or(Monotonic::NEVER, |(at, _)| *at)
     }
 
     /// Removes an expired timer and returns its connection.
-    pub fn pop(&mut self, now_ns: u64) -> Option<u32> {
-        let &(_, connection) = self.times.first().filter(|(at_ns, _)| *at_ns <= now_ns)?;
+    pub fn pop(&mut self, now: Monotonic) -> Option<u32> {
+        let &(_, connection) = self.times.first().filter(|(at, _)| *at <= now)?;
         self.unset(connection);
         Some(connection)
     }
@@ -47,13 +49,16 @@ mod tests {
 
     #[test]
     fn only_the_earliest_deadline_of_a_connection_counts() {
-        let mut timers = Timers::default();
-        for (connection, at_ns) in [(1, 50), (1, 90), (2, 60), (1, 40), (3, 10)] {
-            timers.set(connection, at_ns);
+        let (mut timers, at) = (Timers::default(), Monotonic::from_nanos);
+        for (connection, nanos) in [(1, 50), (1, 90), (2, 60), (1, 40), (3, 10)] {
+            timers.set(connection, at(nanos));
         }
         timers.unset(3);
-        assert_eq!((timers.next_ns(), timers.pop(39)), (40, None));
-        assert_eq!([timers.pop(70), timers.pop(70), timers.pop(70)], [Some(1), Some(2), None]);
-        assert_eq!(timers.next_ns(), u64::MAX);
+        assert_eq!((timers.next_at(), timers.pop(at(39))), (at(40), None));
+        assert_eq!(
+            [timers.pop(at(70)), timers.pop(at(70)), timers.pop(at(70))],
+            [Some(1), Some(2), None]
+        );
+        assert_eq!(timers.next_at(), Monotonic::NEVER);
     }
 }

@@ -2,12 +2,13 @@
 //! observed from etcd 3.6.17.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::Bytes;
 use detcd::api::Code;
 use detcd::config::Config;
 use detcd::config::flags::Tracing;
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 use prost::{Message, Oneof};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
@@ -16,7 +17,7 @@ use super::clients::EndedCall;
 use crate::grpc::{Handled, framed};
 
 /// A batch is exported after this delay, or once it has `BATCH` spans.
-const TIMEOUT_NS: u64 = 5_000_000_000;
+const TIMEOUT: Duration = Duration::from_secs(5);
 const BATCH: usize = 512;
 
 /// The maximum number of buffered spans. Further ones are dropped.
@@ -36,8 +37,8 @@ struct Call {
     trace: [u8; 16],
     span: [u8; 8],
     parent: Option<[u8; 8]>,
-    began_ns: u64,
-    ended_ns: u64,
+    began_at: Monotonic,
+    ended_at: Monotonic,
 }
 
 /// Collects spans.
@@ -72,7 +73,7 @@ impl Traces {
 
     /// Records a finished call if it is sampled.
     pub fn add(&mut self, call: EndedCall) {
-        let EndedCall { handled, traced, ended_ns, client } = call;
+        let EndedCall { handled, traced, ended_at, client } = call;
         let (mut trace, mut span) = ([0; 16], [0; 8]);
         self.ids.fill_bytes(&mut trace);
         self.ids.fill_bytes(&mut span);
@@ -89,8 +90,8 @@ impl Traces {
             trace: traced.parent.map_or(trace, |parent| parent.trace),
             span,
             parent: traced.parent.map(|parent| parent.span),
-            began_ns: traced.began_ns,
-            ended_ns,
+            began_at: traced.began_at,
+            ended_at,
         });
     }
 
@@ -102,21 +103,22 @@ impl Traces {
     }
 
     /// When the next batch is due.
-    pub fn due_ns(&self) -> u64 {
+    pub fn due(&self) -> Monotonic {
         match self.calls.first() {
-            None => u64::MAX,
-            Some(_) if self.calls.len() >= BATCH => 0,
-            Some(first) => first.ended_ns + TIMEOUT_NS,
+            None => Monotonic::NEVER,
+            Some(_) if self.calls.len() >= BATCH => Monotonic::ZERO,
+            Some(first) => first.ended_at.after(TIMEOUT),
         }
     }
 
     /// Takes the batch, if it is due, as a length-prefixed gRPC message.
     pub fn take_due(&mut self, now: Now) -> Option<Bytes> {
-        let now_ns = now.monotonic.as_nanos();
-        if now_ns < self.due_ns() {
+        if now.monotonic < self.due() {
             return None;
         }
-        let since = |at_ns: u64| now.wall.unix_nanos() as u64 - (now_ns - at_ns);
+        let since = |at: Monotonic| {
+            now.wall.unix_nanos() as u64 - now.monotonic.since(at).as_nanos() as u64
+        };
         let calls = std::mem::take(&mut self.calls);
         let spans = calls.iter().map(|call| span(call, since)).collect();
         let about = self.about.iter().map(|(key, value)| Attribute::text(key, value)).collect();
@@ -127,7 +129,7 @@ impl Traces {
     }
 }
 
-fn span(call: &Call, since: impl Fn(u64) -> u64) -> Span {
+fn span(call: &Call, since: impl Fn(Monotonic) -> u64) -> Span {
     let (path, code) = call.handled;
     let name = path.trim_start_matches('/');
     let (service, method) = name.split_once('/').unwrap_or((name, ""));
@@ -157,8 +159,8 @@ fn span(call: &Call, since: impl Fn(u64) -> u64) -> Span {
         parent: call.parent.map_or_else(Vec::new, |parent| parent.to_vec()),
         name: name.to_owned(),
         kind: SERVER,
-        began_unix_ns: since(call.began_ns),
-        ended_unix_ns: since(call.ended_ns),
+        began_unix_ns: since(call.began_at),
+        ended_unix_ns: since(call.ended_at),
         attributes,
         status: Some(Status { code: if is_failure { FAILED } else { 0 } }),
         flags: SAMPLED_REMOTE,
@@ -282,9 +284,10 @@ mod tests {
     const PUT: Handled = ("/etcdserverpb.KV/Put", Code::Unavailable);
     const SECOND_NS: u64 = 1_000_000_000;
 
-    fn call(parent: Option<Parent>, began_ns: u64, ended_ns: u64) -> EndedCall {
+    fn call(parent: Option<Parent>, began: u64, ended: u64) -> EndedCall {
+        let (began_at, ended_at) = (Monotonic::from_nanos(began), Monotonic::from_nanos(ended));
         let client = Some(SocketAddr::from(([10, 0, 0, 7], 5_000)));
-        EndedCall { handled: PUT, traced: Traced { parent, began_ns }, ended_ns, client }
+        EndedCall { handled: PUT, traced: Traced { parent, began_at }, ended_at, client }
     }
 
     fn traces(rate: &str) -> Traces {
@@ -309,16 +312,18 @@ mod tests {
             traces.add(call(parent, SECOND_NS, 2 * SECOND_NS));
         }
         assert_eq!(traces.take_due(now(6 * SECOND_NS)), None);
-        let told = traces.take_due(now(7 * SECOND_NS)).expect("it is time");
-        let told = Export::decode(&told[5..]).unwrap();
-        let [span] = &told.spans[0].spans[0].spans[..] else { panic!("one was wanted: {told:?}") };
+        let exported = traces.take_due(now(7 * SECOND_NS)).expect("it is time");
+        let exported = Export::decode(&exported[5..]).unwrap();
+        let [span] = &exported.spans[0].spans[0].spans[..] else {
+            panic!("one was wanted: {exported:?}")
+        };
         assert_eq!((&*span.name, span.status), ("etcdserverpb.KV/Put", Some(Status { code: 2 })));
         assert_eq!((&span.trace[..], &span.parent[..]), (&[1; 16][..], &[2; 8][..]));
         assert_eq!(span.began_unix_ns, 101 * SECOND_NS);
         assert_eq!(span.ended_unix_ns, 102 * SECOND_NS);
         let names = span.attributes.iter().map(|it| &*it.key).collect::<Vec<_>>();
         assert_eq!(names[4..], ["net.sock.peer.addr", "net.sock.peer.port"]);
-        assert_eq!(traces.due_ns(), u64::MAX);
+        assert_eq!(traces.due(), Monotonic::NEVER);
     }
 
     #[test]
@@ -330,6 +335,6 @@ mod tests {
         }
         let mut traces = traces("1000000");
         (0..5_000).for_each(|at| traces.add(call(None, at, at)));
-        assert_eq!((traces.calls.len(), traces.due_ns()), (SPANS_MAX, 0));
+        assert_eq!((traces.calls.len(), traces.due()), (SPANS_MAX, Monotonic::ZERO));
     }
 }

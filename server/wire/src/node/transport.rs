@@ -3,10 +3,10 @@
 use detcd::config::{CompatVersion, Config};
 use detcd::driver::disk::DiskEvent;
 use detcd::driver::node::{Context, NodeAction, Transport};
-use detcd::driver::peers::READ_TIMEOUT_NS;
+use detcd::driver::peers::READ_TIMEOUT;
 use detcd::member::io::{Input, Note, Output};
 use detcd::storage::database::PinId;
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 
 use super::clients::{Clients, is_timeout};
 use super::metrics::Metrics;
@@ -25,7 +25,7 @@ pub struct Wire {
     pub(super) metrics: Metrics,
     pub(super) traces: Option<Traces>,
     /// When to next check for stalled peer connections.
-    stall_check_ns: u64,
+    stall_check_at: Monotonic,
     /// Events that are still to be encoded, once for all their watchers. Empty between steps.
     broadcasts: Broadcasts,
     compat: CompatVersion,
@@ -35,20 +35,20 @@ impl Wire {
     pub(super) fn new(config: &Config) -> Wire {
         Wire {
             clients: Clients::new(config),
-            peers: PeerConnections::new(config.dial_timeout().as_nanos() as u64),
+            peers: PeerConnections::new(config.dial_timeout()),
             last_client: ids::CONNECTIONS,
             metrics: Metrics::new(config),
             traces: Traces::of(config),
-            stall_check_ns: 0,
+            stall_check_at: Monotonic::ZERO,
             broadcasts: Broadcasts::default(),
             compat: config.compat,
         }
     }
 
     /// When `tick` is due.
-    pub(super) fn next_deadline_ns(&self) -> u64 {
-        let connections = self.peers.next_deadline_ns().min(self.clients.next_deadline_ns());
-        connections.min(self.stall_check_ns)
+    pub(super) fn next_deadline(&self) -> Monotonic {
+        let connections = self.peers.next_deadline().min(self.clients.next_deadline());
+        connections.min(self.stall_check_at)
     }
 
     /// Calls the peer transport.
@@ -109,15 +109,15 @@ impl Transport for Wire {
     }
 
     fn tick(&mut self, node: &mut Context<'_>) {
-        let now_ns = node.now.monotonic.as_nanos();
-        if self.stall_check_ns <= now_ns {
-            self.stall_check_ns = now_ns + READ_TIMEOUT_NS;
+        let now = node.now.monotonic;
+        if self.stall_check_at <= now {
+            self.stall_check_at = now.after(READ_TIMEOUT);
             self.with_peers(node, PeerConnections::close_stalled);
         }
-        if self.clients.next_deadline_ns() <= now_ns {
-            self.clients.tick(now_ns, &mut node.queues.inputs);
+        if self.clients.next_deadline() <= now {
+            self.clients.tick(now, &mut node.queues.inputs);
         }
-        if self.peers.next_deadline_ns() <= now_ns {
+        if self.peers.next_deadline() <= now {
             self.with_peers(node, PeerConnections::tick);
         }
         let Some(traces) = &mut self.traces else { return self.clients.traced.clear() };

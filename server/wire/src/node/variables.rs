@@ -27,8 +27,8 @@ fn raft(id: MemberId, status: &RaftStatus) -> String {
         id.0, view.term, view.vote, view.commit, view.leader.0
     );
     let _ = write!(text, r#""applied":{},"progress":{{"#, view.applied);
-    for (place, peer) in status.progress.iter().enumerate() {
-        let comma = if place > 0 { "," } else { "" };
+    for (index, peer) in status.progress.iter().enumerate() {
+        let comma = if index > 0 { "," } else { "" };
         let (member, matched, next, state) = (peer.member.0, peer.matched, peer.next, peer.state);
         let _ = write!(
             text,

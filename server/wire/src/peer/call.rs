@@ -35,8 +35,8 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
             let request = pb::LeaseInternalRequest { lease_time_to_live_request: Some(*request) };
             ("POST", "/leases/internal".to_owned(), request.encode_to_vec())
         }
-        PeerCall::HashKv { cluster: asked, revision } => {
-            cluster = asked.map(|cluster| cluster.to_string());
+        PeerCall::HashKv { cluster: requested, revision } => {
+            cluster = requested.map(|cluster| cluster.to_string());
             let body = json!({ "revision": revision }).to_string();
             ("GET", "/members/hashkv".to_owned(), body.into_bytes())
         }
@@ -45,7 +45,11 @@ pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
     h1::request(out, (method, &target, host), &fields, &body);
 }
 
-/// Parses a call. The error is the HTTP status and message to respond with.
+/// Parses a call.
+///
+/// # Errors
+///
+/// The HTTP status and message to respond with, if the path is unknown or the body unreadable.
 pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
     let Start::Request { target, .. } = &head.start else {
         return Err((400, "no request".to_owned()));
@@ -69,8 +73,8 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, (u16, String)> {
         }
         "/members/hashkv" => {
             let text = || (400, "error unmarshalling request".to_owned());
-            let asked: Value = serde_json::from_slice(body).map_err(|_| text())?;
-            let revision = asked["revision"].as_i64().unwrap_or_default();
+            let requested: Value = serde_json::from_slice(body).map_err(|_| text())?;
+            let revision = requested["revision"].as_i64().unwrap_or_default();
             PeerCall::HashKv { cluster: named_cluster(head), revision }
         }
         _ => match promoted.map(|id| id.parse().map_err(|_| id)) {
@@ -104,10 +108,10 @@ pub fn answer(
     result: &Result<PeerAnswer, PeerCallError>,
     compat: CompatVersion,
 ) {
-    let told = match result {
+    let reply = match result {
         Err(PeerCallError::Refused { status, body }) => return error(out, *status, body),
         Err(PeerCallError::Unreachable(text)) => return error(out, 503, text),
-        Ok(told) => told,
+        Ok(reply) => reply,
     };
     let json = |out: &mut Vec<u8>, fields: &[(&str, &str)], mut body: String| {
         body.push('\n');
@@ -118,7 +122,7 @@ pub fn answer(
     let protobuf = |out: &mut Vec<u8>, body: Vec<u8>| {
         h1::response(out, 200, &[("Content-Type", MIME_PROTOBUF)], &body);
     };
-    match told {
+    match reply {
         PeerAnswer::Members { cluster, members } => {
             let cluster = cluster.to_string();
             json(out, &[("X-Etcd-Cluster-Id", &cluster)], encode_members(members));
@@ -178,6 +182,10 @@ fn hash_kv(response: &pb::HashKvResponse) -> String {
 }
 
 /// Parses the response to a call.
+///
+/// # Errors
+///
+/// If the status is not one of success, or the body is not an answer to this call.
 pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, PeerCallError> {
     let body = &message.body;
     let status = match message.head.start {
@@ -195,8 +203,8 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, Pee
             PeerAnswer::Members { cluster: ClusterId(cluster.unwrap_or_default()), members }
         }),
         PeerCall::Promote(..) => decode_members(body).ok().map(PeerAnswer::Promoted),
-        PeerCall::Version => serde_json::from_slice(body).ok().map(|told: Value| {
-            let text = |name: &str| told[name].as_str().unwrap_or_default().to_owned();
+        PeerCall::Version => serde_json::from_slice(body).ok().map(|reply: Value| {
+            let text = |name: &str| reply[name].as_str().unwrap_or_default().to_owned();
             PeerAnswer::Version { server: text("etcdserver"), cluster: text("etcdcluster") }
         }),
         PeerCall::DowngradeEnabled => match body.trim_ascii() {
@@ -211,9 +219,9 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, Pee
             .ok()
             .and_then(|response| response.lease_time_to_live_response)
             .map(PeerAnswer::LeaseTimeToLive),
-        PeerCall::HashKv { .. } => serde_json::from_slice(body).ok().map(|told: Value| {
-            let number = |name: &str| told[name].as_i64().unwrap_or_default();
-            let revision = told["header"]["revision"].as_i64().unwrap_or_default();
+        PeerCall::HashKv { .. } => serde_json::from_slice(body).ok().map(|reply: Value| {
+            let number = |name: &str| reply[name].as_i64().unwrap_or_default();
+            let revision = reply["header"]["revision"].as_i64().unwrap_or_default();
             PeerAnswer::HashKv(pb::HashKvResponse {
                 header: Some(pb::ResponseHeader { revision, ..Default::default() }),
                 hash: number("hash") as u32,
@@ -244,7 +252,7 @@ mod tests {
             hash_revision: 4,
         };
         let (server, cluster) = ("3.6.14".to_owned(), "not_decided".to_owned());
-        for (call, told) in [
+        for (call, reply) in [
             (
                 PeerCall::Members,
                 PeerAnswer::Members { cluster: ClusterId(255), members: members.clone() },
@@ -277,7 +285,7 @@ mod tests {
             let message = read(&mut Reader::of_requests(), &out);
             assert_eq!(read_call(&message.head, &message.body), Ok(call.clone()));
             for result in [
-                Ok(told),
+                Ok(reply),
                 Err(PeerCallError::Refused { status: 412, body: "cluster ID mismatch".to_owned() }),
             ] {
                 out.clear();

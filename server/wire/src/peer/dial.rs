@@ -7,7 +7,7 @@ use bytes::{Buf, BytesMut};
 use detcd::driver::peers::Stream;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{DialRefusal, PeerHeader};
-use detcd::message::RaftMessage;
+use detcd::message::{MessageError, RaftMessage};
 
 use crate::h1::{self, Head, Start};
 use crate::target::Detour;
@@ -17,6 +17,20 @@ pub const MIME_PROTOBUF: &str = "application/protobuf";
 
 /// The content type of a snapshot with its database.
 pub const MIME_STREAM: &str = "application/octet-stream";
+
+/// Why the body of a snapshot does not start with its raft message.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotStartError {
+    /// The announced length exceeds `BODY_MAX`.
+    #[error("failed to decode raft message ({0} bytes are too many)")]
+    TooLong(u64),
+    /// The bytes are no raft message.
+    #[error("failed to decode raft message ({0})")]
+    Undecodable(#[from] MessageError),
+    /// The message carries no snapshot.
+    #[error("wrong raft message type")]
+    WrongType,
+}
 
 /// A raft request that the member must approve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +84,7 @@ pub(super) fn hex(text: &str) -> Option<u64> {
 pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
     let Start::Request { target, .. } = &head.start else { return None };
     let path = target.split('?').next().unwrap_or_default();
-    let asked = match path.strip_prefix("/raft")? {
+    let request = match path.strip_prefix("/raft")? {
         "" => RaftRequest::Message,
         "/snapshot" => RaftRequest::Snapshot,
         rest => match rest.strip_prefix("/stream/")?.rsplit_once('/') {
@@ -85,20 +99,20 @@ pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
     let text = |name| head.field(name).unwrap_or_default().to_owned();
     let id = |name| head.field(name).and_then(hex).unwrap_or_default();
     let urls = head.field("X-PeerURLs").unwrap_or_default();
-    let (from, urls) = match asked {
+    let (from, urls) = match request {
         RaftRequest::Stream(_) => (path.rsplit('/').next().and_then(hex)?, urls),
         RaftRequest::Message | RaftRequest::Snapshot => (id("X-Server-From"), urls),
         RaftRequest::Invalid(_) => (id("X-Server-From"), ""),
     };
     let header = PeerHeader {
         from: MemberId(from),
-        to: matches!(asked, RaftRequest::Stream(_)).then(|| MemberId(id("X-Raft-To"))),
+        to: matches!(request, RaftRequest::Stream(_)).then(|| MemberId(id("X-Raft-To"))),
         cluster: ClusterId(id("X-Etcd-Cluster-ID")),
         version: text("X-Server-Version"),
         min_cluster_version: text("X-Min-Cluster-Version"),
         peer_urls: urls.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect(),
     };
-    Some((asked, header))
+    Some((request, header))
 }
 
 /// Refuses a dial or a message.
@@ -182,22 +196,25 @@ pub fn snapshot_start(message: &RaftMessage) -> Vec<u8> {
 }
 
 /// Takes the raft message from the start of a snapshot body, once it is complete.
-pub fn read_snapshot(body: &mut BytesMut) -> Result<Option<RaftMessage>, String> {
+///
+/// # Errors
+///
+/// If the message is too long, cannot be decoded, or carries no snapshot.
+pub fn read_snapshot(body: &mut BytesMut) -> Result<Option<RaftMessage>, SnapshotStartError> {
     let Some(length) = body.first_chunk().map(|bytes| u64::from_be_bytes(*bytes)) else {
         return Ok(None);
     };
     if length > BODY_MAX as u64 {
-        return Err(format!("failed to decode raft message ({length} bytes are too many)"));
+        return Err(SnapshotStartError::TooLong(length));
     }
     let length = length as usize;
     if body.len() - 8 < length {
         return Ok(None);
     }
     body.advance(8);
-    let message = RaftMessage::decode(body.split_to(length).freeze())
-        .map_err(|error| format!("failed to decode raft message ({error})"))?;
+    let message = RaftMessage::decode(body.split_to(length).freeze())?;
     match message.snapshot_index() {
-        0 => Err("wrong raft message type".to_owned()),
+        0 => Err(SnapshotStartError::WrongType),
         _ => Ok(Some(message)),
     }
 }

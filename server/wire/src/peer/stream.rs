@@ -49,13 +49,13 @@ impl LogPosition {
 #[derive(Debug)]
 pub struct StreamWriter {
     kind: Stream,
-    place: LogPosition,
+    position: LogPosition,
 }
 
 impl StreamWriter {
     /// Creates a writer for a new stream.
     pub fn new(kind: Stream) -> StreamWriter {
-        StreamWriter { kind, place: LogPosition::default() }
+        StreamWriter { kind, position: LogPosition::default() }
     }
 
     /// Writes a link heartbeat.
@@ -77,7 +77,7 @@ impl StreamWriter {
             return sized(&message, out);
         }
         let before = LogPosition { term: message.log_term(), index: message.index() };
-        if before == self.place && message.log_term() == message.term() {
+        if before == self.position && message.log_term() == message.term() {
             out.push(ENTRIES);
             out.extend_from_slice(&(message.entries.len() as u64).to_be_bytes());
             message.entries.iter().for_each(|entry| sized(entry, out));
@@ -86,7 +86,7 @@ impl StreamWriter {
             out.push(WHOLE);
             sized(&message, out);
         }
-        self.place = LogPosition::behind(&message);
+        self.position = LogPosition::behind(&message);
     }
 }
 
@@ -101,7 +101,7 @@ fn sized(message: &impl Message, out: &mut Vec<u8>) {
 #[derive(Debug)]
 pub struct StreamReader {
     kind: Stream,
-    place: LogPosition,
+    position: LogPosition,
     /// The sender and the receiver, which compact append frames omit.
     from: MemberId,
     to: MemberId,
@@ -112,10 +112,15 @@ pub struct StreamReader {
 impl StreamReader {
     /// Creates a reader for a new stream.
     pub fn new(kind: Stream, from: MemberId, to: MemberId) -> StreamReader {
-        StreamReader { kind, place: LogPosition::default(), from, to, seen: (0, 0) }
+        StreamReader { kind, position: LogPosition::default(), from, to, seen: (0, 0) }
     }
 
     /// The next message, once it is complete. Link heartbeats are skipped.
+    ///
+    /// # Errors
+    ///
+    /// If the bytes are not in this stream's encoding, or a message is too long or of an unknown
+    /// type.
     pub fn next(&mut self, input: &mut BytesMut) -> Result<Option<RaftMessage>, StreamError> {
         loop {
             let Some(end) = self.end(input)? else { return Ok(None) };
@@ -126,7 +131,7 @@ impl StreamReader {
             assert!(left.is_empty(), "a message ends where its scan did");
             if message.to.is_some_and(|to| to != 0) {
                 if self.kind == Stream::Append {
-                    self.place = LogPosition::behind(&message);
+                    self.position = LogPosition::behind(&message);
                 }
                 return Ok(Some(RaftMessage::from_raftpb(message)?));
             }
@@ -188,7 +193,7 @@ impl StreamReader {
             entries.push(raftpb::Entry::decode(entry)?);
         }
         let Some(commit) = number(left) else { return Ok(None) };
-        let LogPosition { term, index } = self.place;
+        let LogPosition { term, index } = self.position;
         Ok(Some(raftpb::Message {
             r#type: Some(MessageType::MsgApp as i32),
             from: Some(self.from.0),

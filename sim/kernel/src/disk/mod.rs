@@ -331,6 +331,10 @@ impl Disk {
     }
 
     /// Reads a file as a process would see it now. For checkers: not a disk operation.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing, or is a directory.
     pub fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {
         let state = lock(&self.state);
         let node = state.find_file(path)?;
@@ -354,38 +358,78 @@ fn dead() -> io::Error {
     io::Error::other("the process that had this disk open has ended")
 }
 
-/// The operations of a process, which fail as those of POSIX do. Paths are relative to the root, and
-/// their parts are separated by one slash.
-#[allow(missing_docs)]
+/// The operations of a process, which fail as those of POSIX do. They all fail, as do those of its
+/// files, once the process has ended. Paths are relative to the root, and their parts are separated
+/// by one slash.
 impl Disk {
+    /// Opens an existing file.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing or is a directory.
     pub fn open(&self, path: &str) -> io::Result<File> {
         Ok(self.handle(self.run(|state| state.open(path))?))
     }
 
+    /// Creates an empty file.
+    ///
+    /// # Errors
+    ///
+    /// If the path exists or its parent does not, or the disk is full or read-only.
     pub fn create(&self, path: &str) -> io::Result<File> {
         Ok(self.handle(self.run(|state| state.create(path))?))
     }
 
+    /// Creates a directory and its missing parents.
+    ///
+    /// # Errors
+    ///
+    /// If a file is in the way, or one is missing and the disk is full or read-only.
     pub fn create_dir_all(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.create_dir_all(path))
     }
 
+    /// Moves a file or a directory.
+    ///
+    /// # Errors
+    ///
+    /// If `from` is missing, it cannot replace what is at `to`, or the disk is read-only.
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.run(|state| state.rename(from, to))
     }
 
+    /// Removes a file.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing or is a directory, or the disk is read-only.
     pub fn remove(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.remove(path))
     }
 
+    /// Removes a directory with its content, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// If the path is a file, or the disk is read-only.
     pub fn remove_dir_all(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.remove_dir_all(path))
     }
 
+    /// The names in a directory.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing, or is a file.
     pub fn list(&self, path: &str) -> io::Result<Vec<String>> {
         self.run(|state| state.list(path))
     }
 
+    /// Makes a directory's entries durable.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing, the disk is read-only, or a fault is injected.
     pub fn sync_dir(&self, path: &str) -> io::Result<()> {
         self.run(|state| state.sync_dir(path))
     }
@@ -407,28 +451,58 @@ impl File {
     }
 }
 
-#[allow(missing_docs, clippy::len_without_is_empty)]
+#[allow(clippy::len_without_is_empty)]
 impl File {
+    /// Reads at an offset, and returns the number of bytes read.
+    ///
+    /// # Errors
+    ///
+    /// If a fault is injected.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.run(|state| state.read(self.node, offset, buffer))
     }
 
+    /// Writes all of `data` at an offset.
+    ///
+    /// # Errors
+    ///
+    /// If the file would be too large, the disk is full or read-only, or a fault is injected.
     pub fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.run(|state| state.write(self.node, offset, data))
     }
 
+    /// Makes the content durable.
+    ///
+    /// # Errors
+    ///
+    /// If the disk is read-only, or a fault is injected.
     pub fn sync_data(&mut self) -> io::Result<()> {
         self.run(|state| state.sync(self.node))
     }
 
+    /// Truncates or extends the file.
+    ///
+    /// # Errors
+    ///
+    /// If the file would be too large or grow on a full disk, or the disk is read-only.
     pub fn set_len(&mut self, len: u64) -> io::Result<()> {
         self.run(|state| state.set_len(self.node, len))
     }
 
+    /// The length in bytes.
+    ///
+    /// # Errors
+    ///
+    /// Only if the process that opened the file has ended.
     pub fn len(&self) -> io::Result<u64> {
         self.run(|state| Ok(state.file(self.node).len()))
     }
 
+    /// Takes the file's exclusive lock.
+    ///
+    /// # Errors
+    ///
+    /// `WouldBlock` if another handle holds it.
     pub fn try_lock(&mut self) -> io::Result<()> {
         self.run(|state| state.try_lock(self.node, self.handle))
     }

@@ -112,7 +112,7 @@ impl Detcd {
         for _ in 0..TURN_STEPS {
             self.step(world, now)?;
             if !self.has_work() {
-                world.kernel.set_deadline(host, self.node.next_deadline_ns());
+                world.kernel.set_deadline(host, self.node.next_deadline().as_nanos());
                 return Ok(());
             }
         }

@@ -64,7 +64,7 @@ fn hash_input(input: &Input, h: &mut TraceHasher) {
         Input::SnapshotDone(mark) => mark.hash(h),
         Input::DatabaseTaskDone { id, answer } => (id, answer).hash(h),
         Input::SnapshotPinned { pin, mark } => (pin, mark).hash(h),
-        Input::SnapshotRead { pin, piece } => (pin, piece).hash(h),
+        Input::SnapshotRead { pin, chunk } => (pin, chunk).hash(h),
         Input::SnapshotArrived { from, message, .. } => (from, message).hash(h),
         Input::WorkDone(done) => (done.id, &done.result).hash(h),
         Input::Deadline | Input::Shutdown => {}

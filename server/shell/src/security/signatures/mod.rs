@@ -13,7 +13,7 @@ use aws_lc_rs::signature::{
     RSA_PSS_2048_8192_SHA384, RSA_PSS_2048_8192_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384,
     RSA_PSS_SHA512, RsaEncoding, RsaKeyPair, VerificationAlgorithm,
 };
-use detcd::config::tokens::{Signatures, Signer, TokenKind, parse};
+use detcd::config::tokens::{InvalidAuthOptions, Signatures, Signer, TokenKind, parse};
 use detcd::report::LogLine;
 use detcd::storage::disk::go_error_text;
 use detcd_tls::{File, KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
@@ -21,13 +21,23 @@ use detcd_tls::{File, KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
 const MISSING: &str = "auth: missing key data";
 const MISMATCH: &str = "auth: public and private keys don't match";
 
+/// Why `--auth-token` configures no usable signer.
+#[derive(Debug, thiserror::Error)]
+pub enum SignerError {
+    #[error(transparent)]
+    Options(#[from] InvalidAuthOptions),
+    /// The keys are unreadable, or do not suit the method or each other.
+    #[error("{0}")]
+    Keys(String),
+}
+
 /// A signing method with its keys.
 struct Keys {
     method: String,
-    kind: Kind,
+    kind: SignatureScheme,
 }
 
-enum Kind {
+enum SignatureScheme {
     /// A symmetric key for both signing and verifying.
     Shared(hmac::Key),
     Pair {
@@ -58,8 +68,10 @@ impl Signatures for Keys {
 
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let private = match &self.kind {
-            Kind::Shared(key) => return Some(hmac::sign(key, message).as_ref().to_vec()),
-            Kind::Pair { private, .. } => private.as_ref()?,
+            SignatureScheme::Shared(key) => {
+                return Some(hmac::sign(key, message).as_ref().to_vec());
+            }
+            SignatureScheme::Pair { private, .. } => private.as_ref()?,
         };
         let entropy = SystemRandom::new();
         match private {
@@ -77,19 +89,23 @@ impl Signatures for Keys {
 
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match &self.kind {
-            Kind::Shared(key) => hmac::verify(key, message, signature).is_ok(),
-            Kind::Pair { public, .. } => public.verify_sig(message, signature).is_ok(),
+            SignatureScheme::Shared(key) => hmac::verify(key, message, signature).is_ok(),
+            SignatureScheme::Pair { public, .. } => public.verify_sig(message, signature).is_ok(),
         }
     }
 }
 
 /// The token signer that `--auth-token` configures, if any. The error matches etcd's final message;
-/// details go to `told` as log lines.
-pub fn signer(flag: &str, told: &mut Vec<LogLine>) -> Result<Option<Signer>, String> {
+/// details go to `lines` as log lines.
+///
+/// # Errors
+///
+/// If the flag is invalid, or its keys are unreadable or do not suit the signing method.
+pub fn signer(flag: &str, lines: &mut Vec<LogLine>) -> Result<Option<Signer>, SignerError> {
     let read = |path: &str| {
         std::fs::read(path).map_err(|error| format!("open {path}: {}", go_error_text(&error)))
     };
-    let options = match parse(flag, read, told)? {
+    let options = match parse(flag, read, lines)? {
         TokenKind::Simple => return Ok(None),
         TokenKind::Disabled => return Ok(Some(Signer::disabled())),
         TokenKind::Signed(options) => options,
@@ -100,7 +116,7 @@ pub fn signer(flag: &str, told: &mut Vec<LogLine>) -> Result<Option<Signer>, Str
     };
     let (private, public) =
         (file("priv-key=", &options.private_key), file("pub-key=", &options.public_key));
-    let keys = Keys::new(&options.method, &private, &public)?;
+    let keys = Keys::new(&options.method, &private, &public).map_err(SignerError::Keys)?;
     Ok(Some(options.signer(Arc::new(keys))))
 }
 
@@ -109,7 +125,7 @@ impl Keys {
     fn new(method: &str, private: &File, public: &File) -> Result<Keys, String> {
         let shared = |algorithm| match &*private.content {
             [] => Err(MISSING.to_owned()),
-            secret => Ok(Kind::Shared(hmac::Key::new(algorithm, secret))),
+            secret => Ok(SignatureScheme::Shared(hmac::Key::new(algorithm, secret))),
         };
         let rsa = |padding, checks| pair(Family::Rsa(padding), checks, private, public);
         let ecdsa =
@@ -140,7 +156,7 @@ fn pair(
     checks: &'static dyn VerificationAlgorithm,
     private: &File,
     public: &File,
-) -> Result<Kind, String> {
+) -> Result<SignatureScheme, String> {
     let signs = (!private.content.is_empty()).then(|| family.private(private)).transpose()?;
     let given = (!public.content.is_empty()).then(|| family.public(public)).transpose()?;
     let own = signs.as_ref().map(Private::public);
@@ -148,7 +164,10 @@ fn pair(
         return Err(format!("{MISMATCH}: {} and {}; omit pub-key", public.path, private.path));
     }
     let parsed = ParsedPublicKey::new(checks, own.or(given).ok_or(MISSING)?);
-    Ok(Kind::Pair { private: signs, public: parsed.map_err(|_| family.refusal(public, "public"))? })
+    Ok(SignatureScheme::Pair {
+        private: signs,
+        public: parsed.map_err(|_| family.refusal(public, "public"))?,
+    })
 }
 
 impl Private {
@@ -165,20 +184,20 @@ impl Private {
 impl Family {
     /// The error for a file whose `half` of a key pair does not suit the signing method.
     fn refusal(self, file: &File, half: &str) -> String {
-        let (name, wanted) = match self {
+        let (name, expected) = match self {
             Family::Rsa(_) => ("RSA", format!("one of {RSA_BITS_MIN} to {RSA_BITS_MAX} bits")),
             Family::Ecdsa(_, curve) => ("ECDSA", format!("one on the curve {curve}")),
             Family::Ed25519 => ("Ed25519", "one".to_owned()),
         };
         format!(
-            "{}: key is not a valid {name} {half} key; generate {wanted}, or choose the \
+            "{}: key is not a valid {name} {half} key; generate {expected}, or choose the \
              sign-method that suits this key",
             file.path
         )
     }
 
     fn private(self, file: &File) -> Result<Private, String> {
-        let key = file.private_key()?;
+        let key = file.private_key().map_err(|error| error.to_string())?;
         let der = key.secret_der();
         let read = match self {
             Family::Rsa(padding) => RsaKeyPair::from_pkcs8(der)
@@ -193,7 +212,7 @@ impl Family {
     }
 
     fn public(self, file: &File) -> Result<Vec<u8>, String> {
-        match (self, file.public_key()?) {
+        match (self, file.public_key().map_err(|error| error.to_string())?) {
             (Family::Rsa(_), (KeyType::Rsa(RSA_BITS_MIN..=RSA_BITS_MAX), key))
             | (Family::Ecdsa(..), (KeyType::Ecdsa, key))
             | (Family::Ed25519, (KeyType::Ed25519, key)) => Ok(key),

@@ -62,10 +62,10 @@ fn discovery_forms_a_cluster_and_rejects_extra_members() {
     assert_eq!(listed.matches("\"name\":").count(), 2, "{listed}");
 
     let mut late = cluster.start(2, &detcd());
-    let said = late.wait_for_its_end();
+    let printed = late.wait_for_its_end();
     assert!(
-        said.contains("failed to join discovery cluster (discovery: cluster is full)"),
-        "{said}"
+        printed.contains("failed to join discovery cluster (discovery: cluster is full)"),
+        "{printed}"
     );
     // A member that has joined a cluster skips discovery on restart.
     founders[0].kill();
@@ -90,12 +90,12 @@ fn v2_discovery_forms_a_cluster_and_rejects_extra_members() {
     let mut cluster = Cluster::new(&scratch, &["a", "b", "c", "late"]);
     cluster.is_discovered = true;
     cluster.flags.push(format!("--discovery={}/v2/keys/founding", registry.client_url()));
-    let said = cluster.start(0, &detcd()).wait_for_its_end();
-    assert!(said.contains("size key not found"), "{said}");
+    let printed = cluster.start(0, &detcd()).wait_for_its_end();
+    assert!(printed.contains("size key not found"), "{printed}");
 
     registry.exchange("PUT /v2/keys/founding/_config/size?value=3 HTTP/1.0\r\n\r\n");
     let mut founders = cluster.start_all(&[&detcd(), &etcd, &detcd()]);
     founders.iter_mut().for_each(|member| member.wait_until_ready());
-    let said = cluster.start(3, &detcd()).wait_for_its_end();
-    assert!(said.contains("discovery: cluster is full"), "{said}");
+    let printed = cluster.start(3, &detcd()).wait_for_its_end();
+    assert!(printed.contains("discovery: cluster is full"), "{printed}");
 }

@@ -11,13 +11,13 @@ use crate::support::member::{Cluster, Scratch, detcd};
 
 /// Splits output into sorted tokens, because members are listed by ID and a new member's ID depends
 /// on the clock.
-fn pieces(said: &str, id: u64) -> Vec<String> {
+fn tokens(printed: &str, id: u64) -> Vec<String> {
     let varying = format!(r#"{id}| *{id:x}|"(raft_term|RaftTerm)" ?: ?\d+|(?m)^\{{"level":.*"#);
-    let said = Regex::new(&varying).expect("it is one").replace_all(said, "_");
-    let pieces = said.split(['\n', '{', '}', ',', '"']).map(str::to_owned);
-    let mut pieces: Vec<String> = pieces.collect();
-    pieces.sort_unstable();
-    pieces
+    let printed = Regex::new(&varying).expect("it is one").replace_all(printed, "_");
+    let tokens = printed.split(['\n', '{', '}', ',', '"']).map(str::to_owned);
+    let mut tokens: Vec<String> = tokens.collect();
+    tokens.sort_unstable();
+    tokens
 }
 
 /// Runs the membership changes in every output format and returns each command's output.
@@ -40,16 +40,16 @@ fn story(program: &Path, ctl: &Path, cluster: &mut Cluster) -> Vec<(&'static str
     };
     let (own, mut story) = (id_of(&cluster.peer_url(0)), Vec::new());
     // Use a new address each time: within one second, the same one would get the removed ID.
-    for (place, form) in (1..).zip(["simple", "json", "fields", "table"]) {
-        let url = cluster.peer_url(place);
-        cluster.flags.push(format!("{founder},n{place}={url}"));
+    for (index, form) in (1..).zip(["simple", "json", "fields", "table"]) {
+        let url = cluster.peer_url(index);
+        cluster.flags.push(format!("{founder},n{index}={url}"));
         let run = |at: &str, line: String| printed(ctl, at, &format!("{line} -w {form}"));
-        let mut said =
-            vec![run(&endpoint, format!("member add n{place} --learner --peer-urls={url}"))];
+        let mut outputs =
+            vec![run(&endpoint, format!("member add n{index} --learner --peer-urls={url}"))];
         let id = id_of(&url);
-        said.push(run(&endpoint, format!("member promote {id:x}")));
-        cluster.forget(place);
-        let mut second = cluster.start(place, program);
+        outputs.push(run(&endpoint, format!("member promote {id:x}")));
+        cluster.forget(index);
+        let mut second = cluster.start(index, program);
         second.wait_until_it_says("serving client traffic");
         assert!(second.get("/metrics").contains("\netcd_server_is_learner 1"), "{program:?}");
         let promoted = RefCell::new(String::new());
@@ -57,18 +57,18 @@ fn story(program: &Path, ctl: &Path, cluster: &mut Cluster) -> Vec<(&'static str
             promoted.replace(run(&endpoint, format!("member promote {id:x}")));
             !promoted.borrow().contains("in sync with leader")
         });
-        said.push(promoted.take());
-        said.push(run(&endpoint, format!("member update {id:x} --peer-urls={url}")));
+        outputs.push(promoted.take());
+        outputs.push(run(&endpoint, format!("member update {id:x} --peer-urls={url}")));
         // A member does not campaign until it has applied all membership changes.
         second.wait_until(|second| {
             second.post("/v3/kv/range", r#"{"key":"YQ=="}"#).contains("revision")
         });
-        said.push(run(&endpoint, format!("move-leader {id:x}")));
-        said.push(run(&second.client_url(), format!("move-leader {own:x}")));
-        said.push(run(&endpoint, format!("member remove {id:x}")));
-        let done = said.iter().filter(|said| said.starts_with("exit status: 0")).count();
-        assert!(form != "simple" || done == said.len() - 1, "{program:?}: {said:#?}");
-        story.extend(said.iter().map(|said| (form, pieces(said, id))));
+        outputs.push(run(&endpoint, format!("move-leader {id:x}")));
+        outputs.push(run(&second.client_url(), format!("move-leader {own:x}")));
+        outputs.push(run(&endpoint, format!("member remove {id:x}")));
+        let done = outputs.iter().filter(|output| output.starts_with("exit status: 0")).count();
+        assert!(form != "simple" || done == outputs.len() - 1, "{program:?}: {outputs:#?}");
+        story.extend(outputs.iter().map(|output| (form, tokens(output, id))));
     }
     story
 }

@@ -138,8 +138,8 @@ fn a_restore_resolves_names() {
         restore.args(["snapshot", "restore", "missing.db"]).args(IDENTITY);
         let output = host.isolated(&restore).output().expect("it runs");
         // The file is opened only once the URLs have matched.
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("resolved URL Host"), "{said}");
-        assert!(said.contains("missing.db: no such file"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(printed.contains("resolved URL Host"), "{printed}");
+        assert!(printed.contains("missing.db: no such file"), "{printed}");
     }
 }

@@ -48,8 +48,8 @@ fn invalid_requests_are_rejected_as_by_etcd() {
     members.iter_mut().for_each(Member::wait_until_ready);
     let own = cluster_id(&members[0]);
     let compare = |line: &str, cluster: &str, body: &str| {
-        let [theirs, ours @ ..] = [0, 1, 2].map(|place| {
-            let Message { head, body } = answer(&members[place], line, cluster, body);
+        let [theirs, ours @ ..] = [0, 1, 2].map(|index| {
+            let Message { head, body } = answer(&members[index], line, cluster, body);
             let fields = ["Allow", "Connection", "Content-Type", "X-Etcd-Cluster-ID"];
             let fields = fields.map(|name| head.field(name).map(str::to_owned));
             (fields, head.field("X-Server-Version").is_some(), head.start, body)

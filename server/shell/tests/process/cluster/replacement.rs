@@ -47,8 +47,8 @@ fn for_each_trial(name: &str, story: impl Fn(&mut Trial)) {
         let _ = std::io::stderr().write_all(skipped.as_bytes());
         return;
     };
-    for wanted in releases.split_whitespace() {
-        let (release, compat) = wanted.split_once('/').unwrap_or((wanted, &wanted[..3]));
+    for version in releases.split_whitespace() {
+        let (release, compat) = version.split_once('/').unwrap_or((version, &version[..3]));
         for snapshots in [Snapshots::None, Snapshots::Frequent] {
             println!("{name}: etcd {release}, detcd as {compat}, snapshots: {snapshots:?}");
             let scratch = Scratch::new(&format!("replacement-{name}"));
@@ -80,32 +80,32 @@ fn body(response: &str) -> Value {
 
 /// The members as one of them lists them for its peers.
 fn listed(member: &Member) -> Vec<Value> {
-    let said = exchange(member.peer_port, "GET /members HTTP/1.0\r\n\r\n").unwrap_or_default();
-    body(&said).as_array().cloned().unwrap_or_default()
+    let response = exchange(member.peer_port, "GET /members HTTP/1.0\r\n\r\n").unwrap_or_default();
+    body(&response).as_array().cloned().unwrap_or_default()
 }
 
 /// Whether a put is acknowledged within two seconds.
 fn put(member: &Member, key: &str) -> bool {
     let request = json!({ "key": key, "value": "dg==" }).to_string();
-    let said = member.exchange(&format!(
+    let response = member.exchange(&format!(
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: close\r\nGrpc-Timeout: 2S\r\n\
          Content-Length: {}\r\n\r\n{request}",
         request.len()
     ));
-    said.is_some_and(|said| said.starts_with("HTTP/1.1 200"))
+    response.is_some_and(|response| response.starts_with("HTTP/1.1 200"))
 }
 
 impl Trial {
-    fn member(&mut self, place: usize) -> &mut Member {
-        self.members[place].as_mut().expect("it runs")
+    fn member(&mut self, index: usize) -> &mut Member {
+        self.members[index].as_mut().expect("it runs")
     }
 
-    fn initial_cluster(&self, places: &[usize]) -> String {
-        let member = |place: &usize| format!("{}={}", NAMES[*place], self.cluster.peer_url(*place));
-        format!("--initial-cluster={}", places.iter().map(member).collect::<Vec<_>>().join(","))
+    fn initial_cluster(&self, indexes: &[usize]) -> String {
+        let member = |index: &usize| format!("{}={}", NAMES[*index], self.cluster.peer_url(*index));
+        format!("--initial-cluster={}", indexes.iter().map(member).collect::<Vec<_>>().join(","))
     }
 
-    fn start(&mut self, place: usize, program: &Path, flags: &[&str]) {
+    fn start(&mut self, index: usize, program: &Path, flags: &[&str]) {
         let mut all = vec!["--strict-reconfig-check=false".to_owned()];
         if self.snapshots == Snapshots::Frequent {
             all.push(format!("--snapshot-count={SNAPSHOT_COUNT}"));
@@ -115,24 +115,24 @@ impl Trial {
         }
         all.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self.cluster.flags = all;
-        self.members[place] = Some(self.cluster.start(place, program));
+        self.members[index] = Some(self.cluster.start(index, program));
     }
 
-    fn stop(&mut self, place: usize) {
-        self.members[place].take().expect("it runs").terminate();
+    fn stop(&mut self, index: usize) {
+        self.members[index].take().expect("it runs").terminate();
     }
 
-    fn restart(&mut self, place: usize, program: &Path, flags: &[&str]) {
-        self.stop(place);
-        self.start(place, program, flags);
-        self.write(place);
+    fn restart(&mut self, index: usize, program: &Path, flags: &[&str]) {
+        self.stop(index);
+        self.start(index, program, flags);
+        self.write(index);
     }
 
     /// Writes a new key through a member.
-    fn write(&mut self, place: usize) {
+    fn write(&mut self, index: usize) {
         // Valid as base64.
         let key = format!("a{:03}", self.written);
-        self.member(place).wait_until(|member| put(member, &key));
+        self.member(index).wait_until(|member| put(member, &key));
         self.written += 1;
     }
 
@@ -141,17 +141,17 @@ impl Trial {
         (0..2 * SNAPSHOT_COUNT).for_each(|_| self.write(0));
     }
 
-    fn found(&mut self, places: &[usize], program: &Path, flags: &[&str]) {
-        let initial = self.initial_cluster(places);
-        places
+    fn found(&mut self, indexes: &[usize], program: &Path, flags: &[&str]) {
+        let initial = self.initial_cluster(indexes);
+        indexes
             .iter()
-            .for_each(|place| self.start(*place, program, &[&[&*initial], flags].concat()));
-        places.iter().for_each(|place| self.write(*place));
+            .for_each(|index| self.start(*index, program, &[&[&*initial], flags].concat()));
+        indexes.iter().for_each(|index| self.write(*index));
     }
 
     /// The first member's entry for another.
-    fn entry(&mut self, place: usize) -> Option<Value> {
-        let url = self.cluster.peer_url(place);
+    fn entry(&mut self, index: usize) -> Option<Value> {
+        let url = self.cluster.peer_url(index);
         listed(self.member(0)).into_iter().find(|member| member["peerURLs"][0] == url)
     }
 
@@ -166,36 +166,36 @@ impl Trial {
     }
 
     /// Adds a member with the given fields of a request, and returns its ID.
-    fn add(&mut self, place: usize, mut request: Value) -> Value {
-        let url = self.cluster.peer_url(place);
+    fn add(&mut self, index: usize, mut request: Value) -> Value {
+        let url = self.cluster.peer_url(index);
         request["peerURLs"] = json!([url]);
         self.change("add", &request, |all| all.iter().any(|it| it["peerURLs"][0] == url));
-        self.entry(place).expect("it was added")["id"].clone()
+        self.entry(index).expect("it was added")["id"].clone()
     }
 
     /// Starts an added member. All before it are members.
-    fn join(&mut self, place: usize, program: &Path) {
-        self.cluster.forget(place);
-        let initial = self.initial_cluster(&(0..=place).collect::<Vec<_>>());
-        self.start(place, program, &[&initial, "--initial-cluster-state=existing"]);
+    fn join(&mut self, index: usize, program: &Path) {
+        self.cluster.forget(index);
+        let initial = self.initial_cluster(&(0..=index).collect::<Vec<_>>());
+        self.start(index, program, &[&initial, "--initial-cluster-state=existing"]);
     }
 
-    fn join_as_learner(&mut self, place: usize, program: &Path) {
-        let id = self.add(place, json!({ "isLearner": true }));
+    fn join_as_learner(&mut self, index: usize, program: &Path) {
+        let id = self.add(index, json!({ "isLearner": true }));
         // A second learner is refused, but its entry stays in the log.
         let second = json!({ "peerURLs": ["http://127.0.0.1:9"], "isLearner": true });
         self.member(0).wait_until(|member| {
             member.post("/v3/cluster/member/add", &second.to_string()).contains("too many learner")
         });
-        self.join(place, program);
+        self.join(index, program);
         let is_voter = |it: &Value| it["id"] == id && it["isLearner"] != true;
         self.change("promote", &json!({ "ID": id.to_string() }), |all| all.iter().any(is_voter));
-        self.write(place);
+        self.write(index);
     }
 
     fn grow_by_learners(&mut self, program: &Path) {
         self.found(&[0], program, &[]);
-        [1, 2].into_iter().for_each(|place| self.join_as_learner(place, program));
+        [1, 2].into_iter().for_each(|index| self.join_as_learner(index, program));
     }
 
     /// The release before this one. For 3.6 it is one that does not record promotions.
@@ -210,17 +210,17 @@ impl Trial {
         // 3.6 counts the learners that 3.5.16 has left in its database.
         let flags: &[&str] =
             if self.release.starts_with("3.6") { &["--max-learners=2"] } else { &[] };
-        THREE.into_iter().for_each(|place| self.restart(place, &etcd, flags));
+        THREE.into_iter().for_each(|index| self.restart(index, &etcd, flags));
     }
 
     /// Waits until a member lists exactly the running ones as voters, and has every key.
-    fn check(&mut self, place: usize) {
-        let running = self.members.iter().zip(0..).filter_map(|(member, place)| {
-            let (peer, client) = (self.cluster.peer_url(place), member.as_ref()?.client_url());
-            Some(json!({ "name": NAMES[place], "peerURLs": [peer], "clientURLs": [client] }))
+    fn check(&mut self, index: usize) {
+        let running = self.members.iter().zip(0..).filter_map(|(member, index)| {
+            let (peer, client) = (self.cluster.peer_url(index), member.as_ref()?.client_url());
+            Some(json!({ "name": NAMES[index], "peerURLs": [peer], "clientURLs": [client] }))
         });
         let expected: Vec<Value> = running.collect();
-        self.member(place).wait_until(|member| {
+        self.member(index).wait_until(|member| {
             let mut found = listed(member);
             found.iter_mut().for_each(|it| drop(it.as_object_mut().map(|it| it.remove("id"))));
             found.sort_by_key(|it| it["name"].to_string());
@@ -228,48 +228,48 @@ impl Trial {
         });
         let count = self.written.to_string();
         let range = r#"{"key":"aAAA","range_end":"bAAA","count_only":true}"#;
-        self.member(place)
+        self.member(index)
             .wait_until(|member| body(&member.post("/v3/kv/range", range))["count"] == count);
     }
 
     /// Pauses all other members. This one must give up its leader and acknowledge no write.
-    fn check_without_quorum(&mut self, place: usize) {
+    fn check_without_quorum(&mut self, index: usize) {
         let signal = |trial: &Trial, signal| {
-            let others = trial.members.iter().zip(0..).filter(|(_, other)| *other != place);
+            let others = trial.members.iter().zip(0..).filter(|(_, other)| *other != index);
             others.flat_map(|(member, _)| member).for_each(|member| member.signal(signal));
         };
         signal(self, "-STOP");
         // A signal takes effect some time after it is sent. The only voter would stay its leader.
         let has_no_leader = |it: &Member| it.get("/metrics").contains("\netcd_server_has_leader 0");
-        self.member(place).wait_until(has_no_leader);
-        assert!(!put(self.member(place), "zzzz"), "{} wrote alone", NAMES[place]);
+        self.member(index).wait_until(has_no_leader);
+        assert!(!put(self.member(index), "zzzz"), "{} wrote alone", NAMES[index]);
         signal(self, "-CONT");
     }
 
     /// Replaces every member in turn, and then goes back.
     fn replace(&mut self, past: &str) {
         self.write_many();
-        for place in THREE {
-            let members = listed(self.member(place));
-            match place {
-                1 => self.members[place].take().expect("it runs").kill(),
-                _ => self.stop(place),
+        for index in THREE {
+            let members = listed(self.member(index));
+            match index {
+                1 => self.members[index].take().expect("it runs").kill(),
+                _ => self.stop(index),
             }
-            if place == 0 {
+            if index == 0 {
                 self.keep(past, &members);
             }
-            self.start(place, &detcd(), &[]);
-            self.write(place);
-            self.check(place);
-            self.check_without_quorum(place);
-            THREE.into_iter().for_each(|place| self.write(place));
+            self.start(index, &detcd(), &[]);
+            self.write(index);
+            self.check(index);
+            self.check_without_quorum(index);
+            THREE.into_iter().for_each(|index| self.write(index));
         }
         self.write_many();
         // Once the cluster version has risen, there is no way back.
         let back = if self.release.starts_with(&self.compat) { self.etcd.clone() } else { detcd() };
-        for place in THREE {
-            self.restart(place, &back, &[]);
-            self.check(place);
+        for index in THREE {
+            self.restart(index, &back, &[]);
+            self.check(index);
         }
         self.check_without_quorum(0);
     }
@@ -296,8 +296,8 @@ impl Trial {
     /// Sends a request to the first member's v2 API, which must take it.
     fn v2(&mut self, method: &str, path: &str) {
         let request = format!("{method} /v2/keys{path} HTTP/1.0\r\n\r\n");
-        let said = self.member(0).exchange(&request).expect("it answers");
-        assert!(said.starts_with("HTTP/1.0 20"), "{said}");
+        let response = self.member(0).exchange(&request).expect("it answers");
+        assert!(response.starts_with("HTTP/1.0 20"), "{response}");
     }
 }
 
@@ -316,10 +316,10 @@ fn grown_by_voters_and_shrunk() {
     for_each_trial("resized", |trial| {
         let etcd = trial.etcd.clone();
         trial.found(&[0, 1], &etcd, &[]);
-        for place in [2, 3] {
-            trial.add(place, json!({}));
-            trial.join(place, &etcd);
-            trial.write(place);
+        for index in [2, 3] {
+            trial.add(index, json!({}));
+            trial.join(index, &etcd);
+            trial.write(index);
         }
         let id = trial.entry(3).expect("it was added")["id"].to_string();
         trial.change("remove", &json!({ "ID": id }), |all| all.len() == 3);
@@ -359,10 +359,10 @@ fn forced_into_a_new_cluster() {
         let etcd = trial.etcd.clone();
         trial.found(&THREE, &etcd, &[]);
         trial.write_many();
-        [2, 0, 1].into_iter().for_each(|place| trial.stop(place));
+        [2, 0, 1].into_iter().for_each(|index| trial.stop(index));
         trial.start(0, &etcd, &["--force-new-cluster"]);
         trial.write(0);
-        [1, 2].into_iter().for_each(|place| trial.join_as_learner(place, &etcd));
+        [1, 2].into_iter().for_each(|index| trial.join_as_learner(index, &etcd));
         trial.replace("forced");
     });
 }
@@ -374,8 +374,8 @@ fn upgraded_from_the_release_before() {
         trial.write_many();
         trial.upgrade();
         let version = format!(r#""etcdcluster":"{}.0""#, &trial.release[..3]);
-        for place in THREE {
-            trial.member(place).wait_until(|member| member.get("/version").contains(&version));
+        for index in THREE {
+            trial.member(index).wait_until(|member| member.get("/version").contains(&version));
         }
         trial.replace("upgraded");
     });
@@ -397,8 +397,8 @@ fn restored_by_an_older_tool() {
         ask(&ctl, &[&endpoint, "snapshot", "save", &saved]);
         trial.stop(3);
         let initial = trial.initial_cluster(&THREE);
-        for place in THREE {
-            let flags = trial.cluster.restore_flags(place);
+        for index in THREE {
+            let flags = trial.cluster.restore_flags(index);
             ask(&tool, &[&["snapshot", "restore", &saved][..], &flags, &[&initial]].concat());
         }
         trial.found(&THREE, &first, &[]);

@@ -115,8 +115,8 @@ impl Holder {
     /// Whether a request with this certificate gets a response on `port`.
     fn is_served(&self, port: u16) -> bool {
         let (mut stream, mut answer) = (self.connect(port), [0; 8]);
-        let asked = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
-        asked.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1"
+        let sent = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
+        sent.and_then(|()| stream.read_exact(&mut answer)).is_ok() && &answer == b"HTTP/1.1"
     }
 }
 
@@ -332,14 +332,14 @@ fn a_dialed_member_must_have_an_allowed_name_too() {
     let (scratch, root) = (Scratch::new("dialed"), Holder::root());
     for program in both_servers("a_dialed_member_must_have_an_allowed_name_too") {
         let mut cluster = Cluster::secure(&scratch, &["n1", "n2"], &root.equip(&scratch));
-        (0..2).for_each(|place| cluster.forget(place));
+        (0..2).for_each(|index| cluster.forget(index));
         let mut dialed = cluster.start(0, &detcd());
         dialed.wait_until_it_says("starting local member");
         cluster.flags.push("--peer-cert-allowed-cn=somebody else".to_owned());
-        let is_it = |line: &str| {
+        let predicate = |line: &str| {
             line.contains("prober detected") && line.contains("certificate authentication failed")
         };
-        cluster.start(1, &program).wait_until(|member| member.log().lines().any(is_it));
+        cluster.start(1, &program).wait_until(|member| member.log().lines().any(predicate));
         cluster.flags.push("--peer-cert-allowed-hostname=a".to_owned());
         let log = cluster.start(1, &program).wait_for_its_end();
         assert!(log.contains("are mutually exclusive"), "{log}");
@@ -353,7 +353,7 @@ fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
     let Some(etcd) = peers::etcd(name) else { return };
     let Some(ctl) = peers::tool(name, "etcdctl", &peers::minor()) else { return };
     let prefix = if peers::minor() == "3.5" { "experimental-" } else { "" };
-    for [many, one] in [[&etcd, &detcd()], [&detcd(), &etcd]] {
+    for [majority, one] in [[&etcd, &detcd()], [&detcd(), &etcd]] {
         let scratch = Scratch::new("mixed-tls");
         let files = Holder::root().equip(&scratch);
         let mut cluster = Cluster::secure(&scratch, &["n1", "n2", "n3"], &files);
@@ -368,7 +368,7 @@ fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
                 ["--cacert", &files.authority, "--cert", &files.certificate, "--key", &files.key];
             ask(&ctl, &[&at, &shown[..], arguments].concat())
         };
-        let mut members = cluster.start_all(&[many, many, one]);
+        let mut members = cluster.start_all(&[majority, majority, one]);
         members.iter_mut().for_each(|member| member.wait_until_it_says("serving client traffic"));
         members[2].terminate();
         let value = "v".repeat(100_000);
@@ -384,7 +384,7 @@ fn a_mixed_cluster_catches_up_and_fails_over_with_peer_tls() {
         // The remaining quorum is one etcd and one detcd.
         members[0].terminate();
         call(&members[2], &["put", "last", "1"]);
-        let [first, second] = [1, 2].map(|place| call(&members[place], &["get", "", "--prefix"]));
+        let [first, second] = [1, 2].map(|index| call(&members[index], &["get", "", "--prefix"]));
         assert!(first == second && first.lines().count() == 62, "{one:?}");
     }
 }
@@ -421,7 +421,7 @@ struct Http2 {
     socket: StreamOwned<ClientConnection, TcpStream>,
     caller: Caller,
     /// By stream: the values of the header fields, the body, and `<end>`.
-    heard: BTreeMap<u32, String>,
+    received: BTreeMap<u32, String>,
 }
 
 impl Http2 {
@@ -435,8 +435,12 @@ impl Http2 {
     }
 
     fn expect(&mut self, stream: u32, status: &str, text: &str) {
-        while !self.heard.entry(stream).or_default().contains(text) {
-            assert!(!self.heard[&stream].ends_with("<end>"), "{text}: {}", self.heard[&stream]);
+        while !self.received.entry(stream).or_default().contains(text) {
+            assert!(
+                !self.received[&stream].ends_with("<end>"),
+                "{text}: {}",
+                self.received[&stream]
+            );
             self.socket.write_all(&self.caller.take_output()).expect(text);
             let (mut bytes, mut answers) = ([0; 1 << 14], Vec::new());
             let size = self.socket.read(&mut bytes).expect(text);
@@ -454,13 +458,13 @@ impl Http2 {
                     _ => continue,
                 };
                 let end = if is_last { "<end>" } else { "" };
-                self.heard
+                self.received
                     .entry(stream)
                     .or_default()
                     .extend([&String::from_utf8_lossy(&part), end]);
             }
         }
-        assert!(self.heard[&stream].starts_with(status), "{}", self.heard[&stream]);
+        assert!(self.received[&stream].starts_with(status), "{}", self.received[&stream]);
     }
 }
 
@@ -471,7 +475,7 @@ fn the_gateway_refuses_a_common_name_once_auth_is_enabled() {
         let member = serve(&scratch, &root, &program, &["--client-cert-auth", "--bcrypt-cost=4"]);
         let named = root.sign(3, &[HERE]);
         let socket = named.connect_with(member.client_port, vec![b"h2".into()]);
-        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        let mut client = Http2 { socket, caller: Caller::new(20_000), received: BTreeMap::new() };
         for (method, path, body, status, text) in [
             ("POST", "/v3/auth/user/add", r#"{"name":"root"}"#, "200", "header"),
             ("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#, "200", "header"),
@@ -495,11 +499,11 @@ fn pages_and_the_gateway_are_served_over_http_2() {
     for program in both_servers("pages_and_the_gateway_are_served_over_http_2") {
         let member = serve(&scratch, &root, &program, &["--enable-pprof"]);
         let socket = root.sign(3, &[HERE]).connect_with(member.client_port, vec![b"h2".into()]);
-        let mut client = Http2 { socket, caller: Caller::new(20_000), heard: BTreeMap::new() };
+        let mut client = Http2 { socket, caller: Caller::new(20_000), received: BTreeMap::new() };
         let watch = client.ask("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
         client.expect(watch, "200", "created");
         let put = format!(r#"{{"key":"YQ==","value":"{}Yg=="}}"#, "A".repeat(400_000));
-        let asked = [
+        let sent = [
             (client.ask("GET", "/debug/pprof/profile?seconds=1", ""), "200", "attachment"),
             (client.ask("GET", "/metrics", ""), "200", "etcd_server_has_leader 1"),
             (client.ask("GET", "/debug/vars", ""), "200", "raft.status"),
@@ -509,7 +513,7 @@ fn pages_and_the_gateway_are_served_over_http_2() {
             (client.ask("POST", "/v3/kv/put", "{}"), "400", "key is not provided"),
             (client.ask("POST", "/v3/kv/put", &put), "200", "revision"),
         ];
-        for (stream, status, text) in asked {
+        for (stream, status, text) in sent {
             client.expect(stream, status, text);
             client.expect(stream, status, "<end>");
         }
@@ -521,7 +525,7 @@ fn pages_and_the_gateway_are_served_over_http_2() {
         let is_cancelled = (0..200).any(|_| {
             let page = client.ask("GET", "/metrics", "");
             client.expect(page, "200", "<end>");
-            client.heard[&page].contains("etcd_debugging_mvcc_watcher_total 0")
+            client.received[&page].contains("etcd_debugging_mvcc_watcher_total 0")
         });
         assert!(is_cancelled, "{program:?}");
     }

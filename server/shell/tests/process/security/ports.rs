@@ -59,10 +59,10 @@ fn answers(program: &Path) -> Vec<String> {
 
 #[test]
 fn each_port_serves_only_its_role() {
-    let wanted: Vec<&str> = ANSWERS.iter().map(|(.., wanted)| *wanted).collect();
-    assert_eq!(answers(&detcd()), wanted);
+    let expected: Vec<&str> = ANSWERS.iter().map(|(.., expected)| *expected).collect();
+    assert_eq!(answers(&detcd()), expected);
     if let Some(etcd) = peers::tool("each_port_serves_only_its_role", "etcd", &peers::minor()) {
-        assert_eq!(answers(&etcd), wanted, "of a real etcd");
+        assert_eq!(answers(&etcd), expected, "of a real etcd");
     }
 }
 

@@ -108,8 +108,8 @@ fn invalid_token_options_fail_startup_as_in_etcd() {
     ] {
         let output = Command::new(detcd()).arg(format!("--auth-token={options}")).output();
         let output = output.expect("it runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains(reason) && said.contains("discovery failed"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(printed.contains(reason) && printed.contains("discovery failed"), "{printed}");
     }
 }

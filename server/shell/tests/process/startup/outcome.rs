@@ -122,11 +122,11 @@ fn ask(port: u16, request: &str) -> Option<String> {
         let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
         head.lines().any(|line| line == format!("Content-Length: {}", body.len()))
     };
-    let (mut answer, mut piece) = (String::new(), vec![0; 1 << 16]);
+    let (mut answer, mut chunk) = (String::new(), vec![0; 1 << 16]);
     while !is_whole(&answer)
-        && let Ok(size @ 1..) = stream.read(&mut piece)
+        && let Ok(size @ 1..) = stream.read(&mut chunk)
     {
-        answer += &String::from_utf8_lossy(&piece[..size]);
+        answer += &String::from_utf8_lossy(&chunk[..size]);
     }
     Some(answer)
 }

@@ -48,6 +48,6 @@ pub fn printed(ctl: &Path, endpoints: &str, line: &str) -> String {
         assert!(first.lines().count() >= 2, "{line} has no effect");
     }
     let output = child.wait_with_output().expect("it was started here");
-    let said = [output.stdout, output.stderr].concat();
-    format!("{}\n{first}{}", output.status, String::from_utf8_lossy(&said))
+    let printed = [output.stdout, output.stderr].concat();
+    format!("{}\n{first}{}", output.status, String::from_utf8_lossy(&printed))
 }

@@ -157,21 +157,21 @@ impl Call {
     /// Reads `count` messages, sorted by watch id since order across watchers is unspecified. The
     /// headers precede the call's first message, and the final status follows its last.
     async fn hear(&mut self, count: usize) -> Vec<String> {
-        let mut told: Vec<(String, String)> = Vec::new();
+        let mut response: Vec<(String, String)> = Vec::new();
         let mut ending = None;
-        while told.len() < count && ending.is_none() {
+        while response.len() < count && ending.is_none() {
             match timeout(TIMEOUT, self.next()).await {
                 Ok(Ok(message)) => {
                     let value: Value = serde_json::from_str(&message).unwrap_or_default();
-                    told.push((value["watch_id"].to_string(), message));
+                    response.push((value["watch_id"].to_string(), message));
                 }
                 Ok(Err(end)) => ending = Some(end),
                 Err(_) => ending = Some("nothing more".to_owned()),
             }
         }
-        told.sort_by(|(one, _), (other, _)| one.cmp(other));
+        response.sort_by(|(one, _), (other, _)| one.cmp(other));
         let fields = std::mem::take(&mut self.fields);
-        let messages = told.into_iter().map(|(_, message)| message);
+        let messages = response.into_iter().map(|(_, message)| message);
         fields.into_iter().chain(messages).chain(ending).collect()
     }
 }
@@ -240,20 +240,20 @@ impl Client {
 
     /// Runs a complete call. Returns its headers, messages and final status.
     pub fn call(&self, line: &str) -> String {
-        let told = self.begin(line).and_then(|(mut call, messages)| {
-            for (place, message) in messages.iter().enumerate() {
-                call.send(message, place + 1 == messages.len())?;
+        let response = self.begin(line).and_then(|(mut call, messages)| {
+            for (index, message) in messages.iter().enumerate() {
+                call.send(message, index + 1 == messages.len())?;
             }
             Ok(self.runtime.block_on(call.hear(usize::MAX)).join("\n  "))
         });
-        told.unwrap_or_else(|error| error)
+        response.unwrap_or_else(|error| error)
     }
 
     /// Runs a command on a long-lived call and returns its output; `None` for other lines.
     pub fn converse(&mut self, line: &str) -> Option<String> {
         let (verb, rest) = line.split_once(' ')?;
         let (name, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        let mut told = String::new();
+        let mut response = String::new();
         match verb {
             "begin" => {
                 let (mut call, messages) = match self.begin(rest) {
@@ -261,13 +261,13 @@ impl Client {
                     Err(error) => return Some(error),
                 };
                 for message in messages {
-                    call.send(&message, false).unwrap_or_else(|error| told += &error);
+                    call.send(&message, false).unwrap_or_else(|error| response += &error);
                 }
                 self.calls.insert(name.to_owned(), call);
             }
             "say" => {
                 let call = self.calls.get_mut(name).expect("it was begun");
-                call.send(rest, false).unwrap_or_else(|error| told += &error);
+                call.send(rest, false).unwrap_or_else(|error| response += &error);
             }
             "finish" => {
                 let call = self.calls.get_mut(name).expect("it was begun");
@@ -276,11 +276,11 @@ impl Client {
             "hear" => {
                 let call = self.calls.get_mut(name).expect("it was begun");
                 let count = rest.parse().expect("a number");
-                told = self.runtime.block_on(call.hear(count)).join("\n  ");
+                response = self.runtime.block_on(call.hear(count)).join("\n  ");
             }
             "leave" => drop(self.calls.remove(name).expect("it was begun")),
             _ => return None,
         }
-        Some(told)
+        Some(response)
     }
 }

@@ -177,23 +177,23 @@ impl Cluster {
         Cluster { scheme: "https", flags, ..Cluster::new(scratch, names) }
     }
 
-    pub fn peer_url(&self, place: usize) -> String {
-        format!("{}://127.0.0.1:{}", self.scheme, self.ports[place].1)
+    pub fn peer_url(&self, index: usize) -> String {
+        format!("{}://127.0.0.1:{}", self.scheme, self.ports[index].1)
     }
 
     /// Gives a member another peer port for its next start.
-    pub fn change_peer_port(&mut self, place: usize) {
-        self.ports[place].1 = free_port();
+    pub fn change_peer_port(&mut self, index: usize) {
+        self.ports[index].1 = free_port();
     }
 
-    fn identity(&self, place: usize) -> Vec<String> {
-        let member = |place| format!("{}={}", self.names[place], self.peer_url(place));
+    fn identity(&self, index: usize) -> Vec<String> {
+        let member = |index| format!("{}={}", self.names[index], self.peer_url(index));
         let all: Vec<String> = (0..self.names.len()).map(member).collect();
-        let data_dir = self.directory.join(&self.names[place]);
+        let data_dir = self.directory.join(&self.names[index]);
         let mut flags = vec![
-            format!("--name={}", self.names[place]),
+            format!("--name={}", self.names[index]),
             format!("--data-dir={}", data_dir.display()),
-            format!("--initial-advertise-peer-urls={}", self.peer_url(place)),
+            format!("--initial-advertise-peer-urls={}", self.peer_url(index)),
         ];
         if !self.is_discovered {
             flags.push(format!("--initial-cluster={}", all.join(",")));
@@ -202,24 +202,24 @@ impl Cluster {
     }
 
     /// A member's flags for `snapshot restore`.
-    pub fn restore_flags(&self, place: usize) -> Vec<&'static str> {
-        self.identity(place).into_iter().map(|flag| &*flag.leak()).collect()
+    pub fn restore_flags(&self, index: usize) -> Vec<&'static str> {
+        self.identity(index).into_iter().map(|flag| &*flag.leak()).collect()
     }
 
     /// Starts each member with the program at its index.
     pub fn start_all(&self, programs: &[&PathBuf]) -> Vec<Member> {
-        programs.iter().enumerate().map(|(place, program)| self.start(place, program)).collect()
+        programs.iter().enumerate().map(|(index, program)| self.start(index, program)).collect()
     }
 
     /// Deletes a member's data directory.
-    pub fn forget(&self, place: usize) {
-        let _ = std::fs::remove_dir_all(self.directory.join(&self.names[place]));
+    pub fn forget(&self, index: usize) {
+        let _ = std::fs::remove_dir_all(self.directory.join(&self.names[index]));
     }
 
-    pub fn start(&self, place: usize, program: &Path) -> Member {
-        let (client_port, peer_port) = self.ports[place];
+    pub fn start(&self, index: usize, program: &Path) -> Member {
+        let (client_port, peer_port) = self.ports[index];
         let client_url = format!("{}://127.0.0.1:{client_port}", self.scheme);
-        let log = self.directory.join(format!("{}.log", self.names[place]));
+        let log = self.directory.join(format!("{}.log", self.names[index]));
         let mut command = command(program);
         if let Some(files) = self.files_max {
             let mut shell = Command::new("sh");
@@ -228,10 +228,10 @@ impl Cluster {
             command = shell;
         }
         let child = command
-            .args(self.identity(place))
+            .args(self.identity(index))
             .arg(format!("--listen-client-urls={client_url}"))
             .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={}", self.peer_url(place)))
+            .arg(format!("--listen-peer-urls={}", self.peer_url(index)))
             .current_dir(&self.directory)
             .args(&self.flags)
             .envs(self.environment.clone())
@@ -280,8 +280,8 @@ impl Member {
 
     pub fn wait_until_ready(&mut self) {
         self.wait_until(|member| {
-            let said = member.try_ask("GET", "/health", "");
-            said.is_some_and(|said| said.contains("\"true\""))
+            let response = member.try_ask("GET", "/health", "");
+            response.is_some_and(|response| response.contains("\"true\""))
         });
     }
 

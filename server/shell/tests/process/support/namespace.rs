@@ -29,8 +29,9 @@ pub fn is_inside(test: &str, setup: &[&str]) -> bool {
     let program = std::env::current_exe().expect("the tests are a file");
     let output = unshare().arg(program).args(["--exact", test, "--nocapture"]).output();
     let output = output.expect("it ran before");
-    let [said, complained] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-    assert!(output.status.success() && said.contains(" 1 passed"), "{complained}");
+    let [printed, complained] =
+        [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success() && printed.contains(" 1 passed"), "{complained}");
     eprint!("{complained}");
     false
 }

@@ -501,10 +501,10 @@ fn a_joiner_takes_its_member_and_cluster_ids_from_its_peers() {
     let mut joiner = existing("d", "http://127.0.0.1:42380", ABD);
     joiner.initial_cluster_token = "any".to_owned();
     let (transcript, _) = run(&joiner, None, &[(URL_A, grown), (URL_B, grown)]);
-    let told: Vec<&String> =
+    let logged: Vec<&String> =
         transcript.iter().filter(|line| !line.contains("resolved URL Host")).collect();
     assert_eq!(
-        told,
+        logged,
         [
             "ask http://127.0.0.1:12380 Members 10s",
             "ask http://127.0.0.1:22380 Version 7s",

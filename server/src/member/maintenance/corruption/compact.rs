@@ -21,13 +21,13 @@ use crate::time::{Monotonic, Now};
 #[derive(Debug)]
 pub(in crate::member) struct CompactCheck {
     interval: Duration,
-    stage: Stage,
+    stage: CompactCheckStage,
     /// The newest compaction revision on which all members agreed.
     checked: i64,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum CompactCheckStage {
     Off,
     Waiting(Monotonic),
     Asking(Round),
@@ -47,14 +47,16 @@ struct Round {
 impl CompactCheck {
     /// An interval of `None` disables the check.
     pub(in crate::member) fn new(interval: Option<Duration>, now: Monotonic) -> CompactCheck {
-        let stage = interval.map_or(Stage::Off, |interval| Stage::Waiting(now.after(interval)));
+        let stage = interval.map_or(CompactCheckStage::Off, |interval| {
+            CompactCheckStage::Waiting(now.after(interval))
+        });
         CompactCheck { interval: interval.unwrap_or_default(), stage, checked: 0 }
     }
 
     pub(super) fn survey(&self) -> Option<&PeerPoll> {
         match &self.stage {
-            Stage::Asking(round) => Some(&round.survey),
-            Stage::Off | Stage::Waiting(_) => None,
+            CompactCheckStage::Asking(round) => Some(&round.survey),
+            CompactCheckStage::Off | CompactCheckStage::Waiting(_) => None,
         }
     }
 }
@@ -73,7 +75,7 @@ enum Verdict {
 impl Server {
     pub(in crate::member) fn compact_check_timer(&mut self, now: Now, out: &mut Outputs) {
         match self.maintenance.compact.stage {
-            Stage::Waiting(until) if until <= now.monotonic => {}
+            CompactCheckStage::Waiting(until) if until <= now.monotonic => {}
             _ => return,
         }
         if !self.consensus.is_leader() {
@@ -93,7 +95,7 @@ impl Server {
 
     fn compact_check_later(&mut self, now: Now) {
         let until = now.monotonic.after(self.maintenance.compact.interval);
-        self.maintenance.compact.stage = Stage::Waiting(until);
+        self.maintenance.compact.stage = CompactCheckStage::Waiting(until);
     }
 
     fn finish_compact_check(&mut self, count: usize, now: Now, out: &mut Outputs) {
@@ -116,7 +118,7 @@ impl Server {
         let mut survey = self.survey(current.revision);
         if self.ask_next(&mut survey, out) {
             let round = Round { current, survey, rest, count: count + 1 };
-            self.maintenance.compact.stage = Stage::Asking(round);
+            self.maintenance.compact.stage = CompactCheckStage::Asking(round);
         } else {
             self.finish_compact_check(count + 1 + rest.len(), now, out);
         }
@@ -128,12 +130,12 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let waiting = Stage::Waiting(now.monotonic);
+        let waiting = CompactCheckStage::Waiting(now.monotonic);
         let stage = std::mem::replace(&mut self.maintenance.compact.stage, waiting);
-        let Stage::Asking(mut round) = stage else { return };
+        let CompactCheckStage::Asking(mut round) = stage else { return };
         out.extend_lines(round.survey.answered(result));
         if self.ask_next(&mut round.survey, out) {
-            self.maintenance.compact.stage = Stage::Asking(round);
+            self.maintenance.compact.stage = CompactCheckStage::Asking(round);
             return;
         }
         let Round { current, survey, rest, count } = round;

@@ -69,7 +69,7 @@ impl InitialCheck {
             Some(url) => {
                 let (id, call) = (self.next_call(), self.survey.question());
                 self.calls += 1;
-                self.survey.asked(id);
+                self.survey.call_sent(id);
                 out.push(Output::PeerCall { id, url, call, timeout: self.timeout });
                 Progress::Asking
             }

@@ -32,7 +32,7 @@ impl Server {
     fn ask_next(&mut self, survey: &mut PeerPoll, out: &mut Outputs) -> bool {
         let Some(url) = survey.next_url() else { return false };
         let question = survey.question();
-        survey.asked(self.call(url, question, out));
+        survey.call_sent(self.call(url, question, out));
         true
     }
 

@@ -28,11 +28,11 @@ pub(in crate::member) struct PeriodicCheck {
     next_at: Option<Monotonic>,
     /// A tick is pending. Ticks that arrive during a check coalesce into one.
     is_late: bool,
-    stage: Stage,
+    stage: PeriodicCheckStage,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum PeriodicCheckStage {
     Idle,
     Own,
     Peers(pb::HashKvResponse, PeerPoll),
@@ -44,7 +44,7 @@ impl PeriodicCheck {
     /// An interval of zero disables the check.
     pub(in crate::member) fn new(interval: Duration, now: Monotonic) -> PeriodicCheck {
         let next_at = (!interval.is_zero()).then(|| now.after(interval));
-        PeriodicCheck { interval, next_at, is_late: false, stage: Stage::Idle }
+        PeriodicCheck { interval, next_at, is_late: false, stage: PeriodicCheckStage::Idle }
     }
 
     /// The line to log at startup, if the check is enabled.
@@ -59,7 +59,7 @@ impl PeriodicCheck {
 
     pub(super) fn survey(&self) -> Option<&PeerPoll> {
         match &self.stage {
-            Stage::Peers(_, survey) => Some(survey),
+            PeriodicCheckStage::Peers(_, survey) => Some(survey),
             _ => None,
         }
     }
@@ -72,7 +72,7 @@ impl PeriodicCheck {
             let ticks = u32::try_from(late + 1).unwrap_or(u32::MAX);
             self.next_at = Some(next_at.after(self.interval.saturating_mul(ticks)));
         }
-        self.is_late && matches!(self.stage, Stage::Idle)
+        self.is_late && matches!(self.stage, PeriodicCheckStage::Idle)
     }
 }
 
@@ -83,7 +83,7 @@ impl Server {
         }
         self.maintenance.periodic.is_late = false;
         if self.consensus.is_leader() {
-            self.maintenance.periodic.stage = Stage::Own;
+            self.maintenance.periodic.stage = PeriodicCheckStage::Own;
             self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
         }
     }
@@ -100,12 +100,12 @@ impl Server {
             Ok(_) => return,
             Err(error) => return self.check_failed(error, out),
         };
-        match std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle) {
-            Stage::Own => {
+        match std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle) {
+            PeriodicCheckStage::Own => {
                 let survey = self.survey(hash.hash_revision);
                 self.ask_about(hash, survey, now, out);
             }
-            Stage::Again(own, peers) => self.compare(own, hash, &peers, now, out),
+            PeriodicCheckStage::Again(own, peers) => self.compare(own, hash, &peers, now, out),
             other => self.maintenance.periodic.stage = other,
         }
     }
@@ -118,9 +118,9 @@ impl Server {
         out: &mut Outputs,
     ) {
         if self.ask_next(&mut survey, out) {
-            self.maintenance.periodic.stage = Stage::Peers(own, survey);
+            self.maintenance.periodic.stage = PeriodicCheckStage::Peers(own, survey);
         } else {
-            self.maintenance.periodic.stage = Stage::Confirming(own, survey.hashes());
+            self.maintenance.periodic.stage = PeriodicCheckStage::Confirming(own, survey.hashes());
             self.register_read(ReadWaiter::CorruptionCheck, now, out);
         }
     }
@@ -131,17 +131,18 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        let stage = std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle);
-        let Stage::Peers(own, mut survey) = stage else { return };
+        let stage =
+            std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle);
+        let PeriodicCheckStage::Peers(own, mut survey) = stage else { return };
         out.extend_lines(survey.answered(result));
         self.ask_about(own, survey, now, out);
     }
 
     /// Starts the second hash once the read index is applied.
     pub(in crate::member) fn check_confirmed(&mut self, out: &mut Outputs) {
-        match std::mem::replace(&mut self.maintenance.periodic.stage, Stage::Idle) {
-            Stage::Confirming(own, peers) => {
-                self.maintenance.periodic.stage = Stage::Again(own, peers);
+        match std::mem::replace(&mut self.maintenance.periodic.stage, PeriodicCheckStage::Idle) {
+            PeriodicCheckStage::Confirming(own, peers) => {
+                self.maintenance.periodic.stage = PeriodicCheckStage::Again(own, peers);
                 self.start_work(WorkWaiter::CorruptionCheck, Job::HashKv(0), out);
             }
             other => self.maintenance.periodic.stage = other,
@@ -150,7 +151,7 @@ impl Server {
 
     /// Aborts the check.
     pub(in crate::member) fn check_failed(&mut self, error: ApiError, out: &mut Outputs) {
-        self.maintenance.periodic.stage = Stage::Idle;
+        self.maintenance.periodic.stage = PeriodicCheckStage::Idle;
         let line = LogLine::new(Level::Warn, "failed to check hash KV");
         out.push(Output::LogLine(line.with("error", error.text())));
     }

@@ -98,7 +98,7 @@ impl PeerPoll {
         PeerCall::HashKv { cluster: Some(self.identity.cluster), revision: self.revision }
     }
 
-    pub(super) fn asked(&mut self, call: CallId) {
+    pub(super) fn call_sent(&mut self, call: CallId) {
         self.call = Some(call);
     }
 

@@ -83,10 +83,10 @@ impl Consensus {
     }
 
     /// Peers that need a snapshot and got none since the last call.
-    pub(in crate::member) fn take_wanted_snapshots(
+    pub(in crate::member) fn take_snapshot_requests(
         &self,
     ) -> impl Iterator<Item = MemberId> + use<> {
-        self.node.store().take_wanted().into_iter().map(MemberId)
+        self.node.store().take_requested().into_iter().map(MemberId)
     }
 
     /// Offers raft a snapshot for a peer. Returns false if the snapshot is of no use to the peer.

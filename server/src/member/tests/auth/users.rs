@@ -37,9 +37,9 @@ fn revoke_role(name: &str, role: &str) -> Request {
     auth(AuthRequest::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role }))
 }
 
-fn login(cluster: &mut Cluster, place: usize, name: &str) -> Result<Credentials, ApiError> {
+fn login(cluster: &mut Cluster, index: usize, name: &str) -> Result<Credentials, ApiError> {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: format!("{name}'s") };
-    match cluster.ask(place, Request::Authenticate(request))? {
+    match cluster.ask(index, Request::Authenticate(request))? {
         Response::Auth(AuthResponse::Authenticate(response)) => {
             Ok(Credentials::Token(response.token.into()))
         }
@@ -80,13 +80,13 @@ pub(in crate::member::tests) fn guarded(size: usize, configure: impl Fn(&mut Clu
 #[test]
 fn a_user_is_limited_to_its_roles_and_root_is_not() {
     let mut cluster = guarded(3, |_| {});
-    for place in 0..3 {
-        assert_eq!(cluster.ask(place, get("a1")), Err(ApiError::UserEmpty));
-        assert_eq!(cluster.ask(place, put("a1", "1")), Err(ApiError::UserEmpty));
+    for index in 0..3 {
+        assert_eq!(cluster.ask(index, get("a1")), Err(ApiError::UserEmpty));
+        assert_eq!(cluster.ask(index, put("a1", "1")), Err(ApiError::UserEmpty));
         let unknown = Credentials::Token("word.1".into());
-        assert_eq!(cluster.ask_as(place, get("a1"), &unknown), Err(ApiError::InvalidAuthToken));
+        assert_eq!(cluster.ask_as(index, get("a1"), &unknown), Err(ApiError::InvalidAuthToken));
 
-        let anna = login(&mut cluster, place, "anna").expect("her password");
+        let anna = login(&mut cluster, index, "anna").expect("her password");
         for other in 0..3 {
             cluster.ask_as(other, put("a1", "1"), &anna).expect("hers");
             let read = cluster.ask_as(other, get("a1"), &anna).expect("hers");
@@ -96,10 +96,10 @@ fn a_user_is_limited_to_its_roles_and_root_is_not() {
                 assert_eq!(answer, Err(ApiError::PermissionDenied));
             }
         }
-        let root = login(&mut cluster, place, "root").expect("its password");
-        cluster.ask_as(place, put("x", "1"), &root).expect("root may");
+        let root = login(&mut cluster, index, "root").expect("its password");
+        cluster.ask_as(index, put("x", "1"), &root).expect("root may");
         let compact = || Request::Compact(pb::CompactionRequest { revision: 2, physical: false });
-        assert_eq!(cluster.ask_as(place, compact(), &anna), Err(ApiError::PermissionDenied));
+        assert_eq!(cluster.ask_as(index, compact(), &anna), Err(ApiError::PermissionDenied));
     }
     let wrong = pb::AuthenticateRequest { name: "anna".to_owned(), password: "another".to_owned() };
     assert_eq!(cluster.ask(0, Request::Authenticate(wrong)), Err(ApiError::AuthFailed));
@@ -166,8 +166,8 @@ fn role_and_password_changes_affect_existing_tokens() {
 #[test]
 fn a_request_waits_until_the_member_has_applied_its_token() {
     let mut cluster = guarded(3, |_| {});
-    let behind = (0..3).find(|place| cluster.leader() != Some(*place)).expect("a follower");
-    let other = (0..3).find(|place| *place != behind).expect("another");
+    let behind = (0..3).find(|index| cluster.leader() != Some(*index)).expect("a follower");
+    let other = (0..3).find(|index| *index != behind).expect("another");
     cluster.isolate(behind);
     let anna = login(&mut cluster, other, "anna").expect("her password");
     let read = cluster.request_as(behind, serializable("a1"), &anna);
@@ -248,8 +248,8 @@ fn users_and_roles_survive_a_restart_and_arrive_with_a_snapshot() {
             (config.snapshot_count, config.snapshot_catchup_entries) = (10, 1);
         }
     });
-    let follower = (0..3).find(|place| cluster.leader() != Some(*place)).expect("a follower");
-    let other = (0..3).find(|place| *place != follower).expect("another");
+    let follower = (0..3).find(|index| cluster.leader() != Some(*index)).expect("a follower");
+    let other = (0..3).find(|index| *index != follower).expect("another");
     cluster.kill(follower);
     let root = login(&mut cluster, other, "root").expect("its password");
     cluster.ask_as(other, user_add("ben"), &root).expect("root may");
@@ -257,46 +257,46 @@ fn users_and_roles_survive_a_restart_and_arrive_with_a_snapshot() {
         cluster.ask_as(other, put("a1", "more"), &root).expect("root may");
     }
     cluster.restart(follower);
-    for place in 0..3 {
-        assert_eq!(cluster.ask(place, get("a1")), Err(ApiError::UserEmpty));
-        let ben = login(&mut cluster, place, "ben").expect("his password");
-        assert_eq!(cluster.ask_as(place, get("a1"), &ben), Err(ApiError::PermissionDenied));
-        let anna = login(&mut cluster, place, "anna").expect("her password");
-        cluster.ask_as(place, put("a1", "after"), &anna).expect("hers");
+    for index in 0..3 {
+        assert_eq!(cluster.ask(index, get("a1")), Err(ApiError::UserEmpty));
+        let ben = login(&mut cluster, index, "ben").expect("his password");
+        assert_eq!(cluster.ask_as(index, get("a1"), &ben), Err(ApiError::PermissionDenied));
+        let anna = login(&mut cluster, index, "anna").expect("her password");
+        cluster.ask_as(index, put("a1", "after"), &anna).expect("hers");
     }
     cluster.run(SECOND);
-    let digest = |place| cluster.host(place).member.running().expect("running").state.digest();
+    let digest = |index| cluster.host(index).member.running().expect("running").state.digest();
     assert_eq!([digest(1), digest(2)], [digest(0); 2]);
 }
 
 #[test]
 fn a_signed_token_is_valid_on_every_member_until_it_expires_or_roles_change() {
     let mut cluster = guarded(3, |cluster| {
-        for (place, config) in cluster.configs.iter_mut().enumerate() {
-            config.signer = Some(signer("a", place < 2));
+        for (index, config) in cluster.configs.iter_mut().enumerate() {
+            config.signer = Some(signer("a", index < 2));
         }
     });
     assert_eq!(login(&mut cluster, 2, "anna"), Err(ApiError::VerifyOnly));
     let root = login(&mut cluster, 0, "root").expect("its password");
     let anna = login(&mut cluster, 1, "anna").expect("her password");
-    for place in 0..3 {
-        cluster.kill(place);
-        cluster.restart(place);
+    for index in 0..3 {
+        cluster.kill(index);
+        cluster.restart(index);
     }
     cluster.run(SECOND);
-    for place in 0..3 {
-        cluster.ask_as(place, put("a1", "1"), &anna).expect("hers");
-        assert_eq!(cluster.ask_as(place, put("x", "1"), &anna), Err(ApiError::PermissionDenied));
+    for index in 0..3 {
+        cluster.ask_as(index, put("a1", "1"), &anna).expect("hers");
+        assert_eq!(cluster.ask_as(index, put("x", "1"), &anna), Err(ApiError::PermissionDenied));
     }
     cluster.ask_as(0, user_add("ben"), &root).expect("root may");
     cluster.run(SECOND);
     let grant = |id| Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl: 60 });
-    for place in 0..3 {
+    for index in 0..3 {
         for token in [&anna, &root] {
-            let answer = cluster.ask_as(place, put("a1", "2"), token);
+            let answer = cluster.ask_as(index, put("a1", "2"), token);
             assert_eq!(answer, Err(ApiError::AuthRevisionOld));
         }
-        cluster.ask_as(place, grant(place as i64 + 1), &anna).expect("anybody may");
+        cluster.ask_as(index, grant(index as i64 + 1), &anna).expect("anybody may");
     }
     cluster.run(60 * SECOND);
     assert_eq!(cluster.ask_as(0, grant(9), &anna), Err(ApiError::InvalidAuthToken));
@@ -310,8 +310,8 @@ fn a_forwarded_promotion_requires_root() {
     let root = login(&mut cluster, 0, "root").expect("its password");
     let disable = auth(AuthRequest::Disable(pb::AuthDisableRequest {}));
     cluster.ask_as(0, disable, &root).expect("root may");
-    let (place, learner) = cluster.add(true);
-    cluster.start(place);
+    let (index, learner) = cluster.add(true);
+    cluster.start(index);
     cluster.run(4 * SECOND);
     cluster.ask(0, auth(AuthRequest::Enable(pb::AuthEnableRequest {}))).expect("enabled");
     let leader = cluster.leader().expect("elected");

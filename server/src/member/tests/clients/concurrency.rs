@@ -75,14 +75,14 @@ fn a_canceled_contender_leaves_no_key_and_blocks_no_successor() {
     for lease in 1..=3 {
         grant(&mut cluster, lease, 600);
     }
-    let asked: Vec<RequestId> = (1..=3).map(|lease| cluster.request(0, lock(lease))).collect();
-    cluster.input(0, Input::Cancel(asked[1]));
+    let requests: Vec<RequestId> = (1..=3).map(|lease| cluster.request(0, lock(lease))).collect();
+    cluster.input(0, Input::Cancel(requests[1]));
     cluster.run(SECOND);
     assert_eq!(value(cluster.ask(0, get("l/2")).expect("a read")), None);
     cluster.ask(0, unlock("l/1")).expect("unlocked");
     cluster.run(SECOND);
-    assert_eq!(locked(&mut cluster, asked[2]).as_deref(), Some("l/3"));
-    assert!(!cluster.replies.contains_key(&asked[1]));
+    assert_eq!(locked(&mut cluster, requests[2]).as_deref(), Some("l/3"));
+    assert!(!cluster.replies.contains_key(&requests[1]));
 }
 
 #[test]
@@ -142,14 +142,14 @@ fn observers_are_notified_of_each_leader() {
     assert_eq!(cluster.ask(0, proclaim(None, "")), Err(ApiError::ElectionLeaderMissing));
     cluster.run(SECOND);
     assert!(matches!(cluster.replies.remove(&next), Some(Ok(Response::Campaign(_)))));
-    let told = cluster.items[&observer].iter().map(|item| match item {
+    let observed = cluster.items[&observer].iter().map(|item| match item {
         StreamItem::Observe(response) => {
             let value = &response.kv.as_ref().expect("a leader").value;
             String::from_utf8_lossy(value).into_owned()
         }
         other => panic!("{other:?}"),
     });
-    assert_eq!(told.collect::<Vec<_>>(), ["one", "more", "again", "two"]);
+    assert_eq!(observed.collect::<Vec<_>>(), ["one", "more", "again", "two"]);
 }
 
 #[test]
@@ -158,8 +158,8 @@ fn a_proclamation_without_a_lease_gets_one_that_expires() {
     grant(&mut cluster, 1, 600);
     let Ok(Response::Campaign(won)) = cluster.ask(0, campaign(1, "one")) else { panic!("lost") };
     let leader = won.leader.map(|leader| v3electionpb::LeaderKey { lease: 0, ..leader });
-    let said = v3electionpb::ProclaimRequest { leader, value: "two".into() };
-    cluster.ask(0, Request::Proclaim(said)).expect("it leads");
+    let proclaim = v3electionpb::ProclaimRequest { leader, value: "two".into() };
+    cluster.ask(0, Request::Proclaim(proclaim)).expect("it leads");
     assert_eq!(value(cluster.ask(0, get("e/1")).expect("a read")).as_deref(), Some("two"));
     cluster.run(62 * SECOND);
     assert_eq!(value(cluster.ask(0, get("e/1")).expect("a read")), None);

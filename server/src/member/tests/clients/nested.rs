@@ -58,7 +58,7 @@ fn wrap(data: &mut VecDeque<u8>, others: &[u8], field: u8) {
 /// Commits an entry as a peer's proposal.
 fn commit(cluster: &mut Cluster, data: Bytes) {
     let leader = cluster.leader().expect("elected");
-    let id = |place| cluster.host(place).member.id().expect("running");
+    let id = |index| cluster.host(index).member.id().expect("running");
     let (from, to) = (id((leader + 1) % 3), id(leader));
     let message = RaftMessage(
         Message {

@@ -8,8 +8,8 @@ use crate::member::tests::cluster::Cluster;
 use crate::member::tests::put;
 use crate::proto::etcdserverpb as pb;
 
-fn ask(cluster: &mut Cluster, room: u64, request: pb::RangeRequest) -> StreamId {
-    let id = cluster.open_with(0, StreamKind::Range, room);
+fn ask(cluster: &mut Cluster, window: u64, request: pb::RangeRequest) -> StreamId {
+    let id = cluster.open_with(0, StreamKind::Range, window);
     let message = Box::new(StreamMessage::Range(request));
     cluster.input(0, Input::StreamMessage { id, message });
     id
@@ -20,18 +20,18 @@ fn all() -> pb::RangeRequest {
 }
 
 /// The number of keys in each chunk.
-fn pieces(cluster: &Cluster, id: StreamId) -> Vec<usize> {
+fn chunks(cluster: &Cluster, id: StreamId) -> Vec<usize> {
     let items = cluster.items.get(&id).into_iter().flatten();
-    let piece = |item: &StreamItem| match item {
-        StreamItem::Range(piece) => piece.range_response.as_ref().map_or(0, |it| it.kvs.len()),
+    let chunk = |item: &StreamItem| match item {
+        StreamItem::Range(chunk) => chunk.range_response.as_ref().map_or(0, |it| it.kvs.len()),
         other => panic!("{other:?}"),
     };
-    items.map(piece).collect()
+    items.map(chunk).collect()
 }
 
 fn last(cluster: &Cluster, id: StreamId) -> pb::RangeResponse {
     match cluster.items[&id].last() {
-        Some(StreamItem::Range(piece)) => piece.range_response.clone().expect("it holds one"),
+        Some(StreamItem::Range(chunk)) => chunk.range_response.clone().expect("it holds one"),
         other => panic!("{other:?}"),
     }
 }
@@ -46,29 +46,29 @@ fn a_range_is_streamed_at_one_revision_under_flow_control() {
         cluster.ask(0, put(key, "v")).expect("put");
     }
     let whole = ask(&mut cluster, 1 << 20, all());
-    assert_eq!(pieces(&cluster, whole), [10, 20, 40, 30]);
+    assert_eq!(chunks(&cluster, whole), [10, 20, 40, 30]);
     assert_eq!(cluster.ends[&whole], Ok(()));
     let end = last(&cluster, whole);
     assert_eq!((end.count, end.more, end.header.map(|it| it.revision)), (100, false, Some(101)));
 
     let slow = ask(&mut cluster, 1, all());
-    assert_eq!(pieces(&cluster, slow), [10], "there is no room for more");
+    assert_eq!(chunks(&cluster, slow), [10], "there is no window for more");
     cluster.ask(0, put("k500", "later")).expect("put");
     cluster.input(0, Input::StreamWindow { id: slow, bytes: 1 << 20 });
-    assert_eq!(pieces(&cluster, slow).iter().sum::<usize>(), 100, "what came later is not seen");
+    assert_eq!(chunks(&cluster, slow).iter().sum::<usize>(), 100, "what came later is not seen");
 
     let limited = ask(&mut cluster, 1 << 20, pb::RangeRequest { limit: 15, ..all() });
-    assert_eq!(pieces(&cluster, limited), [10, 5]);
+    assert_eq!(chunks(&cluster, limited), [10, 5]);
     let end = last(&cluster, limited);
     assert_eq!((end.count, end.more), (101, true));
     let counted = ask(&mut cluster, 1 << 20, pb::RangeRequest { count_only: true, ..all() });
-    assert_eq!((pieces(&cluster, counted), last(&cluster, counted).count), (vec![0], 101));
+    assert_eq!((chunks(&cluster, counted), last(&cluster, counted).count), (vec![0], 101));
     let future = ask(&mut cluster, 1 << 20, pb::RangeRequest { revision: 1_000, ..all() });
     assert_eq!(cluster.ends[&future], Err(ApiError::FutureRevision));
     // A sort target without an order is ignored, although it would sort a unary range.
     let by_value = pb::RangeRequest { sort_target: 4, ..all() };
     let by_value = ask(&mut cluster, 1 << 20, by_value);
-    assert_eq!(pieces(&cluster, by_value).iter().sum::<usize>(), 101);
+    assert_eq!(chunks(&cluster, by_value).iter().sum::<usize>(), 101);
     let sorted = pb::RangeRequest { sort_order: 2, ..all() };
     let sorted = ask(&mut cluster, 1 << 20, sorted);
     assert_eq!(cluster.ends[&sorted], Err(ApiError::RangeStreamSort));

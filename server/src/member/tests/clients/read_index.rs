@@ -30,7 +30,7 @@ fn to_leader(
     msg_type: MessageType,
 ) -> (usize, Message) {
     let leader = cluster.leader().expect("elected");
-    let id = |place: usize| cluster.host(place % size).member.id().unwrap().0;
+    let id = |index: usize| cluster.host(index % size).member.id().unwrap().0;
     let entries = vec![Entry { data: b"question".to_vec().into(), ..Entry::default() }].into();
     let (from, to) = (id(leader + further), id(leader));
     (leader, Message { msg_type, from, to, entries, ..Message::default() })
@@ -46,8 +46,8 @@ fn a_request_repeated_with_the_same_id_is_confirmed_separately() {
     assert_ne!(first, second);
     for context in [first, second] {
         let answers = [2, 3].into_iter().flat_map(|further| {
-            let (_, heard) = to_leader(&cluster, further, 5, MessageType::MsgHeartbeatResponse);
-            step(&mut cluster, leader, &Message { term, context: context.clone(), ..heard })
+            let (_, received) = to_leader(&cluster, further, 5, MessageType::MsgHeartbeatResponse);
+            step(&mut cluster, leader, &Message { term, context: context.clone(), ..received })
         });
         let answers = answers.filter(|it| it.msg_type == MessageType::MsgReadIndexResp);
         let answers: Vec<_> = answers.map(|it| (it.to, it.entries[0].data.to_vec())).collect();

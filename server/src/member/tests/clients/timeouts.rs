@@ -14,8 +14,8 @@ use crate::proto::etcdserverpb as pb;
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(100);
 
-fn id(cluster: &Cluster, place: usize) -> MemberId {
-    cluster.host(place).member.id().expect("running")
+fn id(cluster: &Cluster, index: usize) -> MemberId {
+    cluster.host(index).member.id().expect("running")
 }
 
 fn leader(cluster: &Cluster) -> usize {
@@ -23,10 +23,10 @@ fn leader(cluster: &Cluster) -> usize {
 }
 
 /// Reports a peer to a member as unreachable, and immediately as active again.
-fn reconnect(cluster: &mut Cluster, place: usize, peer: MemberId) {
+fn reconnect(cluster: &mut Cluster, index: usize, peer: MemberId) {
     cluster.run(TICK);
-    cluster.input(place, Input::PeerUnreachable(peer));
-    cluster.input(place, Input::PeerActive(peer));
+    cluster.input(index, Input::PeerUnreachable(peer));
+    cluster.input(index, Input::PeerActive(peer));
 }
 
 #[test]
@@ -216,19 +216,19 @@ fn since_3_7_a_known_lease_is_renewed_without_waiting_for_entries() {
 fn a_leader_removed_before_it_published_retries_once_per_heartbeat() {
     let mut cluster = Cluster::ready(3);
     let old = leader(&cluster);
-    let place = (old + 1) % 3;
-    cluster.kill(place);
+    let index = (old + 1) % 3;
+    cluster.kill(index);
     // Its publication never reaches the leader.
     cluster.lost = Some(MessageType::MsgPropose);
-    cluster.start(place);
+    cluster.start(index);
     let began = cluster.now;
     cluster.run(6 * SECOND);
-    assert!(!cluster.host(place).is_ready);
-    let target_id = id(&cluster, place).0;
+    assert!(!cluster.host(index).is_ready);
+    let target_id = id(&cluster, index).0;
     let request = Request::MoveLeader(pb::MoveLeaderRequest { target_id });
     cluster.request(old, request);
     cluster.run(SECOND / 4);
-    assert_eq!(cluster.leader(), Some(place));
+    assert_eq!(cluster.leader(), Some(index));
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id: target_id });
     cluster.lost = None;
     let removed = cluster.request(old, remove);
@@ -238,6 +238,9 @@ fn a_leader_removed_before_it_published_retries_once_per_heartbeat() {
     assert!(cluster.now - began < 7 * SECOND, "it has not given up publishing before");
     cluster.run(2 * SECOND);
     let failed = |line: &&String| line.contains("failed to publish local member to cluster");
-    let asked = cluster.host(place).lines.iter().filter(failed).count();
-    assert!((2..=12).contains(&asked), "asked {asked} times in the second for which it lingers");
+    let attempts = cluster.host(index).lines.iter().filter(failed).count();
+    assert!(
+        (2..=12).contains(&attempts),
+        "asked {attempts} times in the second for which it lingers"
+    );
 }

@@ -109,13 +109,13 @@ pub(in crate::member::tests) fn disk_image(
 }
 
 impl Cluster {
-    pub(in crate::member::tests) fn database_mut(&mut self, place: usize) -> &mut Database {
-        self.host_mut(place).database.as_mut().expect("nobody asked for a database")
+    pub(in crate::member::tests) fn database_mut(&mut self, index: usize) -> &mut Database {
+        self.host_mut(index).database.as_mut().expect("nobody asked for a database")
     }
 
     /// Commits what is queued, unless the database hangs or is about to be replaced.
-    pub(in crate::member::tests) fn commit(&mut self, place: usize) {
-        let host = self.host_mut(place);
+    pub(in crate::member::tests) fn commit(&mut self, index: usize) {
+        let host = self.host_mut(index);
         let is_replaced =
             host.staged.iter().any(|staged| matches!(staged.write(), LogWrite::Snapshot(_)));
         let Some(database) = &mut host.database else { return };
@@ -129,25 +129,25 @@ impl Cluster {
             let size = database.size();
             receipt = Some(write.committed(size));
         }
-        self.inputs.extend(receipt.map(|receipt| (place, Input::DatabaseDurable(receipt))));
+        self.inputs.extend(receipt.map(|receipt| (index, Input::DatabaseDurable(receipt))));
     }
 
     pub(in crate::member::tests) fn database_task(
         &mut self,
-        place: usize,
+        index: usize,
         id: DatabaseTaskId,
         task: DatabaseTask,
     ) {
-        self.commit(place);
-        self.database_mut(place).tasks.push_back((id, task));
-        self.finish_tasks(place);
+        self.commit(index);
+        self.database_mut(index).tasks.push_back((id, task));
+        self.finish_tasks(index);
     }
 
     /// Finishes the started tasks, unless `holds_tasks` is set.
-    pub(super) fn finish_tasks(&mut self, place: usize) {
-        let compat = self.configs[place].compat;
-        while !self.database_mut(place).holds_tasks {
-            let database = self.database_mut(place);
+    pub(super) fn finish_tasks(&mut self, index: usize) {
+        let compat = self.configs[index].compat;
+        while !self.database_mut(index).holds_tasks {
+            let database = self.database_mut(index);
             let Some((id, task)) = database.tasks.pop_front() else { return };
             let answer = match task {
                 DatabaseTask::Hash => {
@@ -158,35 +158,35 @@ impl Cluster {
                     DatabaseAnswer::Defragmented(database.size())
                 }
             };
-            self.inputs.push_back((place, Input::DatabaseTaskDone { id, answer }));
+            self.inputs.push_back((index, Input::DatabaseTaskDone { id, answer }));
         }
     }
 
-    pub(in crate::member::tests) fn snapshot_task(&mut self, place: usize, task: SnapshotTask) {
+    pub(in crate::member::tests) fn snapshot_task(&mut self, index: usize, task: SnapshotTask) {
         if task == SnapshotTask::Purge {
-            self.database_mut(place).purges += 1;
+            self.database_mut(index).purges += 1;
             return;
         }
-        self.commit(place);
-        let database = self.database_mut(place);
+        self.commit(index);
+        let database = self.database_mut(index);
         match task {
             SnapshotTask::Save { mark, .. } => {
                 assert!(database.mark().index >= mark.index, "the database covers a snapshot");
                 if !database.holds_saves {
                     database.marks.push((*mark).clone());
-                    self.inputs.push_back((place, Input::SnapshotDone(mark)));
+                    self.inputs.push_back((index, Input::SnapshotDone(mark)));
                 }
             }
             SnapshotTask::Pin(pin) => {
                 database.pins.insert(pin, database.image.clone());
                 let mark = Box::new(database.mark());
                 if !database.holds_pins {
-                    self.inputs.push_back((place, Input::SnapshotPinned { pin, mark }));
+                    self.inputs.push_back((index, Input::SnapshotPinned { pin, mark }));
                 }
             }
             SnapshotTask::Send { to, message, pin } => {
                 let image = database.pins[&pin].clone();
-                self.deliver(place, to, message, image);
+                self.deliver(index, to, message, image);
             }
             SnapshotTask::Read(pin) => {
                 let sent = database.reads.entry(pin).or_insert(0);
@@ -194,9 +194,9 @@ impl Cluster {
                 // Three chunks, then the hash.
                 let blob = vec![*sent as u8; if *sent > 3 { 32 } else { 32_768 }].into();
                 let remaining_bytes = 32_768 * 3_u64.saturating_sub(*sent);
-                let piece = SnapshotResponse { blob, remaining_bytes, ..Default::default() };
+                let chunk = SnapshotResponse { blob, remaining_bytes, ..Default::default() };
                 self.inputs
-                    .push_back((place, Input::SnapshotRead { pin, piece: Box::new(Ok(piece)) }));
+                    .push_back((index, Input::SnapshotRead { pin, chunk: Box::new(Ok(chunk)) }));
             }
             SnapshotTask::Unpin(pin) => {
                 assert!(database.pins.remove(&pin).is_some(), "it was held");
@@ -206,7 +206,7 @@ impl Cluster {
     }
 
     fn deliver(&mut self, from: usize, peer: MemberId, message: RaftMessage, image: DatabaseImage) {
-        let target = self.place_of(peer).filter(|target| {
+        let target = self.index_of(peer).filter(|target| {
             self.is_up(*target)
                 && !self.is_cut(from, *target)
                 && self.lost != Some(MessageType::MsgSnapshot)
@@ -223,15 +223,15 @@ impl Cluster {
     /// Delivers a snapshot, possibly a duplicate.
     pub(super) fn arrive(
         &mut self,
-        place: usize,
+        member_index: usize,
         from: MemberId,
         message: RaftMessage,
         image: DatabaseImage,
     ) {
         let index = message.snapshot().expect("a snapshot").index;
-        self.database_mut(place).received.insert(index, image.clone());
-        let state = Recovered::load(&image, &self.configs[place]).expect("rows of our own");
+        self.database_mut(member_index).received.insert(index, image.clone());
+        let state = Recovered::load(&image, &self.configs[member_index]).expect("rows of our own");
         let arrived = Input::SnapshotArrived { from, message, state: Box::new(state) };
-        self.inputs.push_back((place, arrived));
+        self.inputs.push_back((member_index, arrived));
     }
 }

@@ -24,24 +24,24 @@ pub(in crate::member::tests) fn ready(size: usize) -> Cluster {
     cluster
 }
 
-pub(in crate::member::tests) fn image(cluster: &mut Cluster, place: usize) -> DatabaseImage {
-    cluster.database_mut(place).image.clone()
+pub(in crate::member::tests) fn image(cluster: &mut Cluster, index: usize) -> DatabaseImage {
+    cluster.database_mut(index).image.clone()
 }
 
 /// A member's revision, leases and database hash.
 pub(in crate::member::tests) fn state(
     cluster: &mut Cluster,
-    place: usize,
+    index: usize,
 ) -> (Option<i64>, Vec<(i64, i64)>, u32) {
-    let hash = cluster.ask(place, Request::Hash(pb::HashRequest::default())).expect("hashed");
+    let hash = cluster.ask(index, Request::Hash(pb::HashRequest::default())).expect("hashed");
     let Response::Hash(hash) = hash else { panic!("{hash:?}") };
-    let member = &cluster.host(place).member;
+    let member = &cluster.host(index).member;
     (member.revision(), member.leases(), hash.hash)
 }
 
-pub(super) fn puts(cluster: &mut Cluster, place: usize, count: usize) {
+pub(super) fn puts(cluster: &mut Cluster, index: usize, count: usize) {
     for _ in 0..count {
-        cluster.ask(place, put("k", "v")).expect("put");
+        cluster.ask(index, put("k", "v")).expect("put");
     }
 }
 
@@ -49,8 +49,8 @@ pub(super) fn puts(cluster: &mut Cluster, place: usize, count: usize) {
 pub(super) fn assert_alike(cluster: &mut Cluster) {
     cluster.run(SECOND);
     let first = state(cluster, 0);
-    for place in 1..cluster.hosts.len() {
-        assert_eq!(state(cluster, place), first, "n{}", place + 1);
+    for index in 1..cluster.hosts.len() {
+        assert_eq!(state(cluster, index), first, "n{}", index + 1);
     }
 }
 
@@ -256,7 +256,7 @@ fn force_new_cluster_keeps_the_contents_of_the_database() {
     puts(&mut cluster, 0, 30);
     cluster.run(SECOND);
     let revision = cluster.host(0).member.revision();
-    (0..3).for_each(|place| cluster.kill(place));
+    (0..3).for_each(|index| cluster.kill(index));
     cluster.configs[0].force_new_cluster = true;
     cluster.start(0);
     cluster.run(6 * SECOND);

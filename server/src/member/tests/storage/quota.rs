@@ -44,9 +44,9 @@ fn alarms(cluster: &mut Cluster) -> usize {
     response.alarms.len()
 }
 
-fn status(cluster: &mut Cluster, place: usize) -> pb::StatusResponse {
+fn status(cluster: &mut Cluster, index: usize) -> pb::StatusResponse {
     let request = Request::Status(pb::StatusRequest::default());
-    let Ok(Response::Status(status)) = cluster.ask(place, request) else { panic!("status") };
+    let Ok(Response::Status(status)) = cluster.ask(index, request) else { panic!("status") };
     *status
 }
 

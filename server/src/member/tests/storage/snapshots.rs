@@ -103,12 +103,12 @@ fn without_a_database_the_log_is_not_compacted_and_no_snapshot_is_sent() {
     let mut cluster = Cluster::ready(3);
     let behind = (cluster.leader().expect("elected") + 1) % 3;
     cluster.isolate(behind);
-    let place = (behind + 1) % 3;
+    let index = (behind + 1) % 3;
     cluster.configs.iter_mut().for_each(|config| config.snapshot_count = 20);
-    puts(&mut cluster, place, 150);
+    puts(&mut cluster, index, 150);
     heal(&mut cluster);
     assert!(cluster.arrived.is_empty());
-    assert!(cluster.host(place).member.log_entry(1).is_some());
+    assert!(cluster.host(index).member.log_entry(1).is_some());
     let read = cluster.ask(behind, get("k")).expect("read");
     assert_eq!(value(read).as_deref(), Some("v"));
 }
@@ -116,20 +116,20 @@ fn without_a_database_the_log_is_not_compacted_and_no_snapshot_is_sent() {
 fn joins_late(is_learner: bool) {
     let mut cluster = ready(3);
     puts(&mut cluster, 0, 150);
-    let (place, id) = cluster.add(is_learner);
-    cluster.start(place);
+    let (index, id) = cluster.add(is_learner);
+    cluster.start(index);
     cluster.run(6 * SECOND);
-    assert!(cluster.has_line(place, "applied snapshot"));
-    assert!(cluster.host(place).is_ready);
-    assert_eq!(cluster.host(place).member.id(), Some(id));
+    assert!(cluster.has_line(index, "applied snapshot"));
+    assert!(cluster.host(index).is_ready);
+    assert_eq!(cluster.host(index).member.id(), Some(id));
     if is_learner {
         let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: id.0 });
         cluster.ask(0, promote).expect("promoted");
         cluster.run(SECOND);
     }
-    cluster.ask(place, put("k", "w")).expect("the new voter serves");
+    cluster.ask(index, put("k", "w")).expect("the new voter serves");
     assert_alike(&mut cluster);
-    cluster.restart(place);
+    cluster.restart(index);
     assert_alike(&mut cluster);
 }
 
@@ -150,7 +150,7 @@ fn an_invalid_database_is_not_installed() {
     heal(&mut cluster);
     cluster.lost = None;
     cluster.run(2 * SECOND);
-    let (place, from, message, sound) = cluster.arrived[0].clone();
+    let (index, from, message, sound) = cluster.arrived[0].clone();
     // Redeliver the snapshot with a higher index, so that only its database is invalid.
     let before = cluster.host(behind).member.raft_view();
     let mut torn = sound.clone();
@@ -160,7 +160,7 @@ fn an_invalid_database_is_not_installed() {
     assert!(error.to_string().starts_with("bucket key"), "{error}");
     let mut ahead = message;
     ahead.0.mut_snapshot().mut_metadata().index += 1_000;
-    cluster.arrive(place, from, ahead, sound);
+    cluster.arrive(index, from, ahead, sound);
     cluster.settle();
     assert_eq!(cluster.host(behind).member.raft_view(), before);
     assert!(cluster.has_line(behind, "database snapshot is older than its message"));
@@ -209,11 +209,11 @@ fn an_old_snapshot_is_ignored() {
     let (mut cluster, behind) = lagging(3);
     heal(&mut cluster);
     puts(&mut cluster, behind, 5);
-    let (place, from, message, old) = cluster.arrived[0].clone();
-    assert_eq!(place, behind);
+    let (index, from, message, old) = cluster.arrived[0].clone();
+    assert_eq!(index, behind);
     let applied = cluster.host(behind).member.applied();
     let lines = cluster.host(behind).lines.len();
-    cluster.arrive(place, from, message, old);
+    cluster.arrive(index, from, message, old);
     cluster.settle();
     assert_eq!(cluster.host(behind).member.applied(), applied);
     assert_eq!(cluster.host(behind).lines.len(), lines);
@@ -233,8 +233,8 @@ fn a_second_snapshot_waits_until_the_first_is_installed() {
     let leader = cluster.leader().expect("elected");
     puts(&mut cluster, leader, 150);
     cluster.run(4 * SECOND);
-    let (place, from, message, image) = cluster.arrived.last().cloned().expect("arrived");
-    cluster.arrive(place, from, message, image);
+    let (index, from, message, image) = cluster.arrived.last().cloned().expect("arrived");
+    cluster.arrive(index, from, message, image);
     cluster.settle();
     assert_eq!(installs(&cluster), 1);
     cluster.host_mut(behind).is_hung = false;
@@ -269,12 +269,12 @@ fn the_log_is_kept_for_a_peer_that_is_being_sent_a_snapshot() {
     assert!(cluster.host(leader).member.log_entry(kept).is_none());
 }
 
-fn watch(cluster: &mut Cluster, place: usize, start_revision: i64) -> crate::id::StreamId {
-    let stream = cluster.open(place, StreamKind::Watch);
+fn watch(cluster: &mut Cluster, index: usize, start_revision: i64) -> crate::id::StreamId {
+    let stream = cluster.open(index, StreamKind::Watch);
     let create = pb::WatchCreateRequest { key: "k".into(), start_revision, ..Default::default() };
     let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     let message = StreamMessage::Watch(pb::WatchRequest { request_union: union });
-    cluster.input(place, Input::StreamMessage { id: stream, message: Box::new(message) });
+    cluster.input(index, Input::StreamMessage { id: stream, message: Box::new(message) });
     stream
 }
 
@@ -313,9 +313,9 @@ fn watchers_of_a_member_that_was_behind_get_every_event_once() {
 fn a_snapshot_without_its_database_changes_nothing() {
     let (mut cluster, behind) = lagging(3);
     heal(&mut cluster);
-    let (place, from, message, _) = cluster.arrived[0].clone();
-    let before = cluster.host(place).member.raft_view();
-    cluster.input(place, Input::Raft { from, message });
+    let (index, from, message, _) = cluster.arrived[0].clone();
+    let before = cluster.host(index).member.raft_view();
+    cluster.input(index, Input::Raft { from, message });
     assert_eq!(cluster.host(behind).member.raft_view(), before);
 }
 
@@ -395,10 +395,10 @@ fn nothing_is_installed_or_applied_during_defragmentation() {
 }
 
 /// The snapshot chunks that a client received: their lengths and remaining bytes.
-fn pieces(cluster: &Cluster, stream: crate::id::StreamId) -> Vec<(usize, u64)> {
+fn chunks(cluster: &Cluster, stream: crate::id::StreamId) -> Vec<(usize, u64)> {
     let items = cluster.items.get(&stream).map(Vec::as_slice).unwrap_or_default();
     let sizes = items.iter().map(|item| match item {
-        StreamItem::Snapshot(piece) => (piece.blob.len(), piece.remaining_bytes),
+        StreamItem::Snapshot(chunk) => (chunk.blob.len(), chunk.remaining_bytes),
         other => panic!("{other:?}"),
     });
     sizes.collect()
@@ -410,11 +410,15 @@ fn a_client_receives_the_database_in_chunks_under_flow_control() {
     puts(&mut cluster, 0, 3);
     let stream = cluster.open_with(0, StreamKind::Snapshot, 40_000);
     cluster.run(SECOND);
-    assert_eq!(pieces(&cluster, stream), [(32_768, 65_536), (32_768, 32_768)], "no room for more");
+    assert_eq!(
+        chunks(&cluster, stream),
+        [(32_768, 65_536), (32_768, 32_768)],
+        "no window for more"
+    );
     assert_eq!(cluster.database_mut(0).pins.len(), 1, "the state is held meanwhile");
     cluster.input(0, Input::StreamWindow { id: stream, bytes: 65_536 });
     cluster.run(SECOND);
-    assert_eq!(pieces(&cluster, stream)[2..], [(32_768, 0), (32, 0)]);
+    assert_eq!(chunks(&cluster, stream)[2..], [(32_768, 0), (32, 0)]);
     assert!(cluster.has_line(0, "successfully sent database snapshot to client"));
     assert!(cluster.database_mut(0).pins.is_empty(), "nothing is held for ever");
 }

@@ -30,11 +30,11 @@ fn request(action: i32, version: &str) -> Request {
 /// Sends a downgrade request and returns the version in the response.
 fn ask(
     cluster: &mut Cluster,
-    place: usize,
+    index: usize,
     action: DowngradeAction,
     version: &str,
 ) -> Result<String, ApiError> {
-    match cluster.ask(place, request(action as i32, version))? {
+    match cluster.ask(index, request(action as i32, version))? {
         Response::Downgrade(response) => {
             assert!(response.header.is_some_and(|header| header.revision > 0));
             Ok(response.version)
@@ -43,9 +43,9 @@ fn ask(
     }
 }
 
-fn info(cluster: &mut Cluster, place: usize) -> (String, pb::DowngradeInfo) {
+fn info(cluster: &mut Cluster, index: usize) -> (String, pb::DowngradeInfo) {
     let request = Request::Status(pb::StatusRequest::default());
-    let Ok(Response::Status(status)) = cluster.ask(place, request) else { panic!("status") };
+    let Ok(Response::Status(status)) = cluster.ask(index, request) else { panic!("status") };
     (status.storage_version, status.downgrade_info.unwrap_or_default())
 }
 
@@ -55,28 +55,28 @@ fn only_the_version_just_below_is_accepted_and_only_once() {
         [(CompatVersion::V3_6, "3.5", "3.6"), (CompatVersion::V3_7, "3.6", "3.7")]
     {
         let mut cluster = cluster_of(1, compat);
-        let asked = &mut cluster;
+        let target = &mut cluster;
         let validate = DowngradeAction::Validate;
         for accepted in [below.to_owned(), format!("{below}.7"), format!("{below}.7-rc")] {
-            assert_eq!(ask(asked, 0, validate, &accepted).as_deref(), Ok(cluster_version));
+            assert_eq!(ask(target, 0, validate, &accepted).as_deref(), Ok(cluster_version));
         }
         for text in ["junk", "", "3", "v3.5"] {
             let wrong = Err(ApiError::WrongDowngradeFormat);
-            assert_eq!(ask(asked, 0, validate, text), wrong, "{text}");
-            assert_eq!(ask(asked, 0, DowngradeAction::Enable, text), wrong, "{text}");
+            assert_eq!(ask(target, 0, validate, text), wrong, "{text}");
+            assert_eq!(ask(target, 0, DowngradeAction::Enable, text), wrong, "{text}");
         }
         for other in ["3.1", cluster_version, "4.5"] {
             let invalid = Err(ApiError::InvalidDowngradeTarget);
-            assert_eq!(ask(asked, 0, DowngradeAction::Enable, other), invalid);
+            assert_eq!(ask(target, 0, DowngradeAction::Enable, other), invalid);
         }
-        assert_eq!(asked.ask(0, request(7, below)).unwrap_err(), ApiError::UnknownMethod);
-        let enabled = ask(asked, 0, DowngradeAction::Enable, below);
+        assert_eq!(target.ask(0, request(7, below)).unwrap_err(), ApiError::UnknownMethod);
+        let enabled = ask(target, 0, DowngradeAction::Enable, below);
         assert_eq!(enabled.as_deref(), Ok(cluster_version));
-        let told = info(asked, 0).1;
-        assert_eq!((told.enabled, told.target_version), (true, format!("{below}.0")));
-        let again = ask(asked, 0, DowngradeAction::Enable, below);
+        let reported = info(target, 0).1;
+        assert_eq!((reported.enabled, reported.target_version), (true, format!("{below}.0")));
+        let again = ask(target, 0, DowngradeAction::Enable, below);
         assert_eq!(again, Err(ApiError::DowngradeInProcess));
-        assert!(asked.has_line(
+        assert!(target.has_line(
             0,
             "reject downgrade request error=etcdserver: cluster has a downgrade job in progress"
         ));
@@ -100,8 +100,8 @@ fn a_downgrade_that_is_cancelled_leaves_the_cluster_as_it_was() {
     assert_eq!(lower, Err(ApiError::InvalidDowngradeTarget));
     assert_eq!(ask(&mut cluster, 0, cancel, "").as_deref(), Ok("3.5"));
     cluster.run(9 * SECOND);
-    let (storage, told) = info(&mut cluster, 0);
-    assert_eq!((storage.as_str(), told), ("3.6.0", pb::DowngradeInfo::default()));
+    let (storage, reported) = info(&mut cluster, 0);
+    assert_eq!((storage.as_str(), reported), ("3.6.0", pb::DowngradeInfo::default()));
     assert!(!cluster.has_line(0, "the cluster has been downgraded"));
 }
 
@@ -132,18 +132,18 @@ fn a_cluster_is_downgraded_member_by_member_and_upgraded_again() {
         cluster.ask(1, put("k", "v")).expect("put");
         ask(&mut cluster, 1, DowngradeAction::Enable, target).expect("enabled");
         cluster.run(10 * SECOND);
-        for place in 0..3 {
-            assert!(cluster.has_line(place, "The server is ready to downgrade"));
-            cluster.configs[place].compat = old;
-            cluster.restart(place);
-            assert!(cluster.is_up(place), "{:?}", cluster.host(place).stop);
+        for index in 0..3 {
+            assert!(cluster.has_line(index, "The server is ready to downgrade"));
+            cluster.configs[index].compat = old;
+            cluster.restart(index);
+            assert!(cluster.is_up(index), "{:?}", cluster.host(index).stop);
         }
         cluster.run(20 * SECOND);
-        assert!((0..3).any(|place| cluster.has_line(place, "the cluster has been downgraded")));
+        assert!((0..3).any(|index| cluster.has_line(index, "the cluster has been downgraded")));
         ask(&mut cluster, 2, DowngradeAction::Validate, again).expect("nothing is in progress");
-        for place in 0..3 {
-            cluster.configs[place].compat = new;
-            cluster.restart(place);
+        for index in 0..3 {
+            cluster.configs[index].compat = new;
+            cluster.restart(index);
         }
         cluster.run(6 * SECOND);
         ask(&mut cluster, 0, DowngradeAction::Validate, target).expect("it is as it was");
@@ -152,8 +152,8 @@ fn a_cluster_is_downgraded_member_by_member_and_upgraded_again() {
 }
 
 /// Appends an entry that requires 3.6 to a stopped member's log.
-fn append_newer(cluster: &mut Cluster, place: usize) {
-    let log = cluster.host_mut(place).log.as_mut().expect("a log");
+fn append_newer(cluster: &mut Cluster, member_index: usize) {
+    let log = cluster.host_mut(member_index).log.as_mut().expect("a log");
     let test = pb::DowngradeVersionTestRequest { ver: "3.6.0".to_owned() };
     let request = pb::InternalRaftRequest {
         header: Some(pb::RequestHeader { id: 77, ..pb::RequestHeader::default() }),

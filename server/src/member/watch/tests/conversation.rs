@@ -20,14 +20,14 @@ use crate::time::Monotonic;
 pub fn check(script: &str) {
     let lines = || script.lines().map(str::trim).filter(|line| !line.is_empty());
     let mut talk = Talk::new();
-    let mut said = Vec::new();
+    let mut responses = Vec::new();
     for command in lines().filter(|line| !line.starts_with('<')) {
-        said.push(command.to_owned());
+        responses.push(command.to_owned());
         talk.run(command);
-        said.extend(talk.heard());
+        responses.extend(talk.received());
     }
     let expected: Vec<&str> = lines().collect();
-    assert_eq!(said, expected, "\n{}\n", said.join("\n"));
+    assert_eq!(responses, expected, "\n{}\n", responses.join("\n"));
 }
 
 struct Talk {
@@ -132,7 +132,7 @@ impl Talk {
         self.now = until;
     }
 
-    fn heard(&mut self) -> Vec<String> {
+    fn received(&mut self) -> Vec<String> {
         self.out.drain_items().map(|output| format!("< {}", tell(output))).collect()
     }
 }

@@ -36,7 +36,7 @@ struct Client {
 struct Listener {
     watchers: BTreeMap<i64, Client>,
     /// Create requests that were not answered, in order; those to be refused have no range.
-    asked: Vec<(pb::WatchCreateRequest, Option<KeyRange>)>,
+    requested: Vec<(pb::WatchCreateRequest, Option<KeyRange>)>,
     /// Cancellations that were not answered.
     cancelling: BTreeSet<i64>,
     window: i64,
@@ -167,7 +167,7 @@ impl<H: Written> Run<H> {
         self.hub.open(id, window as u64, self.now);
         let listener = Listener {
             watchers: BTreeMap::new(),
-            asked: Vec::new(),
+            requested: Vec::new(),
             cancelling: BTreeSet::new(),
             window,
             untaken: 0,
@@ -215,7 +215,7 @@ impl<H: Written> Run<H> {
             watch_id: 0,
         };
         let listener = self.streams.get_mut(&id).expect("an open stream");
-        listener.asked.push((request.clone(), range));
+        listener.requested.push((request.clone(), range));
         self.message(id, RequestUnion::CreateRequest(request));
     }
 
@@ -315,7 +315,7 @@ impl<H: Written> Run<H> {
             self.message(id, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
             self.hear();
             let stream = &self.streams[&id];
-            assert!(stream.asked.is_empty() && stream.cancelling.is_empty());
+            assert!(stream.requested.is_empty() && stream.cancelling.is_empty());
             let now = self.tape.revision();
             let started = stream.watchers.values().all(|w| w.request.start_revision <= now + 1);
             let is_answered = started && !stream.watchers.is_empty();
@@ -331,7 +331,7 @@ impl Listener {
     fn hear(&mut self, response: &pb::WatchResponse, header: i64, tape: &Tape) {
         let id = response.watch_id;
         if response.created {
-            let (request, range) = self.asked.remove(0);
+            let (request, range) = self.requested.remove(0);
             assert_eq!(range.is_none(), response.canceled);
             if let Some(range) = range {
                 let start = match request.start_revision {
@@ -386,11 +386,11 @@ impl Client {
     fn index(&self, tape: &Tape) -> Option<usize> {
         let dropped = |is_delete: bool| self.request.filters.contains(&i32::from(is_delete));
         let rest = tape.all.get(self.cursor..)?.iter();
-        let wanted = rest
+        let expected = rest
             .enumerate()
             .filter(|(_, change)| self.start <= change.revision().main)
             .find(|(_, change)| self.range.contains(change.key()) && !dropped(change.is_delete()));
-        wanted.map(|(at, _)| self.cursor + at)
+        expected.map(|(at, _)| self.cursor + at)
     }
 
     /// The revision of the next event that the watcher must receive.
@@ -415,7 +415,7 @@ impl Client {
         let before = change.revision().main - 1;
         let previous = tape.last(change.key(), before).filter(|put| !put.is_delete());
         match (&event.prev_kv, self.request.prev_kv) {
-            (Some(told), true) => assert_eq!(Some(told), previous.map(|put| put.kv()).as_ref()),
+            (Some(actual), true) => assert_eq!(Some(actual), previous.map(|put| put.kv()).as_ref()),
             (Some(_), false) => panic!("nobody asked for the previous value"),
             (None, true) => assert!(previous.is_none() || before < tape.compact_revision()),
             (None, false) => {}

@@ -16,18 +16,18 @@ use crate::time::Monotonic;
 
 const AMPLE: u64 = 1 << 40;
 
-struct Stage {
+struct Fixture {
     hub: WatchHub,
     tape: Tape,
     out: Outputs,
     now: Monotonic,
 }
 
-impl Stage {
-    fn new() -> Stage {
+impl Fixture {
+    fn new() -> Fixture {
         let settings = WatchSettings::new(Duration::from_secs(600), 1_572_864);
         let hub = WatchHub::new(settings, ChaCha8Rng::seed_from_u64(1), 1);
-        Stage { hub, tape: Tape::blank(), out: Outputs::new(), now: Monotonic::ZERO }
+        Fixture { hub, tape: Tape::blank(), out: Outputs::new(), now: Monotonic::ZERO }
     }
 
     fn open(&mut self, stream: u64, window_bytes: u64) {
@@ -73,7 +73,7 @@ impl Stage {
 
 #[test]
 fn a_write_visits_only_the_watchers_of_its_key() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     stage.open(1, AMPLE);
     for number in 0..10_000 {
         stage.watch(1, &format!("key{number:05}"), "", 0);
@@ -94,7 +94,7 @@ fn a_write_visits_only_the_watchers_of_its_key() {
 
 #[test]
 fn ten_thousand_watchers_recover_from_a_snapshot_in_bounded_slices() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     stage.open(1, AMPLE);
     for number in 0..10_000 {
         stage.watch(1, &format!("key{number:05}"), "", 0);
@@ -118,7 +118,7 @@ fn ten_thousand_watchers_recover_from_a_snapshot_in_bounded_slices() {
 
 #[test]
 fn a_watcher_far_behind_does_not_hold_up_one_that_is_near() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     stage.open(1, AMPLE);
     stage.open(2, AMPLE);
     for _ in 0..30_000 {
@@ -139,7 +139,7 @@ fn a_watcher_far_behind_does_not_hold_up_one_that_is_near() {
 
 #[test]
 fn a_client_that_does_not_read_costs_nothing_and_blocks_no_others() {
-    let mut stage = Stage::new();
+    let mut stage = Fixture::new();
     stage.open(1, 0);
     stage.open(2, AMPLE);
     for _ in 0..1_000 {

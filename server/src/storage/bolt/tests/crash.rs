@@ -106,8 +106,8 @@ fn redo(bytes: &mut Vec<u8>, step: &Step, mut reached: impl FnMut() -> bool) {
             if bytes.len() < end {
                 bytes.resize(end, 0);
             }
-            for (place, sector) in data.chunks(SECTOR).enumerate() {
-                let at = *offset as usize + place * SECTOR;
+            for (index, sector) in data.chunks(SECTOR).enumerate() {
+                let at = *offset as usize + index * SECTOR;
                 if reached() {
                     bytes[at..at + sector.len()].copy_from_slice(sector);
                 }
@@ -123,13 +123,13 @@ fn redo(bytes: &mut Vec<u8>, step: &Step, mut reached: impl FnMut() -> bool) {
 }
 
 /// Asserts that a file left by a crash is valid and holds one of `states`.
-fn survives(bytes: Vec<u8>, states: &[Model], place: usize) {
+fn survives(bytes: Vec<u8>, states: &[Model], index: usize) {
     let disk = MemoryDisk::new();
     disk.put(PATH, bytes);
-    assert_eq!(check(&disk, PATH).unwrap(), [], "step {place}");
+    assert_eq!(check(&disk, PATH).unwrap(), [], "step {index}");
     let mut bolt = Bolt::open(Arc::new(disk.clone()), PATH, SMALL).unwrap();
     let found = content(&bolt.read());
-    assert!(states.contains(&found), "step {place}: neither the state before nor the one after");
+    assert!(states.contains(&found), "step {index}: neither the state before nor the one after");
     bolt.commit([put("meta", b"after", b"the crash")]).unwrap();
     assert_eq!(bolt.check().unwrap(), []);
 }
@@ -141,7 +141,7 @@ fn cut(start: Vec<u8>, steps: &[Step], states: &[&[Model]], seed: u64) {
     let mut durable = start;
     let mut open: Vec<&Step> = Vec::new();
     let mut confirmed = 0;
-    for (place, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate() {
         let possible = states[confirmed];
         let variants = if open.is_empty() { 1 } else { 4 };
         for variant in 0..variants {
@@ -155,7 +155,7 @@ fn cut(start: Vec<u8>, steps: &[Step], states: &[&[Model]], seed: u64) {
                     _ => redo(&mut bytes, step, || draw.below(2) == 0),
                 }
             }
-            survives(bytes, possible, place);
+            survives(bytes, possible, index);
         }
         match step {
             Step::Sync => {

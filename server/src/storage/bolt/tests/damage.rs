@@ -86,9 +86,9 @@ impl Image {
     /// Writes both meta pages.
     fn set_meta(&mut self, change: impl FnOnce(&mut Meta)) {
         change(&mut self.meta);
-        for place in 0..2 {
-            let page = self.meta.encode(place as u64);
-            self.set(place * PAGE, &page);
+        for index in 0..2 {
+            let page = self.meta.encode(index as u64);
+            self.set(index * PAGE, &page);
         }
     }
 
@@ -389,9 +389,9 @@ fn a_corrupt_freelist_page_is_found() {
 fn the_newest_valid_meta_page_is_used() {
     let image = Image::new();
     let newest = image.meta.txid as usize % 2;
-    for (place, txid) in [(newest, image.meta.txid - 1), (1 - newest, image.meta.txid)] {
+    for (index, txid) in [(newest, image.meta.txid - 1), (1 - newest, image.meta.txid)] {
         let mut bytes = image.bytes.clone();
-        bytes[place * PAGE + 40] ^= 1;
+        bytes[index * PAGE + 40] ^= 1;
         let disk = MemoryDisk::new();
         disk.put(PATH, bytes);
         let bolt = Bolt::open(Arc::new(disk), PATH, SMALL).unwrap();
@@ -424,9 +424,9 @@ fn a_file_without_a_valid_meta_page_gets_bbolts_errors() {
         let mut image = Image::new();
         let mut meta = image.meta;
         change(&mut meta);
-        for place in 0..2 {
-            let page = Meta { page_bytes: 512, ..meta }.encode(place);
-            image.set(place as usize * PAGE, &page);
+        for index in 0..2 {
+            let page = Meta { page_bytes: 512, ..meta }.encode(index);
+            image.set(index as usize * PAGE, &page);
         }
         if meta.page_bytes != 512 {
             let page = meta.encode(0);

@@ -118,8 +118,8 @@ impl Draw {
         if sweep {
             let bucket = BUCKETS[self.below(4) as usize];
             let keep = self.below(4);
-            let kept = |place: usize| (place as u64 % 4) < keep;
-            let keys = model[bucket].keys().enumerate().filter(|(place, _)| !kept(*place));
+            let kept = |index: usize| (index as u64 % 4) < keep;
+            let keys = model[bucket].keys().enumerate().filter(|(index, _)| !kept(*index));
             changes.extend(keys.map(|(_, key)| delete(bucket, key)));
         }
         changes
@@ -139,7 +139,7 @@ impl Draw {
             self.below(1000).to_be_bytes().to_vec()
         };
         if self.below(10) == 0 {
-            key.extend((0..self.below(300)).map(|place| place as u8));
+            key.extend((0..self.below(300)).map(|index| index as u8));
         }
         let value = self.value();
         put(bucket, &key, &value)

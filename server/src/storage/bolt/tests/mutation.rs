@@ -21,8 +21,8 @@ fn sound(seed: u64) -> Vec<u8> {
 
 /// Recomputes the checksums of both meta pages.
 fn seal(bytes: &mut [u8]) {
-    for place in 0..2 {
-        let page = &mut bytes[place * PAGE..(place + 1) * PAGE];
+    for index in 0..2 {
+        let page = &mut bytes[index * PAGE..(index + 1) * PAGE];
         let checksum = fnv(&page[16..72]);
         page[72..80].copy_from_slice(&checksum.to_le_bytes());
     }

@@ -168,10 +168,10 @@ fn check_equal(written: &Written, context: &str) {
         }
         if revision > store.compact_revision() {
             let (ours, theirs) = (events(&store, revision), events(&written.store, revision));
-            let told = |changes: &[Change]| -> Vec<_> {
+            let describe = |changes: &[Change]| -> Vec<_> {
                 changes.iter().map(|c| (c.revision(), c.is_delete(), c.kv())).collect()
             };
-            assert_eq!(told(&ours), told(&theirs), "{context}, events from {revision}");
+            assert_eq!(describe(&ours), describe(&theirs), "{context}, events from {revision}");
         }
     }
 }

@@ -194,11 +194,8 @@ impl Metrics {
     }
 
     /// Records the latency of a call.
-    pub fn record_latency(&mut self, path: &'static str, nanos: u64) {
-        self.handling
-            .entry(path)
-            .or_insert_with(Histogram::of_calls)
-            .add(Duration::from_nanos(nanos));
+    pub fn record_latency(&mut self, path: &'static str, latency: Duration) {
+        self.handling.entry(path).or_insert_with(Histogram::of_calls).add(latency);
     }
 
     /// Records the current leader (0 for none) and counts leader changes.
@@ -252,7 +249,7 @@ impl Metrics {
 
     fn server(&self, page: &mut Page, member: &Member, config: &Config, now: Monotonic) {
         let Some(view) = member.raft_view() else { return };
-        let figures = member.stats(now).unwrap_or_default();
+        let stats = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
         let is_learner =
             member.members().iter().any(|info| info.is_learner && Some(info.id) == member.id());
@@ -262,12 +259,12 @@ impl Metrics {
             ("etcd_server_is_learner", u64::from(is_learner)),
             ("etcd_server_proposals_committed_total", view.commit),
             ("etcd_server_proposals_applied_total", member.applied()),
-            ("etcd_server_proposals_pending", figures.proposals),
-            ("etcd_server_quota_backend_bytes", figures.quota_bytes.unwrap_or_default()),
-            ("etcd_mvcc_db_total_size_in_bytes", figures.database_bytes),
-            ("etcd_mvcc_db_total_size_in_use_in_bytes", figures.database_used_bytes),
-            ("etcd_debugging_mvcc_watch_stream_total", figures.streams),
-            ("etcd_debugging_mvcc_watcher_total", figures.watchers),
+            ("etcd_server_proposals_pending", stats.proposals),
+            ("etcd_server_quota_backend_bytes", stats.quota_bytes.unwrap_or_default()),
+            ("etcd_mvcc_db_total_size_in_bytes", stats.database_bytes),
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", stats.database_used_bytes),
+            ("etcd_debugging_mvcc_watch_stream_total", stats.streams),
+            ("etcd_debugging_mvcc_watcher_total", stats.watchers),
             ("etcd_debugging_mvcc_current_revision", member.revision().unwrap_or(0) as u64),
         ] {
             page.one(name, "gauge", value);

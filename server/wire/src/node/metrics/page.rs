@@ -25,7 +25,7 @@ impl Default for Histogram {
 impl Histogram {
     /// Creates a histogram whose bounds start at `first` and double.
     pub fn new(first: Duration, buckets: usize) -> Histogram {
-        Histogram::with_limits((0..buckets).map(|place| first * (1 << place)))
+        Histogram::with_limits((0..buckets).map(|index| first * (1 << index)))
     }
 
     pub(super) fn of_calls() -> Histogram {
@@ -78,8 +78,8 @@ impl Page {
         labels: [&str; N],
         rows: impl IntoIterator<Item = ([impl Display; N], u64)>,
     ) {
-        for (place, (values, value)) in rows.into_iter().enumerate() {
-            if place == 0 {
+        for (index, (values, value)) in rows.into_iter().enumerate() {
+            if index == 0 {
                 self.family(name, kind, help);
             }
             let values = values.map(|value| value.to_string());
@@ -151,7 +151,7 @@ mod tests {
             "h_sum 100.0015",
             "h_count 2",
         ] {
-            assert!(page.0.lines().any(|said| said == line), "{line} is missing:\n{}", page.0);
+            assert!(page.0.lines().any(|actual| actual == line), "{line} is missing:\n{}", page.0);
         }
     }
 }

@@ -41,9 +41,9 @@ impl Requests {
     }
 
     pub fn collect(&mut self, tally: &Tally) {
-        let has_room = self.by_version.len() < VERSIONS_MAX;
+        let has_capacity = self.by_version.len() < VERSIONS_MAX;
         let version = tally.api_version.as_deref();
-        let version = version.filter(|it| has_room || self.by_version.contains_key(*it));
+        let version = version.filter(|it| has_capacity || self.by_version.contains_key(*it));
         let [unary, stream] =
             self.by_version.entry(version.unwrap_or(UNKNOWN_VERSION).to_owned()).or_default();
         *unary += tally.unary_calls;

@@ -13,8 +13,8 @@ impl PeerConnections {
     pub fn bypass_to(&mut self, to: MemberId, kind: MessageType, now: Now) -> Option<u32> {
         let number = self.peers.stream_for(to, kind)?;
         let Connection { output, role, .. } = self.connections.get_mut(&number)?;
-        let Role::Writer { last_write_ns, .. } = role else { return None };
-        *last_write_ns = now.monotonic.as_nanos();
+        let Role::Writer { last_write, .. } = role else { return None };
+        *last_write = now.monotonic;
         output.is_empty().then_some(number)
     }
 
@@ -22,8 +22,8 @@ impl PeerConnections {
     /// stream.
     pub fn bypassed_from(&mut self, number: u32, now: Now) -> Option<MemberId> {
         let role = &mut self.connections.get_mut(&number)?.role;
-        let Role::Reader { from, last_read_ns, .. } = role else { return None };
-        *last_read_ns = now.monotonic.as_nanos();
+        let Role::Reader { from, last_read, .. } = role else { return None };
+        *last_read = now.monotonic;
         Some(*from)
     }
 }

@@ -4,7 +4,7 @@
 use bytes::{Bytes, BytesMut};
 use detcd::driver::disk::{DiskEvent, DiskQueue, Incoming};
 use detcd::id::{CallId, MemberId};
-use detcd::storage::backend::Piece;
+use detcd::storage::backend::Chunk;
 use detcd::storage::database::PinId;
 
 use super::{NodeAction, PeerConnections, PeerContext, Role};
@@ -58,7 +58,7 @@ impl PeerConnections {
             DiskEvent::Send { to, message, database } => self.change(context, |peers, out| {
                 peers.send_snapshot(to, message, database, out);
             }),
-            DiskEvent::Piece(pin, piece) => self.piece(context, pin, piece),
+            DiskEvent::Chunk(pin, chunk) => self.chunk(context, pin, chunk),
             DiskEvent::Taken(id) => self.taken(id),
             DiskEvent::Answer { id, is_saved, .. } => self.received(context, id, is_saved),
             DiskEvent::Deliver(_) | DiskEvent::LogLine(_) => unreachable!("the node takes these"),
@@ -66,15 +66,15 @@ impl PeerConnections {
     }
 
     /// Handles the next chunk of an outbound database; `None` if it is no longer pinned.
-    fn piece(&mut self, context: &mut PeerContext<'_>, pin: PinId, piece: Option<Piece>) {
+    fn chunk(&mut self, context: &mut PeerContext<'_>, pin: PinId, chunk: Option<Chunk>) {
         let mut sent = self.connections.iter_mut().filter_map(|(number, connection)| {
             let database = connection.database.as_mut().filter(|database| database.pin == pin)?;
             Some((*number, database))
         });
         let Some((number, database)) = sent.next() else { return };
-        let Some(piece) = piece else { return self.lost(context, number, "the database is gone") };
+        let Some(chunk) = chunk else { return self.lost(context, number, "the database is gone") };
         (database.next, database.is_read, database.is_awaited) =
-            (piece.bytes, piece.is_last, false);
+            (chunk.bytes, chunk.is_last, false);
         self.touched.insert(number);
     }
 
@@ -157,7 +157,7 @@ impl PeerConnections {
                         let end =
                             if matches!(start.len(), 0 | 8) { "EOF" } else { "unexpected EOF" };
                         let early = || format!("failed to decode raft message ({end})");
-                        let text = unread.err().unwrap_or_else(early);
+                        let text = unread.err().map_or_else(early, |error| error.to_string());
                         self.undecodable_snapshot(id, from);
                         self.answer(number, |out| peer::error(out, 400, &text));
                         return Upload::Unwanted;
@@ -165,7 +165,7 @@ impl PeerConnections {
                 }
             }
         };
-        context.disk.receive_piece(id, Piece { bytes, is_last });
+        context.disk.receive_chunk(id, Chunk { bytes, is_last });
         Upload::Database(id)
     }
 }

@@ -52,19 +52,19 @@ impl PeerConnections {
             self.answer(number, |out| out.extend(answer));
         } else {
             *envelope = Envelope::of(&message.head, (context.peer_header)(None));
-            self.asked(context, number, message);
+            self.request(context, number, message);
         }
         Ok(true)
     }
 
     /// Dispatches a peer's request.
-    fn asked(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
+    fn request(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
         let id = CallId(self.peers.number());
-        let (asked, input) = match peer::read(&head) {
-            Some((asked, header)) => {
+        let (request, input) = match peer::read(&head) {
+            Some((request, header)) => {
                 let from = header.from;
-                (Some((asked, from)), Input::PeerDial { id, header: Box::new(header) })
+                (Some((request, from)), Input::PeerDial { id, header: Box::new(header) })
             }
             None if head.path() == "/raft/probing" => {
                 let body = format!(r#"{{"OK":true,"Now":"{}"}}"#, date(context.now.wall));
@@ -84,7 +84,7 @@ impl PeerConnections {
                 }
             },
         };
-        self.inbound.insert(id, Inbound { connection, asked, body });
+        self.inbound.insert(id, Inbound { connection, request, body });
         context.inputs.push(input);
     }
 
@@ -121,20 +121,20 @@ impl PeerConnections {
         id: CallId,
         result: Result<(), DialRefusal>,
     ) {
-        let Some(Inbound { connection, asked: Some((asked, from)), body }) =
+        let Some(Inbound { connection, request: Some((request, from)), body }) =
             self.inbound.remove(&id)
         else {
             return;
         };
-        let is_known = !matches!(asked, RaftRequest::Stream(_)) || self.peers.knows(from);
+        let is_known = !matches!(request, RaftRequest::Stream(_)) || self.peers.knows(from);
         let result = result.and(if is_known { Ok(()) } else { Err(DialRefusal::SenderNotFound) });
         if let Err(refusal) = result {
-            if matches!(asked, RaftRequest::Snapshot) {
+            if matches!(request, RaftRequest::Snapshot) {
                 self.counts.received_snapshots.fail(None);
             }
             return self.answer(connection, |out| peer::refuse(out, refusal));
         }
-        match asked {
+        match request {
             RaftRequest::Stream(kind) => self.begin_stream(context, connection, kind, from),
             RaftRequest::Message => match RaftMessage::decode(body) {
                 Ok(message) => {
@@ -150,7 +150,8 @@ impl PeerConnections {
                 }
             },
             RaftRequest::Snapshot if self.connections.contains_key(&connection) => {
-                self.inbound.insert(id, Inbound { connection, asked: Some((asked, from)), body });
+                self.inbound
+                    .insert(id, Inbound { connection, request: Some((request, from)), body });
                 self.snapshot_approved(connection, id, from);
                 // An empty body is complete already, and no further byte would report it.
                 self.receive(context, connection, &mut BytesMut::new());
@@ -174,9 +175,9 @@ impl PeerConnections {
         let cluster = header.cluster.to_string();
         let fields = [("X-Server-Version", &*header.version), ("X-Etcd-Cluster-Id", &cluster)];
         h1::chunked_response(&mut connection.output, 200, &fields);
-        let (writer, last_write_ns) = (StreamWriter::new(kind), context.now_ns());
+        let (writer, last_write) = (StreamWriter::new(kind), context.now.monotonic);
         let unsent = Unsent::begin(connection.output.len());
-        connection.role = Role::Writer { to: from, writer, unsent, last_write_ns };
+        connection.role = Role::Writer { to: from, writer, unsent, last_write };
         self.touched.insert(number);
         self.change(context, |peers, out| peers.accepted(from, kind, number, out));
     }
@@ -185,7 +186,7 @@ impl PeerConnections {
     pub(super) fn received(&mut self, context: &mut PeerContext<'_>, id: CallId, is_saved: bool) {
         self.counts.received_snapshots.end(id.0, is_saved, context.now.monotonic);
         let Some(inbound) = self.inbound.remove(&id) else { return };
-        match (is_saved, inbound.asked) {
+        match (is_saved, inbound.request) {
             (true, Some((_, from))) => {
                 self.change(context, |peers, out| peers.reached(from, out));
                 self.answer(inbound.connection, |out| h1::response(out, 204, &[], b""));

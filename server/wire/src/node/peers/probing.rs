@@ -7,7 +7,7 @@ use std::time::Duration;
 use detcd::config::quote::duration;
 use detcd::id::MemberId;
 use detcd::report::{Level, LogLine};
-use detcd::time::Now;
+use detcd::time::{Monotonic, Now};
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -17,14 +17,14 @@ use crate::node::NodeAction;
 use crate::node::metrics::Histogram;
 
 /// The intervals for probing and for logging problems.
-const PROBE_INTERVAL_NS: u64 = 4_000_000_000;
-const LOG_INTERVAL_NS: u64 = 5_000_000_000;
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The probe timeout.
-const TIMEOUT_NS: u64 = 5_000_000_000;
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clock drift above this is logged.
-const DRIFT_MAX_NS: u64 = 1_000_000_000;
+const DRIFT_MAX: Duration = Duration::from_secs(1);
 
 /// etcd probes through two round trippers, which its log names.
 const ROUND_TRIPPERS: [&str; 2] = ["ROUND_TRIPPER_RAFT_MESSAGE", "ROUND_TRIPPER_SNAPSHOT"];
@@ -35,23 +35,23 @@ pub struct Probe {
     peer: MemberId,
     /// An index into `ROUND_TRIPPERS`.
     way: usize,
-    since_ns: u64,
+    sent_at: Monotonic,
 }
 
 /// The result of the latest probe.
 #[derive(Debug)]
 struct Health {
-    round_trip_ns: u64,
+    round_trip: Duration,
     result: Result<(), String>,
     /// The difference between the peer's clock and the local one.
-    drift_ns: u64,
+    drift: Duration,
 }
 
 /// The probe state of all peers.
 #[derive(Debug, Default)]
 pub struct Prober {
-    next_ns: u64,
-    told_ns: u64,
+    next_at: Monotonic,
+    next_warning_at: Monotonic,
     health: BTreeMap<(MemberId, usize), Health>,
     /// Round-trip times, by peer.
     pub round_trips: BTreeMap<MemberId, Histogram>,
@@ -59,26 +59,28 @@ pub struct Prober {
 
 impl Prober {
     /// When to next probe or log. Relevant only while there are peers.
-    pub fn next_deadline_ns(&self) -> u64 {
-        self.next_ns.min(self.told_ns)
+    pub fn next_deadline(&self) -> Monotonic {
+        self.next_at.min(self.next_warning_at)
     }
 
     fn record_result(&mut self, probe: Probe, now: Now, answer: Result<Timestamp, String>) {
-        let round_trip_ns = match answer {
-            Ok(_) => now.monotonic.as_nanos() - probe.since_ns,
-            Err(_) => 0,
+        let round_trip = match answer {
+            Ok(_) => now.monotonic.since(probe.sent_at),
+            Err(_) => Duration::ZERO,
         };
         let round_trips = self.round_trips.entry(probe.peer);
         let round_trips =
             round_trips.or_insert_with(|| Histogram::new(Duration::from_micros(100), 16));
-        round_trips.add(Duration::from_nanos(round_trip_ns));
+        round_trips.add(round_trip);
         // Assume that the peer read its clock halfway through the round trip.
-        let here = now.wall.unix_nanos() - (round_trip_ns / 2) as i64;
-        let drift_ns = match &answer {
-            Ok(there) => (there.as_nanosecond() - i128::from(here)).unsigned_abs() as u64,
-            Err(_) => 0,
+        let here = now.wall.unix_nanos() - (round_trip / 2).as_nanos() as i64;
+        let drift = match &answer {
+            Ok(there) => Duration::from_nanos(
+                (there.as_nanosecond() - i128::from(here)).unsigned_abs() as u64,
+            ),
+            Err(_) => Duration::ZERO,
         };
-        let health = Health { round_trip_ns, result: answer.map(drop), drift_ns };
+        let health = Health { round_trip, result: answer.map(drop), drift };
         self.health.insert((probe.peer, probe.way), health);
     }
 
@@ -86,7 +88,7 @@ impl Prober {
         let mut lines = Vec::new();
         for ((peer, way), health) in &self.health {
             let about = |text| {
-                let round_trip = duration(health.round_trip_ns as i64);
+                let round_trip = duration(health.round_trip.as_nanos() as i64);
                 LogLine::new(Level::Warn, text)
                     .with("round-tripper-name", ROUND_TRIPPERS[*way])
                     .with("remote-peer-id", peer.to_string())
@@ -95,8 +97,8 @@ impl Prober {
             if let Err(error) = &health.result {
                 lines.push(about("prober detected unhealthy status").with("error", &**error));
             }
-            if health.drift_ns > DRIFT_MAX_NS {
-                let drift = duration(health.drift_ns as i64);
+            if health.drift > DRIFT_MAX {
+                let drift = duration(health.drift.as_nanos() as i64);
                 lines.push(about("prober found high clock drift").with("clock-drift", drift));
             }
         }
@@ -107,26 +109,26 @@ impl Prober {
 impl PeerConnections {
     /// Sends probes and logs problems when they are due.
     pub(super) fn probe(&mut self, context: &mut PeerContext<'_>) {
-        let now_ns = context.now_ns();
-        if self.prober.next_ns <= now_ns {
-            self.prober.next_ns = now_ns + PROBE_INTERVAL_NS;
+        let now = context.now.monotonic;
+        if self.prober.next_at <= now {
+            self.prober.next_at = now.after(PROBE_INTERVAL);
             let peers = &self.peers;
             self.prober.health.retain(|(peer, _), _| peers.knows(*peer));
             let addresses: Vec<(MemberId, String)> =
                 peers.addresses().map(|(peer, url)| (peer, url.to_owned())).collect();
             for (peer, url) in addresses {
                 for way in 0..ROUND_TRIPPERS.len() {
-                    let probe = Probe { peer, way, since_ns: now_ns };
+                    let probe = Probe { peer, way, sent_at: now };
                     let mut request = Vec::new();
                     h1::request(&mut request, ("GET", "/raft/probing", host_of(&url)), &[], b"");
                     let output = (request, None);
-                    let limits = (TIMEOUT_NS, None);
+                    let limits = (TIMEOUT, None);
                     self.connect(context, &url, Purpose::Probe(probe), output, limits);
                 }
             }
         }
-        if self.prober.told_ns <= now_ns {
-            self.prober.told_ns = now_ns + LOG_INTERVAL_NS;
+        if self.prober.next_warning_at <= now {
+            self.prober.next_warning_at = now.after(LOG_INTERVAL);
             context.actions.extend(self.prober.warnings().into_iter().map(NodeAction::LogLine));
         }
     }
@@ -165,15 +167,20 @@ mod tests {
     #[test]
     fn unreachable_peers_and_clock_drift_are_logged() {
         let mut prober = Prober::default();
-        let probe = |peer| Probe { peer: MemberId(peer), way: 0, since_ns: 1_000_000_000 };
+        let probe = |peer| Probe {
+            peer: MemberId(peer),
+            way: 0,
+            sent_at: Monotonic::from_nanos(1_000_000_000),
+        };
         prober.record_result(probe(1), at(1), Ok(Timestamp::new(1_700_000_001, 0).unwrap()));
         assert!(prober.warnings().is_empty());
         prober.record_result(probe(2), at(3), Ok(Timestamp::new(1_700_000_005, 0).unwrap()));
         prober.record_result(probe(3), at(1), Err("connection refused".to_owned()));
-        let told: Vec<String> = prober.warnings().iter().map(|line| format!("{line:?}")).collect();
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told[0].contains("high clock drift") && told[0].contains("3s"), "{told:?}");
-        assert!(told[1].contains("unhealthy") && told[1].contains("refused"), "{told:?}");
+        let logged: Vec<String> =
+            prober.warnings().iter().map(|line| format!("{line:?}")).collect();
+        assert_eq!(logged.len(), 2, "{logged:?}");
+        assert!(logged[0].contains("high clock drift") && logged[0].contains("3s"), "{logged:?}");
+        assert!(logged[1].contains("unhealthy") && logged[1].contains("refused"), "{logged:?}");
         assert_eq!(prober.round_trips.len(), 3);
     }
 }

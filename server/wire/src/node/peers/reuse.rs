@@ -1,12 +1,15 @@
 //! Connection reuse for the lease calls that a follower forwards, one per client request. A new
 //! connection for each would cost a handshake and hold a local port for a minute.
 
+use std::time::Duration;
+
 use detcd::member::io::PeerCall;
+use detcd::time::Monotonic;
 
 use super::{PeerConnections, PeerContext, Purpose, Role};
 
 /// Well below the time after which the other end closes an idle connection.
-const IDLE_NS: u64 = 1_000_000_000;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Purpose {
     /// The target URL, if this kind of request reuses connections.
@@ -22,9 +25,9 @@ impl Purpose {
 
 impl PeerConnections {
     /// Finds an idle connection to a URL.
-    pub(super) fn idle(&self, wanted: &str, now_ns: u64) -> Option<u32> {
+    pub(super) fn idle(&self, target: &str, now: Monotonic) -> Option<u32> {
         self.connections.iter().find_map(|(number, connection)| match &connection.role {
-            Role::Idle { url, limit_ns } if url == wanted && now_ns < *limit_ns => Some(*number),
+            Role::Idle { url, deadline } if url == target && now < *deadline => Some(*number),
             _ => None,
         })
     }
@@ -35,8 +38,11 @@ impl PeerConnections {
         if let Role::Client { purpose, head: Some(head), .. } = role
             && let Some(url) = purpose.reused_for().filter(|_| !head.is_last())
         {
-            let idle = Role::Idle { url: url.to_owned(), limit_ns: context.now_ns() + IDLE_NS };
-            self.due_ns.set(None);
+            let idle = Role::Idle {
+                url: url.to_owned(),
+                deadline: context.now.monotonic.after(IDLE_TIMEOUT),
+            };
+            self.due.set(None);
             return Some(std::mem::replace(role, idle));
         }
         self.forget(context, number).map(|connection| connection.role)

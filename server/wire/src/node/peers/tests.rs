@@ -1,6 +1,7 @@
 //! Tests of peer timeouts and connection reuse.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use detcd::driver::disk::DiskEvent;
 use detcd::member::io::PeerChange;
@@ -20,7 +21,7 @@ struct Side {
 
 impl Side {
     fn new() -> Side {
-        let connections = PeerConnections::new(2 * SECOND_NS);
+        let connections = PeerConnections::new(Duration::from_secs(2));
         let mut side =
             Side { connections, disk: DiskQueue::default(), now_ns: Cell::new(SECOND_NS) };
         let urls = vec!["http://10.0.0.2:2380".to_owned()];
@@ -76,9 +77,10 @@ impl Side {
     /// Advances to `now_ns` and returns whether the snapshot was reported as failed.
     fn has_failed_by(&mut self, now_ns: u64) -> bool {
         self.now_ns.set(now_ns);
-        let (told, _) = self.with(|peers, context| peers.tick(context));
-        let is_it = |input: &Input| matches!(input, Input::SnapshotStatus { delivered: false, .. });
-        told.iter().any(is_it)
+        let (inputs, _) = self.with(|peers, context| peers.tick(context));
+        let predicate =
+            |input: &Input| matches!(input, Input::SnapshotStatus { delivered: false, .. });
+        inputs.iter().any(predicate)
     }
 }
 
@@ -94,7 +96,7 @@ fn a_snapshot_to_an_unreachable_peer_fails_at_the_dial_timeout() {
 fn a_snapshot_in_progress_has_no_timeout() {
     let mut side = Side::new();
     let connection = side.send_snapshot();
-    side.connections.wrote(connection, 2 * SECOND_NS);
+    side.connections.wrote(connection, Monotonic::from_nanos(2 * SECOND_NS));
     assert!(!side.has_failed_by(3_600 * SECOND_NS));
 }
 
@@ -102,7 +104,7 @@ fn a_snapshot_in_progress_has_no_timeout() {
 fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
     let mut side = Side::new();
     let mut renew = |url: &str, connection| {
-        let (told, actions) = side.with(|peers, context| {
+        let (inputs, actions) = side.with(|peers, context| {
             let call = PeerCall::LeaseKeepAlive(Default::default());
             peers.call(context, CallId(1), url, call, Duration::from_secs(5));
             let sent = peers.output(connection, context.disk).map(std::mem::take);
@@ -110,7 +112,7 @@ fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
             let answer = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
             peers.receive(context, connection, &mut answer.into());
         });
-        assert!(matches!(&told[..], [Input::PeerCallDone { result, .. }] if result.is_ok()));
+        assert!(matches!(&inputs[..], [Input::PeerCallDone { result, .. }] if result.is_ok()));
         actions
     };
     assert!(matches!(renew("http://a:1", 1)[..], [NodeAction::Connect { .. }]));

@@ -1,42 +1,43 @@
 //! Timers of the peer transport: dials, keep-alives and timeouts.
 
-use detcd::driver::peers::{Attempt, KEEP_ALIVE_NS, READ_TIMEOUT_NS};
+use detcd::driver::peers::{Attempt, KEEP_ALIVE, READ_TIMEOUT};
 use detcd::report::{Level, LogLine};
+use detcd::time::Monotonic;
 
 use super::{Connection, NodeAction, PeerConnections, PeerContext, Role};
 
 impl PeerConnections {
     /// When `tick` is next due, or earlier.
     #[inline]
-    pub(in crate::node) fn next_deadline_ns(&self) -> u64 {
-        let due_ns = self.due_ns.get().unwrap_or_else(|| self.earliest_timer_ns());
-        self.due_ns.set(Some(due_ns));
-        due_ns
+    pub(in crate::node) fn next_deadline(&self) -> Monotonic {
+        let due = self.due.get().unwrap_or_else(|| self.earliest_timer());
+        self.due.set(Some(due));
+        due
     }
 
-    fn earliest_timer_ns(&self) -> u64 {
+    fn earliest_timer(&self) -> Monotonic {
         let of = |connection: &Connection| match &connection.role {
-            Role::Server { .. } | Role::Closing => u64::MAX,
-            Role::Writer { last_write_ns, .. } => last_write_ns + KEEP_ALIVE_NS,
-            Role::Client { limit_ns, .. } | Role::Idle { limit_ns, .. } => *limit_ns,
-            Role::Reader { last_read_ns, .. } => last_read_ns + READ_TIMEOUT_NS,
+            Role::Server { .. } | Role::Closing => Monotonic::NEVER,
+            Role::Writer { last_write, .. } => last_write.after(KEEP_ALIVE),
+            Role::Client { deadline, .. } | Role::Idle { deadline, .. } => *deadline,
+            Role::Reader { last_read, .. } => last_read.after(READ_TIMEOUT),
         };
         let dials = self.delayed.iter().map(|(at, ..)| *at);
         let has_peers = self.peers.addresses().next().is_some();
-        let probes = has_peers.then(|| self.prober.next_deadline_ns());
+        let probes = has_peers.then(|| self.prober.next_deadline());
         let all = self.connections.values().map(of).chain(dials).chain(probes);
-        all.min().unwrap_or(u64::MAX)
+        all.min().unwrap_or(Monotonic::NEVER)
     }
 
     /// Runs the timers that are due.
     pub(in crate::node) fn tick(&mut self, context: &mut PeerContext<'_>) {
-        let now_ns = context.now_ns();
-        self.due_ns.set(None);
-        if self.earliest_timer_ns() > now_ns {
+        let now = context.now.monotonic;
+        self.due.set(None);
+        if self.earliest_timer() > now {
             return;
         }
         self.probe(context);
-        let is_due = |(at, ..): &(u64, Attempt, String)| *at <= now_ns;
+        let is_due = |(at, ..): &(Monotonic, Attempt, String)| *at <= now;
         let (due, delayed): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.delayed).into_iter().partition(is_due);
         self.delayed = delayed;
@@ -48,25 +49,21 @@ impl PeerConnections {
         let mut silent = Vec::new();
         for (number, connection) in &mut self.connections {
             match &mut connection.role {
-                Role::Writer { writer, unsent, last_write_ns, .. }
-                    if *last_write_ns + KEEP_ALIVE_NS <= now_ns =>
+                Role::Writer { writer, unsent, last_write, .. }
+                    if last_write.after(KEEP_ALIVE) <= now =>
                 {
-                    *last_write_ns = now_ns;
-                    if unsent.has_room(connection.output.len()) {
+                    *last_write = now;
+                    if unsent.has_capacity(connection.output.len()) {
                         let mut frame = Vec::new();
                         writer.keep_alive(&mut frame);
                         unsent.write(&frame, &mut connection.output);
                         self.touched.insert(*number);
                     }
                 }
-                Role::Client { limit_ns, .. } | Role::Idle { limit_ns, .. }
-                    if *limit_ns <= now_ns =>
-                {
+                Role::Client { deadline, .. } | Role::Idle { deadline, .. } if *deadline <= now => {
                     silent.push(*number)
                 }
-                Role::Reader { last_read_ns, from, .. }
-                    if *last_read_ns + READ_TIMEOUT_NS <= now_ns =>
-                {
+                Role::Reader { last_read, from, .. } if last_read.after(READ_TIMEOUT) <= now => {
                     let text = "lost TCP streaming connection with remote peer";
                     let line = LogLine::new(Level::Warn, text);
                     let line = line.with("remote-peer-id", from.to_string());

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use detcd::message::RaftMessage;
+use detcd::time::Monotonic;
 
 use super::{Connection, PeerConnections, Role};
 use crate::h1;
@@ -25,7 +26,7 @@ impl Unsent {
     }
 
     /// Whether another message fits, given `waiting` bytes in the output buffer.
-    pub fn has_room(&mut self, waiting: usize) -> bool {
+    pub fn has_capacity(&mut self, waiting: usize) -> bool {
         let gone = self.written - waiting as u64;
         while self.ends.front().is_some_and(|end| *end <= gone) {
             self.ends.pop_front();
@@ -48,19 +49,19 @@ impl PeerConnections {
         &mut self,
         stream: u32,
         message: &RaftMessage,
-        now_ns: u64,
+        now: Monotonic,
     ) -> bool {
         let Some(Connection { output, role, .. }) = self.connections.get_mut(&stream) else {
             return true;
         };
-        let Role::Writer { to, writer, unsent, last_write_ns } = role else { return true };
-        if !unsent.has_room(output.len()) {
+        let Role::Writer { to, writer, unsent, last_write } = role else { return true };
+        if !unsent.has_capacity(output.len()) {
             return false;
         }
         let mut frame = Vec::new();
         writer.write(message, &mut frame);
         unsent.write(&frame, output);
-        *last_write_ns = now_ns;
+        *last_write = now;
         self.counts.traffic.entry(*to).or_default().sent_bytes += frame.len() as u64;
         self.touched.insert(stream);
         true

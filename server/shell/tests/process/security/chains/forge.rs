@@ -36,8 +36,8 @@ pub fn oid(dotted: &str) -> Vec<u8> {
     let mut arcs: Vec<u128> = dotted.split('.').map(|arc| arc.parse().expect(dotted)).collect();
     arcs[1] += 40 * arcs[0];
     let digits = |arc: u128| {
-        let places = (0..19).rev().filter(move |place| *place == 0 || arc >> (7 * place) != 0);
-        places.map(move |place| ((arc >> (7 * place)) as u8 & 0x7f) + 0x80 * u8::from(place > 0))
+        let groups = (0..19).rev().filter(move |group| *group == 0 || arc >> (7 * group) != 0);
+        groups.map(move |group| ((arc >> (7 * group)) as u8 & 0x7f) + 0x80 * u8::from(group > 0))
     };
     der(6, arcs[1..].iter().copied().flat_map(digits).collect::<Vec<_>>())
 }
@@ -212,7 +212,7 @@ pub struct Link {
     /// Unique among all chains, and the default subject's common name.
     pub name: String,
     pub subject: Vec<u8>,
-    /// The issuer's place in the chain.
+    /// The issuer's index in the chain.
     pub issuer: usize,
     /// Written in place of the issuer's subject.
     pub issuer_name: Option<Vec<u8>>,
@@ -280,7 +280,7 @@ impl Link {
     }
 }
 
-/// Certificates, leaf first, with the places of the presented ones and of the trusted ones.
+/// Certificates, leaf first, with the indexes of the presented ones and of the trusted ones.
 pub struct Chain {
     pub links: Vec<Link>,
     pub presented: Vec<usize>,
@@ -316,7 +316,7 @@ impl Chain {
         Chain { links: (0..length).map(link).collect(), presented, trusted: vec![length - 1] }
     }
 
-    /// Adds a changed copy of a certificate. Returns its place.
+    /// Adds a changed copy of a certificate. Returns its index.
     pub fn twin(&mut self, at: usize, change: impl FnOnce(&mut Link)) -> usize {
         let mut twin = self.links[at].clone();
         change(&mut twin);

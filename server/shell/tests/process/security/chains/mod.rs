@@ -85,8 +85,8 @@ impl Setup {
         let session = ClientConnection::new(Arc::new(config), host).expect("it begins");
         let socket = prepared(TcpStream::connect(("127.0.0.1", port)).expect("it listens"));
         let mut stream = StreamOwned::new(session, socket);
-        let asked = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
-        asked.and_then(|()| stream.read_exact(&mut [0]))
+        let sent = stream.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n");
+        sent.and_then(|()| stream.read_exact(&mut [0]))
     }
 
     /// The verdicts on the client port and on the peer port.
@@ -127,15 +127,15 @@ fn verdict(read: io::Result<()>) -> Option<bool> {
 }
 
 /// Asserts that detcd decides as etcd does, and that neither verdict is rare.
-fn compare(place: &str, of_etcd: &[bool], of_detcd: &[bool]) {
+fn compare(port_name: &str, of_etcd: &[bool], of_detcd: &[bool]) {
     let verdicts = CASES.iter().zip(of_etcd.iter().zip(of_detcd));
     let differences: Vec<String> = verdicts
         .filter(|(case, (etcd, detcd))| etcd != detcd && !(**etcd && case.is_weak))
         .map(|(case, (etcd, _))| format!("{}: etcd accepts it: {etcd}", case.name))
         .collect();
-    assert!(differences.is_empty(), "{place}:\n{}", differences.join("\n"));
+    assert!(differences.is_empty(), "{port_name}:\n{}", differences.join("\n"));
     let accepted = [of_etcd, of_detcd].map(|all| all.iter().filter(|it| **it).count());
-    println!("{place}: of {} chains, etcd and detcd accept {accepted:?}", CASES.len());
+    println!("{port_name}: of {} chains, etcd and detcd accept {accepted:?}", CASES.len());
     assert!(accepted[1] >= 150 && CASES.len() - accepted[0] >= 150);
 }
 
@@ -242,8 +242,8 @@ fn allowed_names_are_matched_as_by_etcd() {
     let flags = ["--client-cert-allowed-hostname=a_1.b.test", "--peer-cert-allowed-cn=é"];
     setup.cluster.flags.extend(flags.map(str::to_owned));
     for program in both_servers("allowed_names_are_matched_as_by_etcd") {
-        let wanted = [0, 1].map(|port| names.map(|name| name.3[port]).to_vec());
-        assert_eq!(setup.present(&setup.serve(&program), &cases), wanted, "{program:?}");
+        let expected = [0, 1].map(|port| names.map(|name| name.3[port]).to_vec());
+        assert_eq!(setup.present(&setup.serve(&program), &cases), expected, "{program:?}");
     }
 }
 

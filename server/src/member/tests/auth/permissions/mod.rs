@@ -68,7 +68,7 @@ struct Client {
 #[derive(Clone, Debug)]
 struct Call {
     method: MethodDescriptor,
-    place: usize,
+    index: usize,
     credentials: Credentials,
     /// The user, if the credentials were valid when the call began.
     user: Option<String>,
@@ -237,20 +237,20 @@ impl<'a> Run<'a> {
     }
 
     fn begin(&mut self, client: &Client, method: &MethodDescriptor, first: Message) {
-        let places: Vec<usize> = (0..3).filter(|place| self.lag(*place).is_none()).collect();
-        let (place, credentials) = (self.random.pick(&places), client.credentials.clone());
+        let indexes: Vec<usize> = (0..3).filter(|index| self.lag(*index).is_none()).collect();
+        let (index, credentials) = (self.random.pick(&indexes), client.credentials.clone());
         let login = client.login.clone().filter(|(user, epoch)| self.oracle.accepts(user, *epoch));
         let (method, user) = (method.clone(), login.map(|(user, _)| user));
-        let call = Call { method, place, credentials, user, first, has_items: false };
+        let call = Call { method, index, credentials, user, first, has_items: false };
         match call.first.clone() {
             Message::Unary(request) => {
-                let id = self.cluster.request_as(place, request, &call.credentials);
+                let id = self.cluster.request_as(index, request, &call.credentials);
                 self.requests.insert(id, call.clone());
             }
             Message::Stream(kind, message) => {
                 let window_bytes = self.random.pick(&[0, 1, 300, 1 << 20]);
-                let id = self.cluster.open_as(place, kind, window_bytes, &call.credentials);
-                self.cluster.input(place, Input::StreamMessage { id, message: message.into() });
+                let id = self.cluster.open_as(index, kind, window_bytes, &call.credentials);
+                self.cluster.input(index, Input::StreamMessage { id, message: message.into() });
                 self.streams.insert(id, call.clone());
             }
         }
@@ -259,7 +259,7 @@ impl<'a> Run<'a> {
 
     /// Sends another message on a stream, reads from it, or closes it.
     fn use_stream(&mut self) {
-        let open = self.streams.iter().filter(|(_, call)| self.lag(call.place).is_none());
+        let open = self.streams.iter().filter(|(_, call)| self.lag(call.index).is_none());
         let open: Vec<StreamId> = open.map(|(id, _)| *id).collect();
         if open.is_empty() {
             return;
@@ -278,20 +278,20 @@ impl<'a> Run<'a> {
             };
             Input::StreamMessage { id, message: message.into() }
         };
-        self.cluster.inputs.push_back((call.place, input));
+        self.cluster.inputs.push_back((call.index, input));
         // A client need not wait for the effect of one input before it causes the next.
         if self.random.below(2) == 0 {
-            self.cluster.inputs.push_back((call.place, Input::StreamWindow { id, bytes: 100 }));
+            self.cluster.inputs.push_back((call.index, Input::StreamWindow { id, bytes: 100 }));
         }
         self.cluster.settle();
         self.judge(Some(&call));
     }
 
     fn cancel_request(&mut self) {
-        let pending = self.requests.iter().find(|(_, call)| self.lag(call.place).is_none());
+        let pending = self.requests.iter().find(|(_, call)| self.lag(call.index).is_none());
         let Some((id, call)) = pending.map(|(id, call)| (*id, call.clone())) else { return };
         self.requests.remove(&id);
-        self.cluster.input(call.place, Input::Cancel(id));
+        self.cluster.input(call.index, Input::Cancel(id));
         self.judge(Some(&call));
     }
 
@@ -300,23 +300,23 @@ impl<'a> Run<'a> {
         self.judge(None);
     }
 
-    fn lag(&self, place: usize) -> Option<Epoch> {
-        self.lagging.filter(|(lagging, _)| *lagging == place).map(|(_, since)| since)
+    fn lag(&self, index: usize) -> Option<Epoch> {
+        self.lagging.filter(|(lagging, _)| *lagging == index).map(|(_, since)| since)
     }
 
     fn partition_or_heal(&mut self) {
         let leader = self.cluster.leader().expect("a quorum is always connected");
-        let Some((place, _)) = self.lagging else {
-            let place = (leader + 1 + self.random.below(2)) % 3;
-            self.cluster.isolate(place);
-            self.lagging = Some((place, self.oracle.epoch()));
+        let Some((index, _)) = self.lagging else {
+            let index = (leader + 1 + self.random.below(2)) % 3;
+            self.cluster.isolate(index);
+            self.lagging = Some((index, self.oracle.epoch()));
             return;
         };
         self.cluster.cut.clear();
-        let applied = |run: &Run<'_>, place| run.cluster.host(place).member.applied();
+        let applied = |run: &Run<'_>, index| run.cluster.host(index).member.applied();
         let has_caught_up = (0..100).any(|_| {
             self.wait(Duration::from_millis(100));
-            applied(self, place) == applied(self, leader)
+            applied(self, index) == applied(self, leader)
         });
         assert!(has_caught_up);
         self.lagging = None;
@@ -361,7 +361,7 @@ impl<'a> Run<'a> {
     fn reader<'c>(&self, call: &'c Call) -> Reader<'c> {
         Reader {
             user: call.user.as_deref(),
-            since: self.lag(call.place).unwrap_or(self.oracle.epoch()),
+            since: self.lag(call.index).unwrap_or(self.oracle.epoch()),
         }
     }
 
@@ -395,7 +395,7 @@ impl<'a> Run<'a> {
             // An alarm would stop the writes of the remaining steps.
             (Request::Alarm(alarm), _) if alarm.action == 1 => {
                 let disarm = Request::Alarm(pb::AlarmRequest { action: 2, ..*alarm });
-                self.cluster.ask_as(call.place, disarm, &Credentials::Process).expect("root may");
+                self.cluster.ask_as(call.index, disarm, &Credentials::Process).expect("root may");
             }
             _ => {}
         }

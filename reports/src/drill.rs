@@ -7,7 +7,7 @@ use std::fmt::{self, Write};
 use maud::{Markup, html};
 
 use crate::cells;
-use crate::render::html::{address, document, figures};
+use crate::render::html::{address, document, measurements};
 use crate::render::table::{Column, Table};
 use detsim_record::Imported;
 use detsim_record::words::counted;
@@ -150,24 +150,25 @@ impl Content {
         html! { @if !table.is_empty() { section { h2 { "Live keys" } (table) } } }
     }
 
-    fn figures(&self) -> Vec<(&'static str, String)> {
+    fn measurements(&self) -> Vec<(&'static str, String)> {
         let version = self.version.clone().map(|version| ("cluster version", version));
-        let figures = [
+        let measurements = [
             ("size", format!("{} kB", self.size_bytes.div_ceil(1_000))),
             ("revision", self.revision.to_string()),
             ("live keys", self.live_keys.to_string()),
             ("stored changes", self.changes.to_string()),
             ("leases", self.leases.to_string()),
         ];
-        figures.into_iter().chain(version).collect()
+        measurements.into_iter().chain(version).collect()
     }
 }
 
 /// `size 41 kB, revision 2, live keys 100, …`.
 impl fmt::Display for Content {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let figures = self.figures().into_iter().map(|(name, value)| format!("{name} {value}"));
-        f.write_str(&figures.collect::<Vec<_>>().join(", "))
+        let measurements =
+            self.measurements().into_iter().map(|(name, value)| format!("{name} {value}"));
+        f.write_str(&measurements.collect::<Vec<_>>().join(", "))
     }
 }
 
@@ -222,8 +223,8 @@ impl Report {
         });
         match (&self.conclusion, self.warnings.len()) {
             (Conclusion::Usable, 0) => format!("usable: {keys}"),
-            (Conclusion::Usable, many) => {
-                format!("usable, with {}: {keys}", counted(many, "warnings"))
+            (Conclusion::Usable, count) => {
+                format!("usable, with {}: {keys}", counted(count, "warnings"))
             }
             (Conclusion::NotUsable(flaw), _) => format!("not usable: {}: {}", flaw.kind, flaw.what),
             (Conclusion::Unproved(why), _) => format!("not proved usable: {why}; {keys}"),
@@ -268,7 +269,7 @@ impl Report {
             header {
                 h1 { (title) }
                 p.verdict.(class) { (self.verdict()) }
-                @if let Some(content) = &self.content { (figures(&content.figures())) }
+                @if let Some(content) = &self.content { (measurements(&content.measurements())) }
             }
             main {
                 @if let Conclusion::NotUsable(flaw) = &self.conclusion {

@@ -5,18 +5,18 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::outline::Outline;
+use crate::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
 
 /// All runs as one document. Times are CPU time.
-pub fn xml(runs: &[Outline]) -> String {
-    let mut suites: BTreeMap<(&str, &str), Vec<&Outline>> = BTreeMap::new();
+pub fn xml(runs: &[RunSummary]) -> String {
+    let mut suites: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
     for run in runs {
         suites.entry((&run.scenario, &run.world)).or_default().push(run);
     }
     let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    let all: Vec<&Outline> = runs.iter().collect();
+    let all: Vec<&RunSummary> = runs.iter().collect();
     let _ = writeln!(text, "<testsuites name=\"detsim\" {}>", counts(&all));
     for ((scenario, world), runs) in &suites {
         let name = attribute(scenario);
@@ -37,7 +37,7 @@ pub fn xml(runs: &[Outline]) -> String {
 
 /// The result of a `Case`.
 #[derive(Clone, Debug)]
-pub enum State {
+pub enum CaseResult {
     /// Passed.
     Passed,
     /// Skipped, with the reason.
@@ -59,18 +59,19 @@ pub struct Case<'a> {
     /// The case's name.
     pub name: &'a str,
     /// Its result.
-    pub state: State,
+    pub state: CaseResult,
 }
 
 /// A document with one suite of `cases`.
 pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
-    let many = |is_it: fn(&State) -> bool| cases.iter().filter(|it| is_it(&it.state)).count();
+    let count =
+        |predicate: fn(&CaseResult) -> bool| cases.iter().filter(|it| predicate(&it.state)).count();
     let counts = format!(
         "name=\"{}\" tests=\"{}\" failures=\"{}\" errors=\"0\" skipped=\"{}\"",
         attribute(name),
         cases.len(),
-        many(|state| matches!(state, State::Failed { .. })),
-        many(|state| matches!(state, State::Skipped(_)))
+        count(|state| matches!(state, CaseResult::Failed { .. })),
+        count(|state| matches!(state, CaseResult::Skipped(_)))
     );
     let mut text = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite {counts}>\n"
@@ -79,11 +80,11 @@ pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
         let (class, name) = (attribute(class), attribute(name));
         let _ = write!(text, "    <testcase classname=\"{class}\" name=\"{name}\"");
         let _ = match state {
-            State::Passed => writeln!(text, "/>"),
-            State::Skipped(why) => {
+            CaseResult::Passed => writeln!(text, "/>"),
+            CaseResult::Skipped(why) => {
                 writeln!(text, "><skipped message=\"{}\"/></testcase>", attribute(why))
             }
-            State::Failed { message, details } => writeln!(
+            CaseResult::Failed { message, details } => writeln!(
                 text,
                 "><failure type=\"{name}\" message=\"{}\">{}</failure></testcase>",
                 attribute(message),
@@ -95,15 +96,15 @@ pub fn suite(name: &str, cases: &[Case<'_>]) -> String {
     text
 }
 
-fn counts(runs: &[&Outline]) -> String {
-    let many = |of: &dyn Fn(Verdict) -> bool| runs.iter().filter(|run| of(run.verdict)).count();
+fn counts(runs: &[&RunSummary]) -> String {
+    let count = |of: &dyn Fn(Verdict) -> bool| runs.iter().filter(|run| of(run.verdict)).count();
     let cpu_ns = runs.iter().map(|run| run.cpu_ns).sum();
     format!(
         "tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"{}\" time=\"{}\"",
         runs.len(),
-        many(&|verdict| element(verdict) == Some("failure")),
-        many(&|verdict| element(verdict) == Some("error")),
-        many(&|verdict| element(verdict) == Some("skipped")),
+        count(&|verdict| element(verdict) == Some("failure")),
+        count(&|verdict| element(verdict) == Some("error")),
+        count(&|verdict| element(verdict) == Some("skipped")),
         seconds(cpu_ns, 3)
     )
 }
@@ -122,7 +123,7 @@ const fn element(verdict: Verdict) -> Option<&'static str> {
     }
 }
 
-fn case(text: &mut String, run: &Outline) {
+fn case(text: &mut String, run: &RunSummary) {
     let class = attribute(&run.scenario);
     let time = seconds(run.cpu_ns, 3);
     let _ = write!(
@@ -188,12 +189,12 @@ mod tests {
 
     #[test]
     fn each_seed_is_a_case_of_its_scenario() {
-        let skipped = Outline {
+        let skipped = RunSummary {
             verdict: Verdict::Skipped,
             explanation: "not for this world".to_owned(),
-            ..Outline::of(&healthy())
+            ..RunSummary::of(&healthy())
         };
-        let runs = [Outline::of(&healthy()), skipped, Outline::of(&stale_read())];
+        let runs = [RunSummary::of(&healthy()), skipped, RunSummary::of(&stale_read())];
         let text = xml(&runs);
         assert!(text.contains(
             "<testsuites name=\"detsim\" tests=\"3\" failures=\"1\" errors=\"0\" skipped=\"1\""
@@ -210,11 +211,11 @@ mod tests {
 
     #[test]
     fn hostile_text_stays_text() {
-        let hostile = Outline {
+        let hostile = RunSummary {
             scenario: "a\"b<c".to_owned(),
             explanation: "x\u{0}\n]]></failure>&\u{1b}".to_owned(),
             verdict: Verdict::Harness,
-            ..Outline::of(&healthy())
+            ..RunSummary::of(&healthy())
         };
         let text = xml(&[hostile]);
         assert!(text.contains("a&quot;b&lt;c"));

@@ -130,16 +130,17 @@ mod tests {
         let exempted = [("partition".to_owned(), exempted)].into();
         let obligations = [("hangs".to_owned(), Obligations { checked, exempted })].into();
         let check =
-            CheckReport { checker: "answers".to_owned(), obligations, ..Default::default() };
+            CheckReport { checker: "responsiveness".to_owned(), obligations, ..Default::default() };
         Counts::of(&RunRecord { checks: vec![check], ..RunRecord::of("swarm", 1) })
     }
 
     #[test]
     fn a_sweep_sums_its_runs_and_names_the_rules_that_checked_nothing() {
-        let rules = ["answers/hangs", "watch/undelivered", "watch/unique"].map(str::to_owned);
+        let rules =
+            ["responsiveness/hangs", "watch/undelivered", "watch/unique"].map(str::to_owned);
         let totals = Totals::of(&rules, [run(3, 1), run(4, 2)].iter());
         assert_eq!(
-            totals.by_rule()["answers/hangs"].to_string(),
+            totals.by_rule()["responsiveness/hangs"].to_string(),
             "7 checked; exempted: 3 partition"
         );
         let expected =
@@ -147,6 +148,6 @@ mod tests {
         assert_eq!(totals.summary(), expected);
         assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
-        assert_eq!(Totals::of(&rules[..1], [run(0, 9)].iter()).idle(), ["answers/hangs"]);
+        assert_eq!(Totals::of(&rules[..1], [run(0, 9)].iter()).idle(), ["responsiveness/hangs"]);
     }
 }

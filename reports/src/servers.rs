@@ -122,8 +122,8 @@ impl Load {
     /// Adds a row per server, each but the first followed by a row of ratios.
     fn add_rows(&self, table: &mut Table, servers: &[String]) {
         for (index, server) in servers.iter().enumerate() {
-            let figures = metrics().map(|metric| self.figure(index, metric));
-            table.row([format!("  {server}")].into_iter().chain(figures).map(Cell::from));
+            let measurements = metrics().map(|metric| self.figure(index, metric));
+            table.row([format!("  {server}")].into_iter().chain(measurements).map(Cell::from));
             if index > 0 {
                 let ratios = COMPARED.iter().map(|metric| self.ratio(index, metric, 3));
                 let ratios = ratios.chain(GENERATOR.map(|_| String::new()));

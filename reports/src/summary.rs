@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use crate::cells;
-use crate::outline::Outline;
 use crate::render::table::{Cell, Column, Table};
+use crate::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
@@ -22,7 +22,7 @@ pub enum Colours {
 
 /// Totals of a scenario's runs in one world.
 #[derive(Clone, Debug, Default)]
-struct Figures<'a> {
+struct Totals<'a> {
     seeds: BTreeSet<u64>,
     verdicts: BTreeMap<Verdict, u64>,
     operations: u64,
@@ -30,11 +30,11 @@ struct Figures<'a> {
     cpu_ns: u64,
     /// Why runs without findings were skipped or undecided.
     reasons: BTreeSet<&'a str>,
-    passed: Vec<&'a Outline>,
+    passed: Vec<&'a RunSummary>,
 }
 
-impl<'a> Figures<'a> {
-    fn add(&mut self, run: &'a Outline) {
+impl<'a> Totals<'a> {
+    fn add(&mut self, run: &'a RunSummary) {
         self.seeds.insert(run.seed);
         *self.verdicts.entry(run.verdict).or_default() += 1;
         self.operations += run.operations;
@@ -63,8 +63,8 @@ impl<'a> Figures<'a> {
         };
         match self.seeds.len() as u64 {
             1 => first.to_string(),
-            many if last - first == many - 1 => format!("{first}..{last}"),
-            many => format!("{many} in {first}..{last}"),
+            count if last - first == count - 1 => format!("{first}..{last}"),
+            count => format!("{count} in {first}..{last}"),
         }
     }
 
@@ -86,16 +86,16 @@ impl<'a> Figures<'a> {
 /// `passed`, or `2 safety, 98 passed` when they differ; the worst first.
 pub(crate) fn verdicts(counts: &BTreeMap<Verdict, u64>) -> String {
     let runs: u64 = counts.values().sum();
-    let shown = counts.iter().rev().map(|(verdict, many)| match *many == runs {
+    let shown = counts.iter().rev().map(|(verdict, count)| match *count == runs {
         true => verdict.name().to_owned(),
-        false => format!("{many} {}", verdict.name()),
+        false => format!("{count} {}", verdict.name()),
     });
     shown.collect::<Vec<String>>().join(", ")
 }
 
 /// The remarks common to all passing runs. A fault that one seed schedules too late fires with
 /// another, so only what no run exercised is worth reporting.
-pub(crate) fn remarks<'a>(passed: &[&'a Outline]) -> Vec<&'a str> {
+pub(crate) fn remarks<'a>(passed: &[&'a RunSummary]) -> Vec<&'a str> {
     let Some((first, others)) = passed.split_first() else { return Vec::new() };
     let of_all = |remark: &&String| others.iter().all(|run| run.remarks.contains(remark));
     first.remarks.iter().filter(of_all).map(String::as_str).collect()
@@ -103,8 +103,8 @@ pub(crate) fn remarks<'a>(passed: &[&'a Outline]) -> Vec<&'a str> {
 
 /// How many runs prove less than they seem to: those that were skipped, and those that passed with
 /// a remark.
-pub fn inconclusive(runs: &[Outline]) -> usize {
-    let mut passed: BTreeMap<(&str, &str), Vec<&Outline>> = BTreeMap::new();
+pub fn inconclusive(runs: &[RunSummary]) -> usize {
+    let mut passed: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.verdict == Verdict::Passed) {
         passed.entry((&run.scenario, &run.world)).or_default().push(run);
     }
@@ -114,14 +114,14 @@ pub fn inconclusive(runs: &[Outline]) -> usize {
 }
 
 /// What the durations of runs are: `simulated`, or `elapsed` if any ran as real processes.
-pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a Outline>) -> &'static str {
+pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'static str {
     if runs.into_iter().all(|run| run.world == "loop") { "simulated" } else { "elapsed" }
 }
 
 /// A table of runs, with totals.
-pub fn table(runs: &[Outline], colours: Colours) -> String {
-    let mut rows: BTreeMap<(&str, &str), Figures<'_>> = BTreeMap::new();
-    let mut all = Figures::default();
+pub fn table(runs: &[RunSummary], colours: Colours) -> String {
+    let mut rows: BTreeMap<(&str, &str), Totals<'_>> = BTreeMap::new();
+    let mut all = Totals::default();
     for run in runs {
         rows.entry((&run.scenario, &run.world)).or_default().add(run);
         all.add(run);
@@ -136,15 +136,15 @@ pub fn table(runs: &[Outline], colours: Colours) -> String {
         Column::number(format!("{} s", clock(runs))),
         Column::number("cpu s"),
     ]);
-    for ((scenario, world), figures) in &rows {
-        table.row(figures.cells([scenario, world, &figures.seeds()], colours));
-        figures.reasons.iter().take(3).for_each(|reason| table.note(*reason));
-        for remark in remarks(&figures.passed) {
+    for ((scenario, world), measurements) in &rows {
+        table.row(measurements.cells([scenario, world, &measurements.seeds()], colours));
+        measurements.reasons.iter().take(3).for_each(|reason| table.note(*reason));
+        for remark in remarks(&measurements.passed) {
             table.note(format!("passed, but {remark}"));
         }
     }
     table.row(all.cells(["all", "", ""], colours));
-    if let Some(servers) = crate::outline::servers(runs) {
+    if let Some(servers) = crate::run_summary::servers(runs) {
         table.note(format!("real servers: {servers}"));
     }
     table.text()
@@ -168,11 +168,11 @@ pub struct Group<'a> {
     /// The worst verdict among them.
     pub verdict: Verdict,
     /// Sorted by operation count, so the easiest run to debug comes first.
-    pub runs: Vec<&'a Outline>,
+    pub runs: Vec<&'a RunSummary>,
 }
 
 /// Failures grouped by signature, the worst and then the most frequent first.
-pub fn groups(runs: &[Outline]) -> Vec<Group<'_>> {
+pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     let mut groups: BTreeMap<&str, Group<'_>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.has_failed()) {
         let name = run.failure();
@@ -191,22 +191,22 @@ pub fn groups(runs: &[Outline]) -> Vec<Group<'_>> {
 
 /// Failures by signature: the run count, and the shortest run's explanation, page (in `folder`) and
 /// replay command.
-pub fn failures(runs: &[Outline], folder: &str) -> String {
+pub fn failures(runs: &[RunSummary], folder: &str) -> String {
     let mut text = String::new();
     for group in groups(runs) {
         let Some(first) = group.runs.first() else { continue };
         let scenarios: BTreeSet<&str> =
             group.runs.iter().map(|run| run.scenario.as_str()).collect();
-        let many = match group.runs.len() {
+        let count = match group.runs.len() {
             1 => "1 run".to_owned(),
-            many => format!("{many} runs"),
+            count => format!("{count} runs"),
         };
         let of = match scenarios.len() {
             1 => first.scenario.clone(),
-            many => format!("{many} scenarios"),
+            count => format!("{count} scenarios"),
         };
         let name = format!("{} {}", group.verdict.name(), first.signature);
-        let _ = writeln!(text, "{} in {many} of {of}", name.trim_end());
+        let _ = writeln!(text, "{} in {count} of {of}", name.trim_end());
         if !first.explanation.is_empty() {
             let _ = writeln!(text, "  {}", first.explanation);
         }
@@ -226,7 +226,7 @@ pub fn failures(runs: &[Outline], folder: &str) -> String {
 }
 
 /// Where the files of a run's real servers are, if it has a page in `folder`.
-pub fn evidence(run: &Outline, folder: &str) -> Option<String> {
+pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
     let page = run.page.as_ref().filter(|_| !run.servers.is_empty())?;
     let (servers, files) = (run.servers.join(" and "), detsim_record::members_folder(page));
     Some(format!("logs and data directories of {servers}: {folder}/{files}"))
@@ -238,15 +238,16 @@ mod tests {
     use detsim_record::RunRecord;
     use detsim_record::samples::{healthy, stale_read};
 
-    fn run(scenario: &str, seed: u64, of: &RunRecord) -> Outline {
-        Outline { scenario: scenario.to_owned(), seed, ..Outline::of(of) }
+    fn run(scenario: &str, seed: u64, of: &RunRecord) -> RunSummary {
+        RunSummary { scenario: scenario.to_owned(), seed, ..RunSummary::of(of) }
     }
 
-    fn runs() -> Vec<Outline> {
-        let mut runs: Vec<Outline> = (1..=3).map(|seed| run("quiet", seed, &healthy())).collect();
+    fn runs() -> Vec<RunSummary> {
+        let mut runs: Vec<RunSummary> =
+            (1..=3).map(|seed| run("quiet", seed, &healthy())).collect();
         runs[2].verdict = Verdict::Undecided;
         runs[2].explanation = "a checker reached its search limit".to_owned();
-        runs.push(Outline { operations: 900, ..run("cut", 8, &stale_read()) });
+        runs.push(RunSummary { operations: 900, ..run("cut", 8, &stale_read()) });
         runs.push(run("cut", 7, &stale_read()));
         runs
     }
@@ -266,19 +267,20 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
 
     #[test]
     fn the_time_of_real_processes_is_not_called_simulated() {
-        let real = Outline { world: "process".to_owned(), ..run("quiet", 1, &healthy()) };
+        let real = RunSummary { world: "process".to_owned(), ..run("quiet", 1, &healthy()) };
         assert!(table(&[real], Colours::None).contains("  elapsed s  "));
     }
 
     #[test]
     fn only_remarks_common_to_all_runs_are_shown() {
-        let mut runs: Vec<Outline> = (1..=2).map(|seed| run("quiet", seed, &healthy())).collect();
+        let mut runs: Vec<RunSummary> =
+            (1..=2).map(|seed| run("quiet", seed, &healthy())).collect();
         runs[0].remarks = vec!["it was late".to_owned(), "nobody judged it".to_owned()];
         runs[1].remarks = vec!["nobody judged it".to_owned()];
         let text = table(&runs, Colours::None);
         assert_eq!(text.lines().nth(2), Some("  passed, but nobody judged it"));
         assert!(!text.contains("it was late"), "another seed was in time");
-        runs.push(Outline { verdict: Verdict::Skipped, ..run("other", 1, &healthy()) });
+        runs.push(RunSummary { verdict: Verdict::Skipped, ..run("other", 1, &healthy()) });
         runs.push(run("sound", 1, &healthy()));
         assert_eq!(inconclusive(&runs), 3);
     }

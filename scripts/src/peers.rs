@@ -77,6 +77,6 @@ fn locate(arguments: &[&str], binary: &str, minor: &str) -> Option<PathBuf> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers.sh");
     let output = Command::new(script).args(arguments).output().ok()?;
     let lines = String::from_utf8(output.stdout).ok()?;
-    let wanted = format!("{binary}-{minor}=");
-    lines.lines().find_map(|line| line.strip_prefix(&wanted)).map(PathBuf::from)
+    let selected = format!("{binary}-{minor}=");
+    lines.lines().find_map(|line| line.strip_prefix(&selected)).map(PathBuf::from)
 }

@@ -289,7 +289,8 @@ pub const IS_BUILT_IN: bool = cfg!(feature = "planted");
 
 const WORDS: usize = if IS_BUILT_IN { Defect::ALL.len().div_ceil(64) } else { 0 };
 
-/// The defects that a component has, if any. Without the `planted` feature it has none, and no size.
+/// The defects that a component has, if any. Without the `planted` feature it has none, and no
+/// size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted([u64; WORDS]);
 

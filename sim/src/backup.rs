@@ -105,6 +105,10 @@ pub enum ImportError {
 
 /// Reads the content of an external snapshot or database. Keys and values are slices of `file`. A
 /// trailing hash is not verified.
+///
+/// # Errors
+///
+/// If the file is no database, is damaged, or is one that no cluster can start from.
 pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
     let damaged = |error: &dyn std::fmt::Display| ImportError::Damaged(error.to_string());
     let disk = disk_with(NAME, file);

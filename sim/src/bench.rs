@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// One measurement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Figure {
+pub struct Measurement {
     /// The benchmark's name.
     pub name: String,
     /// Virtual time that passed.
@@ -52,7 +52,7 @@ pub struct Figure {
 }
 
 /// An idle cluster.
-pub fn idle(seed: u64, simulated: Duration) -> Figure {
+pub fn idle(seed: u64, simulated: Duration) -> Measurement {
     let mut measured = Measured::begin("idle", seed, DatabaseKind::None);
     let until = measured.world.now().after(simulated);
     while measured.world.advance(until) != WorldEvent::Reached {}
@@ -60,7 +60,12 @@ pub fn idle(seed: u64, simulated: Duration) -> Figure {
 }
 
 /// A steady rate of puts, sent by a few clients in turn.
-pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64, database: DatabaseKind) -> Figure {
+pub fn paced(
+    seed: u64,
+    simulated: Duration,
+    puts_per_s: u64,
+    database: DatabaseKind,
+) -> Measurement {
     let name = match database {
         DatabaseKind::None => format!("{puts_per_s} puts/s"),
         DatabaseKind::Logical => format!("{puts_per_s} puts/s, logical"),
@@ -80,14 +85,14 @@ pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64, database: Database
 }
 
 /// Runs `operations` operations, half of them puts, from closed-loop clients.
-pub fn saturated(seed: u64, operations: u64, clients: u32) -> Figure {
+pub fn saturated(seed: u64, operations: u64, clients: u32) -> Measurement {
     let name = format!("{clients} clients, closed loop");
     Measured::saturate(&name, seed, operations, clients).finish()
 }
 
 /// Checks linearizability with the log as witness. One operation in twenty has an unknown outcome.
 /// Generating the history is not measured.
-pub fn witness(seed: u64, operations: u64) -> Figure {
+pub fn witness(seed: u64, operations: u64) -> Measurement {
     let mut measured = Measured::saturate("witness, 5 % unknown", seed, operations, 256);
     for operation in measured.history.operations.iter_mut().step_by(20) {
         operation.outcome = Some(Outcome::Unknown("nobody knows".to_owned()));
@@ -101,12 +106,12 @@ pub fn witness(seed: u64, operations: u64) -> Figure {
 }
 
 /// Figures as a table.
-pub fn table(figures: &[Figure]) -> String {
+pub fn table(measurements: &[Measurement]) -> String {
     let mut table = format!(
         "{:<24} {:>12} {:>12} {:>10} {:>10} {:>8} {:>18}\n",
         "three members", "sim s/CPU s", "op/CPU s", "ns/input", "check %", "CPU s", "trace hash"
     );
-    for figure in figures {
+    for figure in measurements {
         let total = figure.cpu + figure.checking;
         let per_cpu = |amount: u128| amount * 1_000_000_000 / total.as_nanos().max(1);
         let per_input = figure.cpu.as_nanos() / u128::from(figure.counts.0.max(1));
@@ -226,7 +231,7 @@ impl Measured {
     }
 
     /// Ends the run and checks it in full.
-    fn finish(mut self) -> Figure {
+    fn finish(mut self) -> Measurement {
         let Recorded { history, internals, mut figure } = self.stop();
         figure.checked(&history, &internals, &Selection::all());
         figure
@@ -240,7 +245,7 @@ impl Measured {
         let hash = self.world.trace_hash();
         self.history.ended = self.world.now();
         let internals = self.world.internals();
-        let figure = Figure {
+        let figure = Measurement {
             name: self.name.clone(),
             simulated,
             operations: self.ended,
@@ -257,10 +262,10 @@ impl Measured {
 struct Recorded {
     history: History,
     internals: Internals,
-    figure: Figure,
+    figure: Measurement,
 }
 
-impl Figure {
+impl Measurement {
     /// Times the checkers and asserts that they find nothing.
     fn checked(&mut self, history: &History, internals: &Internals, selection: &Selection) {
         let before = thread_cpu_time();
@@ -278,8 +283,9 @@ pub const MEASURES: [&str; 7] =
 
 /// Runs the named benchmarks, or all if `names` is empty. `scale` is 1 for tests and 100 for
 /// comparable results.
-pub fn measure(names: &[String], scale: u64) -> Vec<Figure> {
-    let is_asked = |measure: &&str| names.is_empty() || names.iter().any(|name| name == measure);
+pub fn measure(names: &[String], scale: u64) -> Vec<Measurement> {
+    let is_requested =
+        |measure: &&str| names.is_empty() || names.iter().any(|name| name == measure);
     let take = |measure: &str| match measure {
         "idle" => idle(1, Duration::from_secs(200 * scale)),
         "paced" => paced(1, Duration::from_secs(10 * scale), 100, DatabaseKind::None),
@@ -289,7 +295,7 @@ pub fn measure(names: &[String], scale: u64) -> Vec<Figure> {
         "crowded" => saturated(1, 1_000 * scale, 256),
         _ => witness(1, 10_000 * scale),
     };
-    MEASURES.into_iter().filter(is_asked).map(take).collect()
+    MEASURES.into_iter().filter(is_requested).map(take).collect()
 }
 
 #[cfg(test)]

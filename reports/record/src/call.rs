@@ -463,8 +463,8 @@ impl Call {
             | Call::AlarmList
             | Call::Authenticate { .. }
             | Call::Snapshot { .. } => true,
-            Call::Auth(asked) => **asked == AuthCall::Status,
-            Call::Concurrency(asked) => asked.contender().is_none(),
+            Call::Auth(requested) => **requested == AuthCall::Status,
+            Call::Concurrency(requested) => requested.contender().is_none(),
             Call::Txn(txn) => txn.is_read(),
             Call::Put(_)
             | Call::DeleteRange(_)

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Effect, FaultKind, Incident, Mark, MemberIndex, Outcome, WatchMessage};
+use super::{
+    Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, WatchMessage,
+};
 
 /// Nanoseconds since the run began.
 #[derive(
@@ -84,7 +86,7 @@ pub struct Watched {
 }
 
 /// A member's process exited on its own. A kill, power loss or stop caused by the harness is an
-/// incident, not an exit.
+/// nemesis event, not an exit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessExit {
     /// When.
@@ -199,7 +201,8 @@ pub struct History {
     /// Watch messages in the order received.
     pub watched: Vec<Watched>,
     /// What happened to the cluster, in order.
-    pub incidents: Vec<Incident>,
+    #[serde(rename = "incidents")]
+    pub nemesis_events: Vec<NemesisEvent>,
     /// Processes that exited on their own, in order.
     #[serde(default)]
     pub exits: Vec<ProcessExit>,
@@ -238,17 +241,17 @@ impl History {
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let (mut started, mut lost) =
             (BTreeSet::<MemberIndex>::new(), BTreeSet::<MemberIndex>::new());
-        for incident in self.incidents.iter().take_while(|it| it.at <= to) {
-            for mark in &incident.marks {
-                match mark {
-                    Mark::Started(member) if incident.at <= from => started.extend([member]),
-                    _ if incident.at < from => {}
-                    Mark::Forced(_) => return true,
-                    Mark::Wiped(member)
-                    | Mark::Restored(member)
-                    | Mark::Elsewhere(member)
-                    | Mark::Copied { to: member, .. } => lost.extend([member]),
-                    Mark::Begins(fault) if fault.kind == FaultKind::Damage => {
+        for event in self.nemesis_events.iter().take_while(|it| it.at <= to) {
+            for fault_event in &event.fault_events {
+                match fault_event {
+                    FaultEvent::Started(member) if event.at <= from => started.extend([member]),
+                    _ if event.at < from => {}
+                    FaultEvent::Forced(_) => return true,
+                    FaultEvent::Wiped(member)
+                    | FaultEvent::Restored(member)
+                    | FaultEvent::Elsewhere(member)
+                    | FaultEvent::Copied { to: member, .. } => lost.extend([member]),
+                    FaultEvent::Begins(fault) if fault.kind == FaultKind::Damage => {
                         lost.extend(&fault.members);
                     }
                     _ => {}

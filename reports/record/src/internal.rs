@@ -105,7 +105,8 @@ pub struct Committed {
     pub cluster: u64,
     /// The cluster's number in the run: 0 for the original, higher for restored clusters.
     #[serde(default)]
-    pub era: usize,
+    #[serde(rename = "era")]
+    pub generation: usize,
     /// Its index.
     pub index: u64,
     /// Its term.
@@ -150,7 +151,8 @@ pub struct Sample {
     pub cluster: u64,
     /// Which of the run's clusters, as in `Committed`.
     #[serde(default)]
-    pub era: usize,
+    #[serde(rename = "era")]
+    pub generation: usize,
     /// The member's index.
     pub member: MemberIndex,
     /// The last entry that the state holds.
@@ -283,7 +285,8 @@ pub struct LogStats {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileStats {
     /// Purges requested since the process started.
-    pub asked: u64,
+    #[serde(rename = "asked")]
+    pub requested: u64,
     /// Purges completed.
     pub done: u64,
     /// `.snap` files.

@@ -17,10 +17,10 @@ pub fn event_latencies(history: &History, period: Range<Time>) -> Vec<u64> {
     let (mut created, mut took) = (BTreeMap::new(), Vec::new());
     for watched in history.watched.iter().filter(|it| it.at < period.end) {
         let since = *created.entry(watched.op).or_insert(watched.at);
-        let asked = watched.message.events.iter();
-        let asked = asked.filter_map(|event| written.get(&event.kv.mod_revision));
-        let asked = asked.filter(|asked| **asked > since);
-        took.extend(asked.map(|asked| watched.at.since(*asked).as_nanos() as u64));
+        let requested = watched.message.events.iter();
+        let requested = requested.filter_map(|event| written.get(&event.kv.mod_revision));
+        let requested = requested.filter(|requested| **requested > since);
+        took.extend(requested.map(|requested| watched.at.since(*requested).as_nanos() as u64));
     }
     took
 }

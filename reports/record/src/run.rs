@@ -161,7 +161,7 @@ impl RunRecord {
     /// Whether it is known when members ran and which faults were active. Other tools' histories
     /// have only the clients' side.
     pub fn has_cluster(&self) -> bool {
-        self.source.is_none() || !self.history.incidents.is_empty()
+        self.source.is_none() || !self.history.nemesis_events.is_empty()
     }
 
     /// The finding that names the run's failure.

@@ -2,9 +2,9 @@
 
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
-    Fault, FaultKind, Finding, Header, Incident, KeyValue, Mark, MemberIndex, MemberName, OpId,
-    Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, RunRecord, Severity,
-    Time, Verdict,
+    Fault, FaultEvent, FaultKind, Finding, Header, KeyValue, MemberIndex, MemberName, NemesisEvent,
+    OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, RunRecord,
+    Severity, Time, Verdict,
 };
 
 /// Milliseconds since the run began.
@@ -116,33 +116,40 @@ impl History {
         self.answer(op, at, revision, Body::Range(RangeReply { kvs, more: false, count }));
     }
 
-    pub fn incident(&mut self, at: u64, members: &[usize], what: &str) {
+    pub fn nemesis_event(&mut self, at: u64, members: &[usize], what: &str) {
         self.marked(at, members, what, Vec::new());
     }
 
-    pub fn marked(&mut self, at: u64, members: &[usize], what: &str, marks: Vec<Mark>) {
-        let incident = Incident { marks, ..Incident::plain(ms(at), indices(members), what) };
-        self.run.history.incidents.push(incident);
+    pub fn marked(
+        &mut self,
+        at: u64,
+        members: &[usize],
+        what: &str,
+        fault_events: Vec<FaultEvent>,
+    ) {
+        let event =
+            NemesisEvent { fault_events, ..NemesisEvent::plain(ms(at), indices(members), what) };
+        self.run.history.nemesis_events.push(event);
         self.reach(at);
     }
 
     pub fn starts(&mut self, at: u64, members: &[usize], what: &str) {
-        let marks = indices(members).into_iter().map(Mark::Started).collect();
-        self.marked(at, members, what, marks);
+        let fault_events = indices(members).into_iter().map(FaultEvent::Started).collect();
+        self.marked(at, members, what, fault_events);
     }
 
     pub fn stops(&mut self, at: u64, members: &[usize], what: &str) {
-        let marks = indices(members).into_iter().map(Mark::Ended).collect();
-        self.marked(at, members, what, marks);
+        let fault_events = indices(members).into_iter().map(FaultEvent::Ended).collect();
+        self.marked(at, members, what, fault_events);
     }
 
     pub fn begins(&mut self, at: u64, (id, kind): (u32, FaultKind), on: &[usize], what: &str) {
         let fault = Fault { id, kind, members: indices(on), links: Vec::new(), rate_ppm: None };
-        self.marked(at, on, what, vec![Mark::Begins(fault)]);
+        self.marked(at, on, what, vec![FaultEvent::Begins(fault)]);
     }
 
     pub fn ends(&mut self, at: u64, faults: &[u32], what: &str) {
-        let end = |fault: &u32| Mark::ends(*fault, Effect::new());
+        let end = |fault: &u32| FaultEvent::ends(*fault, Effect::new());
         self.marked(at, &[], what, faults.iter().map(end).collect());
     }
 
@@ -183,7 +190,7 @@ impl History {
         self.run.internals.committed.push(Committed {
             at,
             cluster,
-            era: 0,
+            generation: 0,
             index,
             term,
             command,
@@ -250,7 +257,7 @@ pub fn stale_read() -> RunRecord {
     history.raft_again(8_050, 2, 1, Follower, 3, 2);
     history.ends(9_000, &[0], "heal n1 | n2 n3");
     history.raft(9_100, 0, Follower, 3, 2);
-    history.incident(12_000, &[], "heal");
+    history.nemesis_event(12_000, &[], "heal");
     history.entry(1_120, 2, 2, 1, None);
     history.entry(2_015, 3, 2, 2, Some(first));
     history.entry(5_025, 4, 3, 3, Some(second));

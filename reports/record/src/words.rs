@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use crate::{
-    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, Incident,
-    KeyValue, Mark, Operation, Operator, Outcome, Range, RangeReply, Reply, RunRecord, Target,
-    Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Clock, Compare, Effect, Event, FaultEvent,
+    KeyValue, NemesisEvent, Operation, Operator, Outcome, Range, RangeReply, Reply, RunRecord,
+    Target, Time, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// Maximum number of characters shown of a key or value.
@@ -30,9 +30,9 @@ pub fn blob(blob: &Blob) -> String {
     format!("\"{}\"{cut}", shown.escape_debug().to_string().replace("\\'", "'"))
 }
 
-/// Truncates `text` to `room` characters, adding an ellipsis if it was longer.
-pub fn cut(text: &str, room: usize) -> String {
-    match text.char_indices().nth(room) {
+/// Truncates `text` to `capacity` characters, adding an ellipsis if it was longer.
+pub fn cut(text: &str, capacity: usize) -> String {
+    match text.char_indices().nth(capacity) {
         Some((at, _)) => format!("{}…", text[..at].trim_end()),
         None => text.to_owned(),
     }
@@ -46,7 +46,7 @@ pub fn counted<N: Display>(count: N, plural: &str) -> String {
     let is_noun = |word: &&mut String| word.ends_with('s') && !word.ends_with("us");
     if let Some(noun) = words.iter_mut().find(is_noun).filter(|_| count == "1") {
         let endings = [("ies", "y"), ("ches", "ch"), ("shes", "sh"), ("sses", "ss"), ("s", "")];
-        let singular = |(many, one)| Some(format!("{}{one}", noun.strip_suffix(many)?));
+        let singular = |(total, one)| Some(format!("{}{one}", noun.strip_suffix(total)?));
         *noun = endings.into_iter().find_map(singular).unwrap_or_default();
     }
     format!("{count} {}", words.join(" "))
@@ -113,12 +113,12 @@ pub fn call(call: &Call) -> String {
         Call::Status => "status".to_owned(),
         Call::Snapshot { into } => format!("save snapshot {into}"),
         Call::Authenticate { user, .. } => format!("log in as {user}"),
-        Call::Auth(asked) => auth(asked),
-        Call::Concurrency(asked) => {
-            let value = asked.value().map(|value| format!(" = {}", blob(value)));
-            let lease = asked.contender().map(|it| format!(" lease {}", it.lease));
+        Call::Auth(requested) => auth(requested),
+        Call::Concurrency(requested) => {
+            let value = requested.value().map(|value| format!(" = {}", blob(value)));
+            let lease = requested.contender().map(|it| format!(" lease {}", it.lease));
             let (value, lease) = (value.unwrap_or_default(), lease.unwrap_or_default());
-            format!("{} {}{value}{lease}", asked.word(), blob(asked.name()))
+            format!("{} {}{value}{lease}", requested.word(), blob(requested.name()))
         }
         Call::Foreign { what } => what.clone(),
         Call::HashKv { revision: 0 } => "hash".to_owned(),
@@ -151,8 +151,8 @@ pub const fn kind(call: &Call) -> char {
     }
 }
 
-fn auth(asked: &AuthCall) -> String {
-    match asked {
+fn auth(requested: &AuthCall) -> String {
+    match requested {
         AuthCall::Enable => "enable authentication".to_owned(),
         AuthCall::Disable => "disable authentication".to_owned(),
         AuthCall::Status => "status of authentication".to_owned(),
@@ -425,20 +425,20 @@ fn listed<T>(items: &[T], word: impl Fn(&T) -> String) -> String {
 
 /// A fault's effects, most frequent first: `12 messages lost`.
 pub fn effect(effect: &Effect) -> Vec<String> {
-    let mut said: Vec<(&String, &u64)> = effect.iter().collect();
-    said.sort_by_key(|(_, many)| std::cmp::Reverse(**many));
-    said.into_iter().map(|(what, many)| counted(many, what)).collect()
+    let mut given: Vec<(&String, &u64)> = effect.iter().collect();
+    given.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+    given.into_iter().map(|(what, count)| counted(count, what)).collect()
 }
 
-/// An incident with the effects of the faults that it ends: `heal (12 messages held)`.
-pub fn incident(incident: &Incident) -> String {
+/// A nemesis event with the effects of the faults that it ends: `heal (12 messages held)`.
+pub fn nemesis_event(event: &NemesisEvent) -> String {
     let mut done = Effect::new();
-    for (what, many) in incident.marks.iter().filter_map(Mark::effect).flatten() {
-        *done.entry(what.clone()).or_default() += many;
+    for (what, count) in event.fault_events.iter().filter_map(FaultEvent::effect).flatten() {
+        *done.entry(what.clone()).or_default() += count;
     }
     match effect(&done).as_slice() {
-        [] => incident.what.clone(),
-        done => format!("{} ({})", incident.what, done.join(", ")),
+        [] => event.what.clone(),
+        done => format!("{} ({})", event.what, done.join(", ")),
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the last night changed: failures, acknowledgements, tests, coverage and the build.
 
-use super::{FailureHistory, Night, State, failure_histories};
+use super::{FailureHistory, FailureStatus, Night, failure_histories};
 
 /// How many names a sentence lists.
 const NAMED_MAX: usize = 5;
@@ -45,11 +45,11 @@ pub(super) fn changes(nights: &[Night]) -> Vec<String> {
 fn of_failure(now: &FailureHistory<'_>, then: Option<&FailureHistory<'_>>) -> Option<&'static str> {
     let Some(then) = then else { return Some("New") };
     Some(match now.state {
-        State::Back => "Back after it was resolved",
-        State::Resolved if then.state != State::Resolved => "Resolved",
+        FailureStatus::Back => "Back after it was resolved",
+        FailureStatus::Resolved if then.state != FailureStatus::Resolved => "Resolved",
         _ if then.is_red && !now.is_red => "Acknowledged",
         _ if !then.is_red && now.is_red => "No longer acknowledged",
-        State::Silent(_) if then.state.is_seen() => "Not seen tonight",
+        FailureStatus::Silent(_) if then.state.is_seen() => "Not seen tonight",
         state if state.is_seen() && !then.state.is_seen() => "Seen again",
         _ => return None,
     })

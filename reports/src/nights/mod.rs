@@ -167,7 +167,7 @@ impl Failure {
 
 /// A failure's status, given the nights so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum FailureStatus {
     /// First seen tonight.
     New,
     /// Seen again tonight after being resolved.
@@ -184,23 +184,25 @@ pub enum State {
     Resolved,
 }
 
-impl State {
+impl FailureStatus {
     /// A short label.
     pub fn describe(self) -> String {
         match self {
-            State::New => "new".to_owned(),
-            State::Back => "back".to_owned(),
-            State::Ongoing => "ongoing".to_owned(),
-            State::Rare => "rare".to_owned(),
-            State::Silent(runs) => format!("silent, resolved after {}", counted(runs, "more runs")),
-            State::Untested => "not run".to_owned(),
-            State::Resolved => "resolved".to_owned(),
+            FailureStatus::New => "new".to_owned(),
+            FailureStatus::Back => "back".to_owned(),
+            FailureStatus::Ongoing => "ongoing".to_owned(),
+            FailureStatus::Rare => "rare".to_owned(),
+            FailureStatus::Silent(runs) => {
+                format!("silent, resolved after {}", counted(runs, "more runs"))
+            }
+            FailureStatus::Untested => "not run".to_owned(),
+            FailureStatus::Resolved => "resolved".to_owned(),
         }
     }
 
     /// Whether the failure occurred tonight.
     pub fn is_seen(self) -> bool {
-        self <= State::Rare
+        self <= FailureStatus::Rare
     }
 }
 
@@ -210,7 +212,7 @@ pub struct FailureHistory<'a> {
     /// Its `failure_name`.
     pub name: &'a str,
     /// Its current status.
-    pub state: State,
+    pub state: FailureStatus,
     /// Whether it fails the last night.
     pub is_red: bool,
     /// The first night it occurred.
@@ -228,7 +230,8 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     let mut all: BTreeMap<&str, FailureHistory<'_>> = BTreeMap::new();
     for night in nights {
         for (name, failure) in &night.failures {
-            let (first, last, state, is_red) = (night.number, night.number, State::New, true);
+            let (first, last, state, is_red) =
+                (night.number, night.number, FailureStatus::New, true);
             let new = FailureHistory { name, state, is_red, first, last, runs: 0, failure };
             let history = all.entry(name).or_insert(new);
             history.runs += failure.runs;
@@ -252,20 +255,20 @@ pub fn verdict(nights: &[Night]) -> Verdict {
 }
 
 impl FailureHistory<'_> {
-    fn state(&self, nights: &[Night]) -> State {
+    fn state(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure has a night");
         match self.runs_missing(nights) {
-            Some(0) => return State::Resolved,
-            Some(_) if tonight.runs_of(&self.failure.test) == 0 => return State::Untested,
-            Some(missing) => return State::Silent(missing),
-            None if self.first == tonight.number => return State::New,
-            None if self.runs_missing(earlier) == Some(0) => return State::Back,
+            Some(0) => return FailureStatus::Resolved,
+            Some(_) if tonight.runs_of(&self.failure.test) == 0 => return FailureStatus::Untested,
+            Some(missing) => return FailureStatus::Silent(missing),
+            None if self.first == tonight.number => return FailureStatus::New,
+            None if self.runs_missing(earlier) == Some(0) => return FailureStatus::Back,
             None => {}
         }
         let since = nights.iter().filter(|night| night.number >= self.first);
         let (with, without): (Vec<_>, Vec<_>) =
             since.partition(|night| night.failures.contains_key(self.name));
-        if with.len() > without.len() { State::Ongoing } else { State::Rare }
+        if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
 
     fn is_red(&self, nights: &[Night]) -> bool {
@@ -288,7 +291,7 @@ impl FailureHistory<'_> {
         let runs = |of: &[Night]| of.iter().map(|it| it.runs_of(&self.failure.test)).sum::<u64>();
         let failures = nights.iter().filter_map(|night| night.failures.get(self.name));
         let failed: u64 = failures.map(|failure| failure.runs).sum();
-        let wanted = (3 * runs(&nights[first..=last]) / failed.max(1)).max(1);
-        (last + 1 < nights.len()).then(|| wanted.saturating_sub(runs(&nights[last + 1..])))
+        let expected = (3 * runs(&nights[first..=last]) / failed.max(1)).max(1);
+        (last + 1 < nights.len()).then(|| expected.saturating_sub(runs(&nights[last + 1..])))
     }
 }

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use super::changes::changes;
-use super::{FailureHistory, GENERATED, Night, State, failure_histories, verdict};
+use super::{FailureHistory, FailureStatus, GENERATED, Night, failure_histories, verdict};
 use crate::cells;
 use crate::junit::{self, Case};
 use crate::render::table::{Cell, Column, Table, markdown_text};
@@ -83,7 +83,7 @@ impl<'a> Report<'a> {
     /// The failures that are red, or not yet resolved.
     pub(super) fn open(&self) -> Vec<FailureHistory<'a>> {
         let mut all = failure_histories(self.nights);
-        all.retain(|it| it.is_red || it.state < State::Untested);
+        all.retain(|it| it.is_red || it.state < FailureStatus::Untested);
         all
     }
 
@@ -93,13 +93,13 @@ impl<'a> Report<'a> {
         let mut reasons: Vec<String> = match open.iter().filter(|it| it.is_red).count() {
             0 => Vec::new(),
             1 => vec!["1 failure is not acknowledged".to_owned()],
-            many => vec![format!("{many} failures are not acknowledged")],
+            count => vec![format!("{count} failures are not acknowledged")],
         };
         reasons.extend(tonight.harness_faults().map(str::to_owned));
         let colour = match tonight.failures.len() {
             _ if !reasons.is_empty() => format!("red, {}", reasons.join(", ")),
             0 => "green".to_owned(),
-            many => format!("green, with {}", counted(many, "acknowledged failures")),
+            count => format!("green, with {}", counted(count, "acknowledged failures")),
         };
         let shard = self.shard.as_ref().map(|it| format!(", shard {it}")).unwrap_or_default();
         format!("Night {}{shard}: {colour}", tonight.number)
@@ -120,8 +120,10 @@ impl<'a> Report<'a> {
     pub(super) fn status(&self, it: &FailureHistory<'_>) -> String {
         let (tonight, state) = (self.tonight(), it.state.describe());
         let when = match it.state {
-            State::New | State::Back => state,
-            State::Ongoing | State::Rare => format!("{state} since night {}", it.first),
+            FailureStatus::New | FailureStatus::Back => state,
+            FailureStatus::Ongoing | FailureStatus::Rare => {
+                format!("{state} since night {}", it.first)
+            }
             _ => format!("last seen in night {}, {state}", it.last),
         };
         let runs = counted(tonight.runs_of(&it.failure.test), "runs");
@@ -279,7 +281,7 @@ impl<'a> Report<'a> {
     /// JUnit XML, with a failed case exactly if the night is red. There is a case for each failure,
     /// each test without one, the harness, the acknowledgements, and each goal of generated runs.
     pub fn junit(&self) -> String {
-        use junit::State::{Failed, Passed, Skipped};
+        use junit::CaseResult::{Failed, Passed, Skipped};
         let (night, open) = (self.tonight(), self.open());
         let case = |class, name, state| Case { class, name, state };
         let mut cases = Vec::new();

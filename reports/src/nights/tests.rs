@@ -42,7 +42,7 @@ fn verdicts(nights: &[Night]) -> String {
     (1..=nights.len()).map(mark).collect()
 }
 
-fn states(nights: &[Night]) -> Vec<(&str, State)> {
+fn states(nights: &[Night]) -> Vec<(&str, FailureStatus)> {
     failure_histories(nights).iter().map(|it| (it.name, it.state)).collect()
 }
 
@@ -55,7 +55,7 @@ fn a_failure_is_red_until_its_last_occurrence_is_acknowledged() {
     acknowledge(&mut nights[7], "bug");
     acknowledge(&mut nights[8], "another");
     assert_eq!(verdicts(&nights), ".XXX..X.X");
-    assert_eq!(states(&nights[..7]), [("bug", State::Back)]);
+    assert_eq!(states(&nights[..7]), [("bug", FailureStatus::Back)]);
 }
 
 #[test]
@@ -76,16 +76,21 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
         &[("often", 10)],
         &[("seldom", 1), ("new", 1)],
     ]);
-    let silent = State::Silent(2_000);
+    let silent = FailureStatus::Silent(2_000);
     assert_eq!(
         states(&nights[..2]),
-        [("often", State::Ongoing), ("once", silent), ("seldom", silent)]
+        [("often", FailureStatus::Ongoing), ("once", silent), ("seldom", silent)]
     );
     // A rate of 10 in 1000 is resolved after 300 clean runs; 1 in 1000 after 3000.
-    let resolved = State::Resolved;
+    let resolved = FailureStatus::Resolved;
     assert_eq!(
         states(&nights),
-        [("new", State::New), ("seldom", State::Rare), ("often", resolved), ("once", resolved)]
+        [
+            ("new", FailureStatus::New),
+            ("seldom", FailureStatus::Rare),
+            ("often", resolved),
+            ("once", resolved)
+        ]
     );
     assert_eq!(
         changes::changes(&nights),
@@ -97,7 +102,7 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
 fn runs_of_other_tests_resolve_nothing() {
     let mut nights = nights(&[&[("bug", 500)], &[]]);
     nights[1].tests = [("other.scenario".to_owned(), 1_000)].into();
-    assert_eq!(states(&nights), [("bug", State::Untested)]);
+    assert_eq!(states(&nights), [("bug", FailureStatus::Untested)]);
     assert_eq!(changes::changes(&nights), ["Newly run: other.scenario", "No longer run: swarm"]);
 }
 

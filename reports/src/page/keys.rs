@@ -306,9 +306,9 @@ mod tests {
     #[test]
     fn a_key_in_a_finding_is_listed_even_if_never_written() {
         let mut history = History::new(1);
-        let asked = history.get(0, 10, "k");
+        let requested = history.get(0, 10, "k");
         history.get(0, 20, "l");
-        let keys = keys(&history.run, &BTreeSet::from([asked]));
+        let keys = keys(&history.run, &BTreeSet::from([requested]));
         assert_eq!(keys, Keys::from([(Blob::text("k"), Vec::new())]));
     }
 

@@ -12,7 +12,7 @@ use detsim_record::{Call, ClientId, OpId, Operation, Time};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lanes {
     /// The number of lanes.
-    pub many: usize,
+    pub count: usize,
     /// Each operation's lane.
     pub of: Vec<usize>,
 }
@@ -51,7 +51,7 @@ pub fn lanes(operations: &[Operation], ended: Time, proving: &BTreeSet<OpId>) ->
     for ((is_watch, _), strands) in clients {
         if is_watch { &mut watches } else { &mut others }.extend(strands);
     }
-    let mut lanes = Lanes { many: 0, of: vec![0; operations.len()] };
+    let mut lanes = Lanes { count: 0, of: vec![0; operations.len()] };
     lanes.place(others);
     lanes.place(watches);
     lanes.raise(proving);
@@ -73,18 +73,18 @@ impl Lanes {
             };
             free_from[lane] = strand.to;
             for index in strand.operations {
-                self.of[index] = self.many + lane;
+                self.of[index] = self.count + lane;
             }
         }
-        self.many += free_from.len();
+        self.count += free_from.len();
     }
 
     /// Puts the lanes of these operations above the others.
     fn raise(&mut self, operations: &BTreeSet<OpId>) {
         let lane = |op: &OpId| self.of.get(op.0 as usize).copied();
         let first: BTreeSet<usize> = operations.iter().filter_map(lane).collect();
-        let others = (0..self.many).filter(|lane| !first.contains(lane));
-        let mut indices = vec![0; self.many];
+        let others = (0..self.count).filter(|lane| !first.contains(lane));
+        let mut indices = vec![0; self.count];
         for (index, lane) in first.iter().copied().chain(others).enumerate() {
             indices[lane] = index;
         }
@@ -121,21 +121,21 @@ mod tests {
             operation(2, 0, 12, 15),
             operation(3, 2, 16, 30),
         ];
-        assert_eq!(check(&operations, &[]), Lanes { many: 2, of: vec![0, 1, 0, 0] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 2, of: vec![0, 1, 0, 0] });
     }
 
     #[test]
     fn operations_that_overlap_never_share_a_lane() {
         let operations = [operation(0, 0, 0, 0), operation(1, 0, 5, 7), operation(2, 0, 7, 9)];
-        assert_eq!(check(&operations, &[]), Lanes { many: 2, of: vec![0, 1, 1] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 2, of: vec![0, 1, 1] });
     }
 
     #[test]
     fn watches_have_the_last_lanes() {
         let mut operations = [operation(0, 0, 0, 0), operation(1, 0, 5, 7), operation(2, 1, 6, 9)];
         operations[0].call = Call::Watch(Watch::default());
-        assert_eq!(check(&operations, &[]), Lanes { many: 3, of: vec![2, 0, 1] });
+        assert_eq!(check(&operations, &[]), Lanes { count: 3, of: vec![2, 0, 1] });
         // Unless they are evidence for a finding.
-        assert_eq!(check(&operations, &[0]), Lanes { many: 3, of: vec![0, 1, 2] });
+        assert_eq!(check(&operations, &[0]), Lanes { count: 3, of: vec![0, 1, 2] });
     }
 }

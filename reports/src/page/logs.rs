@@ -93,13 +93,13 @@ fn files(run: &RunRecord, folder: &str) -> Markup {
     }
 }
 
-/// The lines of a member that fit into `room` bytes, in the order of time.
+/// The lines of a member that fit into `capacity` bytes, in the order of time.
 fn rows(
     member: MemberIndex,
     log: &MemberLog,
     names: &Names,
     focus: Time,
-    mut room: usize,
+    mut capacity: usize,
 ) -> Vec<Row> {
     let distance = |index: usize| log.lines[index].at.0.abs_diff(focus.0);
     let mut kinds: BTreeMap<String, Vec<usize>> = BTreeMap::new();
@@ -116,8 +116,10 @@ fn rows(
     let mut kept = BTreeMap::new();
     for (_, index) in ranked {
         let row = row(member, &log.lines[index], names);
-        let Some(left) = room.checked_sub(LINE_BYTES + row.3.len() + row.4.len()) else { break };
-        room = left;
+        let Some(left) = capacity.checked_sub(LINE_BYTES + row.3.len() + row.4.len()) else {
+            break;
+        };
+        capacity = left;
         kept.insert(index, row);
     }
     kept.into_values().collect()

@@ -25,21 +25,22 @@ pub struct Seen<'a> {
 /// All observations: from replies in operation order, then from watches.
 pub fn all(history: &History) -> Vec<Seen<'_>> {
     let mut all = Vec::new();
-    // Watch messages have no cluster ID, so use that of the member's replies in the same era.
+    // Watch messages have no cluster ID, so use that of the member's replies in the same
+    // generation.
     let mut clusters = BTreeMap::new();
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
         let cluster = reply.header.cluster_id;
-        let era_at = |at| era(history, operation.member, at);
-        if cluster != 0 && era_at(operation.invoked) == era_at(operation.completed) {
-            clusters.insert((operation.member, era_at(operation.invoked)), cluster);
+        let generation_at = |at| generation(history, operation.member, at);
+        if cluster != 0 && generation_at(operation.invoked) == generation_at(operation.completed) {
+            clusters.insert((operation.member, generation_at(operation.invoked)), cluster);
         }
         let seen = |kv| seen(cluster, operation.id, kv);
         all.extend(kvs(operation).into_iter().map(seen));
     }
     for watched in &history.watched {
         let watch = history.operations.get(watched.op.0 as usize);
-        let source = watch.map(|it| (it.member, era(history, it.member, watched.at)));
+        let source = watch.map(|it| (it.member, generation(history, it.member, watched.at)));
         let cluster = source.and_then(|it| clusters.get(&it)).copied().unwrap_or(0);
         for event in &watched.message.events {
             let value = (!event.is_delete).then_some(&event.kv.value);
@@ -51,7 +52,7 @@ pub fn all(history: &History) -> Vec<Seen<'_>> {
 }
 
 /// The cluster that a member belongs to at a time: 0 for the first, `n` for the `n`th restored one.
-fn era(history: &History, member: MemberIndex, at: Time) -> usize {
+fn generation(history: &History, member: MemberIndex, at: Time) -> usize {
     let has_entered = |&(who, since): &(MemberIndex, Time)| who == member && since <= at;
     let last = history.restored.iter().rposition(|it| it.entered.iter().any(has_entered));
     last.map_or(0, |index| index + 1)

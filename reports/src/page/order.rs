@@ -35,8 +35,9 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
         return Markup::default();
     };
     let count = order.placed.len();
-    let mut figures = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
-    let figure = figures.find(|it| it.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
+    let mut measurements = (3..=DRAWN_MAX).rev().map(|drawn| Figure::of(run, order, drawn));
+    let figure =
+        measurements.find(|it| it.width <= WIDTH).unwrap_or_else(|| Figure::of(run, order, 2));
     let listed = order.placed[count.saturating_sub(LISTED_MAX)..].iter().chain([&order.blocked]);
     html! {
         section.order {

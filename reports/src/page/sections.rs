@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Column, Table};
-use crate::story::{Band, Event, Rule, State, Story, rules};
+use crate::story::{Band, Event, MemberState, Rule, Story, rules};
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
@@ -28,7 +28,7 @@ const PROOF_ROWS: usize = 30;
 /// Scenario, seed, verdict, figures, and the command that replays the run.
 pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
-    let mut figures = vec![
+    let mut measurements = vec![
         ("seed", run.seed.to_string()),
         ("world", run.world.clone()),
         (
@@ -38,25 +38,25 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
         ("operations", format!("{}: {}", grouped(run.operations), outcomes(run))),
     ];
     if run.source.is_some() {
-        figures.splice(..3, [("format", run.world.clone())]);
+        measurements.splice(..3, [("format", run.world.clone())]);
     }
     if !run.evidence.servers.is_empty() {
-        figures.insert(2, ("servers", run.evidence.servers.join(", ")));
+        measurements.insert(2, ("servers", run.evidence.servers.join(", ")));
     }
     if run.cpu_ns > 0 {
-        figures.push(("cpu", format!("{} s", seconds(run.cpu_ns, 3))));
+        measurements.push(("cpu", format!("{} s", seconds(run.cpu_ns, 3))));
     }
     if let Some(hash) = run.trace_hash {
-        figures.push(("trace", format!("{hash:016x}")));
+        measurements.push(("trace", format!("{hash:016x}")));
     }
     if !run.binary.is_empty() {
-        figures.push(("binary", run.binary.clone()));
+        measurements.push(("binary", run.binary.clone()));
     }
     html! {
         header {
             p class={ "verdict " (verdict) } { (verdict) }
             h1 { (run.scenario) }
-            (html::figures(&figures))
+            (html::measurements(&measurements))
             p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
             @for remark in &run.remarks { p.reason { "passed, but " (remark) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
@@ -279,14 +279,14 @@ fn moment(run: &RunRecord, at: Time, story: &Story) -> String {
         let is_frozen = bands
             .iter()
             .any(|band| band.kind == "pause" && lasts(band, at) && band.members.contains(&member));
-        let mut said = format!("{} {}", name(run, member), segment.state.verb());
-        if segment.state > State::Up {
-            let _ = write!(said, " in term {}", segment.term);
+        let mut given = format!("{} {}", name(run, member), segment.state.verb());
+        if segment.state > MemberState::Up {
+            let _ = write!(given, " in term {}", segment.term);
         }
         if is_frozen {
-            said.push_str(" and is paused");
+            given.push_str(" and is paused");
         }
-        words.push(said);
+        words.push(given);
     }
     let faults = bands.iter().filter(|band| lasts(band, at) && band.kind != "down");
     let faults: Vec<String> =

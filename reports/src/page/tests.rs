@@ -1,10 +1,10 @@
 //! Tests of pages rendered from hand-written records: structure, data and escaping.
 
 use super::*;
-use crate::story::{MemberTimelines, State};
+use crate::story::{MemberState, MemberTimelines};
 use detsim_record::samples::{History, healthy, ms, stale_read};
 use detsim_record::{
-    Blob, Effect, Fault, FaultKind, Finding, Incident, Mark, MemberIndex, Severity,
+    Blob, Effect, Fault, FaultEvent, FaultKind, Finding, MemberIndex, NemesisEvent, Severity,
 };
 
 /// The data embedded for the page's script.
@@ -93,8 +93,8 @@ fn the_page_begins_with_the_story() {
 #[test]
 fn the_timeline_shows_availability_and_replaced_disks() {
     let mut run = stale_read();
-    run.history.incidents[3].marks =
-        vec![Mark::Wiped(MemberIndex(2)), Mark::Started(MemberIndex(2))];
+    run.history.nemesis_events[3].fault_events =
+        vec![FaultEvent::Wiped(MemberIndex(2)), FaultEvent::Started(MemberIndex(2))];
     let data = view(&page(&run));
     assert_eq!(data["disks"], serde_json::json!([[8_000_000_000_u64, 2, "wiped"]]));
     assert_eq!(
@@ -127,10 +127,10 @@ fn a_run_without_findings_says_so() {
 #[test]
 fn member_timelines_track_elections_and_restarts() {
     let lives = MemberTimelines::of(&stale_read());
-    let shown = |member: usize| -> Vec<(u64, State, u64)> {
+    let shown = |member: usize| -> Vec<(u64, MemberState, u64)> {
         lives.0[member].iter().map(|it| (it.from / 1_000_000, it.state, it.term)).collect()
     };
-    use State::{Candidate, Down, Follower, Leader, Up};
+    use MemberState::{Candidate, Down, Follower, Leader, Up};
     assert_eq!(
         shown(0),
         [
@@ -170,7 +170,7 @@ fn faults_last_until_something_ends_them() {
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(10, (0, FaultKind::Disk), &[0], "disk n1 hang");
     history.begins(20, (1, FaultKind::Pause), &[1, 2], "pause n2 n3");
-    history.incident(30, &[1], "resume n2");
+    history.nemesis_event(30, &[1], "resume n2");
     history.ends(40, &[1], "resume n3");
     history.begins(50, (2, FaultKind::Clock), &[0], "clock n1 freeze-wall");
     history.begins(60, (3, FaultKind::Processor), &[0], "processor n1 step=2ms");
@@ -185,7 +185,7 @@ fn faults_last_until_something_ends_them() {
         rate_ppm: None,
     };
     let effect: Effect = [("connections reset".to_owned(), 2)].into();
-    history.marked(140, &[], "reset n1 | n2", vec![Mark::Happens { fault, effect }]);
+    history.marked(140, &[], "reset n1 | n2", vec![FaultEvent::Happens { fault, effect }]);
     let ends: Vec<Option<u64>> = band_texts(&history.run).into_iter().map(|it| it.1).collect();
     let reset = Some(140);
     assert_eq!(
@@ -208,7 +208,7 @@ fn a_finding_lists_every_active_fault() {
     history.begins(30, (2, FaultKind::Damage), &[2], "disk n3 rot-value");
     history.begins(40, (3, FaultKind::Disk), &[1], "disk n2 syncs-lie");
     history.ends(50, &[3], "disk n2 recover");
-    run.history.incidents = history.run.history.incidents;
+    run.history.nemesis_events = history.run.history.nemesis_events;
     assert!(page(&run).contains(
         "clock n1 freeze-wall since 0.010 s, processor n2 step=2ms since 0.020 s, \
          disk n3 rot-value since 0.030 s."
@@ -226,13 +226,13 @@ fn a_member_that_is_asked_to_restart_comes_back() {
         links: vec![],
         rate_ppm: None,
     };
-    let marks = vec![Mark::Happens { fault, effect: Effect::new() }];
-    history.marked(10, &[0], "restart n1", marks);
+    let fault_events = vec![FaultEvent::Happens { fault, effect: Effect::new() }];
+    history.marked(10, &[0], "restart n1", fault_events);
     history.stops(20, &[0], "n1 exits code=0");
     history.starts(20, &[0], "start n1");
-    history.incident(30, &[], "heal");
+    history.nemesis_event(30, &[], "heal");
     let lives = MemberTimelines::of(&history.run);
-    assert!(lives.0[0].iter().all(|it| it.state == State::Up));
+    assert!(lives.0[0].iter().all(|it| it.state == MemberState::Up));
     assert_eq!(band_texts(&history.run).len(), 1);
 }
 
@@ -293,10 +293,11 @@ fn run_put(history: &mut History, op: detsim_record::OpId, bytes: &'static [u8])
 #[test]
 fn an_empty_record_has_a_page() {
     let mut run = History::new(0).run;
-    let marks = vec![Mark::Ended(MemberIndex(4)), Mark::ends(3, Effect::new())];
-    run.history
-        .incidents
-        .push(Incident { marks, ..Incident::plain(ms(1), vec![MemberIndex(4)], "kill n5") });
+    let fault_events = vec![FaultEvent::Ended(MemberIndex(4)), FaultEvent::ends(3, Effect::new())];
+    run.history.nemesis_events.push(NemesisEvent {
+        fault_events,
+        ..NemesisEvent::plain(ms(1), vec![MemberIndex(4)], "kill n5")
+    });
     assert!(page(&run).contains("Nothing was found."));
 }
 

@@ -13,7 +13,8 @@ use crate::story::{Band, Segment, Story};
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::{
-    Blob, Call, Clock, Finding, LongestOrder, Mark, MemberIndex, OpId, Outcome, RunRecord, Time,
+    Blob, Call, Clock, FaultEvent, Finding, LongestOrder, MemberIndex, OpId, Outcome, RunRecord,
+    Time,
 };
 
 /// Maximum number of filterable keys per operation.
@@ -50,7 +51,7 @@ pub struct View<'a> {
     disks: Vec<(u64, MemberIndex, &'static str)>,
     bands: Vec<BandView<'a>>,
     /// Time, description, members.
-    incidents: Vec<(u64, String, &'a [MemberIndex])>,
+    nemesis_events: Vec<(u64, String, &'a [MemberIndex])>,
     lanes: usize,
     ops: Operations,
     /// Time, watch operation, description, keys.
@@ -157,18 +158,18 @@ impl<'a> View<'a> {
                 .collect(),
             disks: disks(run),
             bands: story.bands.iter().map(|it| BandView::of(it, &story.names)).collect(),
-            incidents: history
-                .incidents
+            nemesis_events: history
+                .nemesis_events
                 .iter()
                 .map(|it| {
                     (
                         it.at.0,
-                        story.names.replace_ids(&words::incident(it)).into_owned(),
+                        story.names.replace_ids(&words::nemesis_event(it)).into_owned(),
                         it.members.as_slice(),
                     )
                 })
                 .collect(),
-            lanes: lanes.many,
+            lanes: lanes.count,
             ops: operations(run, (&lanes, &story.names, proving), &of),
             watched: watched.collect(),
             keys: key_views(keys),
@@ -193,15 +194,15 @@ impl<'a> BandView<'a> {
 
 /// Disks that were wiped, restored from a snapshot, or copied.
 fn disks(run: &RunRecord) -> Vec<(u64, MemberIndex, &'static str)> {
-    let marks = run.history.incidents.iter().flat_map(|incident| {
-        incident.marks.iter().filter_map(|mark| match mark {
-            Mark::Wiped(member) => Some((incident.at.0, *member, "wiped")),
-            Mark::Restored(member) => Some((incident.at.0, *member, "restored")),
-            Mark::Copied { to, .. } => Some((incident.at.0, *to, "copied")),
+    let fault_events = run.history.nemesis_events.iter().flat_map(|event| {
+        event.fault_events.iter().filter_map(|fault_event| match fault_event {
+            FaultEvent::Wiped(member) => Some((event.at.0, *member, "wiped")),
+            FaultEvent::Restored(member) => Some((event.at.0, *member, "restored")),
+            FaultEvent::Copied { to, .. } => Some((event.at.0, *to, "copied")),
             _ => None,
         })
     });
-    marks.collect()
+    fault_events.collect()
 }
 
 fn operations(
@@ -210,7 +211,7 @@ fn operations(
     of: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
 ) -> Operations {
     let mut columns = Operations { lane: lanes.of.clone(), ..Operations::default() };
-    let room = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1)).clamp(40, 400);
+    let capacity = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1)).clamp(40, 400);
     for operation in &run.history.operations {
         let (outcome, term) = match &operation.outcome {
             Some(Outcome::Ok(reply)) => ('o', reply.header.raft_term),
@@ -229,9 +230,9 @@ fn operations(
         columns.completed.push(completed);
         columns.outcome.push(outcome);
         columns.kind.push(words::kind(&operation.call));
-        let room = if proving.contains(&operation.id) { usize::MAX } else { room };
-        columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), room));
-        columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), room));
+        let capacity = if proving.contains(&operation.id) { usize::MAX } else { capacity };
+        columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), capacity));
+        columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), capacity));
         columns.term.push(term);
         columns.keys.push(of(observed::touched(operation, KEYS_PER_OPERATION_MAX)));
     }

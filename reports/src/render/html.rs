@@ -53,13 +53,13 @@ pub fn unescape(escaped: &str) -> String {
 
 /// Replaces control characters, noncharacters, and characters that reorder or hide the text around
 /// them. All are in the Basic Multilingual Plane.
-fn replace_hidden(text: &str, spell: fn(u32) -> String) -> String {
+fn replace_hidden(text: &str, phase: fn(u32) -> String) -> String {
     let mut visible = String::with_capacity(text.len());
     for it in text.chars() {
         match u32::from(it) {
             code @ (0..=0x08 | 0x0b..=0x1f | 0x7f..=0x9f)
             | code @ (0x200b..=0x200f | 0x2028..=0x202e | 0x2060..=0x2069 | 0xfeff)
-            | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&spell(code)),
+            | code @ (0xfdd0..=0xfdef | 0xfffe | 0xffff) => visible.push_str(&phase(code)),
             _ => visible.push(it),
         }
     }
@@ -80,8 +80,8 @@ pub fn address(path: &str) -> String {
 }
 
 /// Named figures, as in a page's header.
-pub fn figures(figures: &[(&str, String)]) -> Markup {
-    html! { dl { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
+pub fn measurements(measurements: &[(&str, String)]) -> Markup {
+    html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
 }
 
 /// A whole number with thin spaces between thousands.

@@ -5,8 +5,8 @@ pub mod report;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Incident, Mark, MemberIndex, Operation, Outcome, RaftRole, ResourceSample, RunRecord,
-    Time, event_latencies,
+    Call, FaultEvent, MemberIndex, NemesisEvent, Operation, Outcome, RaftRole, ResourceSample,
+    RunRecord, Time, event_latencies,
 };
 
 /// A request is stalled when it has waited this many times the p95 latency of writes.
@@ -45,7 +45,7 @@ impl Measurements {
         let fault = first_fault(run);
         let until = fault.map_or(Time::NEVER, |fault| fault.at);
         let events = event_latencies(&run.history, Time::ZERO..until);
-        let mut figures = Measurements { events, ..Measurements::default() };
+        let mut measurements = Measurements { events, ..Measurements::default() };
         let returned = returned(run, until);
         for operation in run.history.operations.iter().filter(|it| succeeded(it)) {
             let took = operation.completed.since(operation.invoked).as_nanos() as u64;
@@ -53,15 +53,15 @@ impl Measurements {
             let is_agreed = match &operation.call {
                 Call::Put(_) | Call::DeleteRange(_) => {
                     if is_earlier {
-                        figures.writes.push(took);
+                        measurements.writes.push(took);
                     } else if operation.invoked >= until {
-                        first(&mut figures.recovers, operation, until);
+                        first(&mut measurements.recovers, operation, until);
                     }
                     true
                 }
                 Call::Range(range) if !range.serializable => {
                     if is_earlier {
-                        figures.reads.push(took);
+                        measurements.reads.push(took);
                     }
                     true
                 }
@@ -72,25 +72,25 @@ impl Measurements {
                 && operation.member == member
                 && operation.invoked >= since
             {
-                first(&mut figures.returns, operation, since);
+                first(&mut measurements.returns, operation, since);
             }
         }
-        let writes = figures.writes.len();
-        figures.messages = cost(run, until, writes + figures.reads.len(), |it| it.sent);
-        figures.syncs = cost(run, until, writes, |it| it.syncs);
+        let writes = measurements.writes.len();
+        measurements.messages = cost(run, until, writes + measurements.reads.len(), |it| it.sent);
+        measurements.syncs = cost(run, until, writes, |it| it.syncs);
         let led = run.internals.raft.iter();
         let led = led.filter(|state| state.role == RaftRole::Leader && state.at < until);
         if let Some(fault) = fault {
             let leader = led.clone().max_by_key(|state| state.term);
-            figures.hits_leader = leader.is_some_and(|it| fault.members.contains(&it.member));
-            figures.is_interrupted =
-                figures.recovers.is_none_or(|after| is_interrupted(run, fault, after));
+            measurements.hits_leader = leader.is_some_and(|it| fault.members.contains(&it.member));
+            measurements.is_interrupted =
+                measurements.recovers.is_none_or(|after| is_interrupted(run, fault, after));
         }
         let mut terms: Vec<u64> = led.map(|state| state.term).collect();
         terms.sort_unstable();
         terms.dedup();
-        figures.elections = terms.len().saturating_sub(1) as u64;
-        figures
+        measurements.elections = terms.len().saturating_sub(1) as u64;
+        measurements
     }
 
     /// The write outage after the fault: 0 if there was none, `None` if writes never resumed.
@@ -102,7 +102,7 @@ impl Measurements {
 /// Whether a request that needs a quorum stalled or failed within `recovers` nanoseconds of the
 /// fault. Requests to the members that the fault hit say nothing about the cluster, unless it hit
 /// all. Writes may be slower after the fault for good, if the new quorum is farther away.
-fn is_interrupted(run: &RunRecord, fault: &Incident, recovers: u64) -> bool {
+fn is_interrupted(run: &RunRecord, fault: &NemesisEvent, recovers: u64) -> bool {
     let (from, to) = (fault.at, Time(fault.at.0 + recovers));
     let operations = &run.history.operations;
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
@@ -133,12 +133,13 @@ fn first(soonest: &mut Option<u64>, operation: &Operation, since: Time) {
 
 /// The member that was started after the fault, and when.
 fn returned(run: &RunRecord, fault: Time) -> Option<(MemberIndex, Time)> {
-    let later = run.history.incidents.iter().filter(|incident| incident.at > fault);
-    later.flat_map(|it| it.marks.iter().map(|mark| (it.at, mark))).find_map(|(at, mark)| match mark
-    {
-        Mark::Started(member) => Some((*member, at)),
-        _ => None,
-    })
+    let later = run.history.nemesis_events.iter().filter(|event| event.at > fault);
+    later.flat_map(|it| it.fault_events.iter().map(|fault_event| (it.at, fault_event))).find_map(
+        |(at, fault_event)| match fault_event {
+            FaultEvent::Started(member) => Some((*member, at)),
+            _ => None,
+        },
+    )
 }
 
 /// A counter's growth over all members per 1000 requests, extrapolated from samples under load.
@@ -148,19 +149,19 @@ fn cost(
     requests: usize,
     counted: fn(&ResourceSample) -> u64,
 ) -> Option<u64> {
-    let asked = run.history.operations.first()?.invoked;
-    let lasts = until.min(run.history.ended).since(asked).as_nanos();
+    let requested = run.history.operations.first()?.invoked;
+    let lasts = until.min(run.history.ended).since(requested).as_nanos();
     let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
-    let within = run.internals.measured.iter().filter(|it| asked <= it.at && it.at < until);
+    let within = run.internals.measured.iter().filter(|it| requested <= it.at && it.at < until);
     for measured in within {
         ends.entry(measured.member).or_insert((measured, measured)).1 = measured;
     }
     let each = ends.values().filter(|(first, last)| first.at < last.at).map(|(first, last)| {
-        let many = u128::from(counted(last).saturating_sub(counted(first)));
-        many * lasts / last.at.since(first.at).as_nanos()
+        let count = u128::from(counted(last).saturating_sub(counted(first)));
+        count * lasts / last.at.since(first.at).as_nanos()
     });
     let each: Vec<u128> = each.collect();
-    let requests = u128::try_from(requests).ok().filter(|many| *many > 0 && !each.is_empty())?;
+    let requests = u128::try_from(requests).ok().filter(|count| *count > 0 && !each.is_empty())?;
     Some((each.iter().sum::<u128>() * 1_000 / requests) as u64)
 }
 
@@ -169,13 +170,19 @@ fn succeeded(operation: &Operation) -> bool {
 }
 
 /// The first fault after the first request. Earlier faults are part of the setup.
-fn first_fault(run: &RunRecord) -> Option<&Incident> {
-    let asked = run.history.operations.first()?.invoked;
-    let breaks = |mark: &Mark| {
-        matches!(mark, Mark::Ended(_) | Mark::PowerLost(_) | Mark::Begins(_) | Mark::Happens { .. })
+fn first_fault(run: &RunRecord) -> Option<&NemesisEvent> {
+    let requested = run.history.operations.first()?.invoked;
+    let breaks = |fault_event: &FaultEvent| {
+        matches!(
+            fault_event,
+            FaultEvent::Ended(_)
+                | FaultEvent::PowerLost(_)
+                | FaultEvent::Begins(_)
+                | FaultEvent::Happens { .. }
+        )
     };
-    let mut later = run.history.incidents.iter().filter(|incident| incident.at > asked);
-    later.find(|incident| incident.marks.iter().any(breaks))
+    let mut later = run.history.nemesis_events.iter().filter(|event| event.at > requested);
+    later.find(|event| event.fault_events.iter().any(breaks))
 }
 
 /// Median, 95th percentile and maximum.
@@ -191,12 +198,13 @@ pub struct Percentiles {
 
 impl Percentiles {
     /// Computes the percentiles; `None` if there are no values.
-    pub fn of(mut figures: Vec<u64>) -> Option<Percentiles> {
-        figures.sort_unstable();
-        let last = figures.len().checked_sub(1)?;
-        let at =
-            |share: usize| figures[(figures.len() * share).div_ceil(100).clamp(1, last + 1) - 1];
-        Some(Percentiles { median: at(50), p95: at(95), all: figures[last] })
+    pub fn of(mut measurements: Vec<u64>) -> Option<Percentiles> {
+        measurements.sort_unstable();
+        let last = measurements.len().checked_sub(1)?;
+        let at = |share: usize| {
+            measurements[(measurements.len() * share).div_ceil(100).clamp(1, last + 1) - 1]
+        };
+        Some(Percentiles { median: at(50), p95: at(95), all: measurements[last] })
     }
 }
 
@@ -215,15 +223,18 @@ mod tests {
         history.wrote(after, 3_000, 3);
         let mut run = history.run;
         assert_eq!(Measurements::of(&run).recovers, None, "nothing broke");
-        let (at, marks) = (ms(2_000), vec![Mark::Ended(MemberIndex(0))]);
-        run.history.incidents.push(Incident {
+        let (at, fault_events) = (ms(2_000), vec![FaultEvent::Ended(MemberIndex(0))]);
+        run.history.nemesis_events.push(NemesisEvent {
             at,
             members: vec![MemberIndex(0)],
             what: String::new(),
-            marks,
+            fault_events,
         });
-        let figures = Measurements::of(&run);
-        assert_eq!((figures.recovers, figures.writes), (Some(1_000_000_000), vec![4_000_000]));
+        let measurements = Measurements::of(&run);
+        assert_eq!(
+            (measurements.recovers, measurements.writes),
+            (Some(1_000_000_000), vec![4_000_000])
+        );
     }
 
     #[test]
@@ -240,8 +251,8 @@ mod tests {
                 let after = history.put(0, at, "k", "after");
                 history.wrote(after, at + latency, 3);
             }
-            let figures = Measurements::of(&history.run);
-            (figures.outage(), figures.hits_leader)
+            let measurements = Measurements::of(&history.run);
+            (measurements.outage(), measurements.hits_leader)
         };
         assert_eq!(measured(2, 5, 4), (Some(0), false));
         assert_eq!(measured(2, 60, 60), (Some(0), false), "the quorum is farther away");
@@ -283,12 +294,12 @@ mod tests {
         }
         let mut run = history.run;
         run.history.ended = ms(6_000);
-        let figures = Measurements::of(&run);
+        let measurements = Measurements::of(&run);
         // The write invoked before the watch was created does not count.
-        assert_eq!(figures.events, [6_000_000]);
-        assert_eq!(figures.returns, Some(320_000_000));
+        assert_eq!(measurements.events, [6_000_000]);
+        assert_eq!(measurements.returns, Some(320_000_000));
         // 30 messages and 8 syncs a second, for two writes in 2.1 s.
-        assert_eq!((figures.messages, figures.syncs), (Some(31_500), Some(8_000)));
+        assert_eq!((measurements.messages, measurements.syncs), (Some(31_500), Some(8_000)));
     }
 
     #[test]

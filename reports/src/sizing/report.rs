@@ -75,21 +75,21 @@ pub struct Run {
     /// Its seed.
     pub seed: u64,
     /// What was measured.
-    pub figures: Measurements,
+    pub measurements: Measurements,
 }
 
 impl Run {
     /// The outage or catch-up time after the fault; `None` if service never resumed.
     fn after(&self, fault: &Fault) -> Option<u64> {
         match fault.kind {
-            FaultKind::Absence => self.figures.returns,
-            FaultKind::Member | FaultKind::Zone => self.figures.outage(),
+            FaultKind::Absence => self.measurements.returns,
+            FaultKind::Member | FaultKind::Zone => self.measurements.outage(),
         }
     }
 
     /// An index into `Fault::metrics`.
     fn metric(&self, fault: &Fault) -> usize {
-        usize::from(fault.kind == FaultKind::Zone && !self.figures.hits_leader)
+        usize::from(fault.kind == FaultKind::Zone && !self.measurements.hits_leader)
     }
 }
 
@@ -186,7 +186,7 @@ impl Report {
     /// What was measured with one setting. All settings have the same rows.
     fn rows(&self, setting: usize) -> Vec<Row> {
         let all = |(what, unit, of): &Measure| {
-            let samples = self.of(setting).flat_map(|run| of(&run.figures)).copied();
+            let samples = self.of(setting).flat_map(|run| of(&run.measurements)).copied();
             Row::new((*what).to_owned(), *unit, samples)
         };
         let mut rows: Vec<Row> = REQUESTS.iter().map(all).collect();
@@ -203,7 +203,7 @@ impl Report {
     }
 
     fn elections(&self, setting: usize) -> u64 {
-        self.of(setting).map(|run| run.figures.elections).sum()
+        self.of(setting).map(|run| run.measurements.elections).sum()
     }
 
     fn describe_elections(&self, setting: usize) -> String {
@@ -259,7 +259,7 @@ impl Report {
             let fault = &self.faults[run.fault];
             add(&fault.metrics()[run.metric(fault)], Unit::Nanoseconds, run.after(fault));
             for (what, unit, of) in REQUESTS.iter().chain(&COSTS) {
-                of(&run.figures).iter().for_each(|value| add(what, *unit, Some(*value)));
+                of(&run.measurements).iter().for_each(|value| add(what, *unit, Some(*value)));
             }
             out.write_all(table.csv_rows().as_bytes())?;
         }
@@ -280,8 +280,8 @@ impl Report {
             Percentiles::of(after).map(|spread| spread.median).filter(|it| *it != NEVER)
         };
         let messages = |index: usize| {
-            let many = self.of(index).filter_map(|run| run.figures.messages).collect();
-            Percentiles::of(many).map(|spread| spread.median)
+            let count = self.of(index).filter_map(|run| run.measurements.messages).collect();
+            Percentiles::of(count).map(|spread| spread.median)
         };
         let quiet = (0..self.settings.len()).filter(|index| self.elections(*index) == 0);
         let best = quiet.filter_map(|index| Some((outage(index)?, index))).min();
@@ -356,12 +356,12 @@ impl Report {
         let settings = self.settings.iter().map(|setting| Column::number(setting.describe()));
         let mut table = Table::new([Column::text("median (max)")].into_iter().chain(settings));
         for rows in metrics {
-            let figures = rows.iter().map(|row| match Percentiles::of(row.samples.clone()) {
+            let measurements = rows.iter().map(|row| match Percentiles::of(row.samples.clone()) {
                 Some(it) if it.median == it.all => row.unit.show(it.all),
                 Some(it) => format!("{} ({})", row.unit.show(it.median), row.unit.show(it.all)),
                 None => "-".to_owned(),
             });
-            table.row([rows[0].what.clone()].into_iter().chain(figures).map(Cell::from));
+            table.row([rows[0].what.clone()].into_iter().chain(measurements).map(Cell::from));
         }
         let elections = (0..self.settings.len()).map(|it| Cell::from(self.elections(it)));
         table.row([Cell::from("spurious elections")].into_iter().chain(elections));
@@ -452,7 +452,7 @@ mod tests {
         for (setting, fault) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
             for seed in 1..=10 {
                 let is_first = setting == 0 && seed == 1;
-                let figures = Measurements {
+                let measurements = Measurements {
                     recovers: Some((setting as u64 + 1) * 500 * MS + seed * MS),
                     is_interrupted: true,
                     returns: (fault == 1 && seed < 10).then_some(40 * MS),
@@ -461,7 +461,7 @@ mod tests {
                     elections: if is_first { needless } else { 0 },
                     ..Measurements::default()
                 };
-                runs.push(Run { setting, fault, seed, figures });
+                runs.push(Run { setting, fault, seed, measurements });
             }
         }
         let faults = vec![
@@ -473,7 +473,7 @@ mod tests {
     }
 
     /// The figures in the first line of the report's text that contains `what`.
-    fn figures(report: &Report, what: &str) -> Vec<String> {
+    fn measurements(report: &Report, what: &str) -> Vec<String> {
         let text = report.text();
         let line = text.lines().find(|line| line.contains(what)).expect("it is there");
         let cells = line.split("  ").map(str::trim).filter(|it| !it.is_empty());
@@ -483,9 +483,9 @@ mod tests {
     #[test]
     fn never_recovering_ranks_worst_and_few_samples_have_no_p95() {
         let report = report(0);
-        assert_eq!(figures(&report, "a write"), ["40", "3.0 ms", "4.0 ms", "4.0 ms"]);
-        assert_eq!(figures(&report, "write outage"), ["10", "505.0 ms", "-", "510.0 ms"]);
-        assert_eq!(figures(&report, "catch-up"), ["10", "40.0 ms", "-", "never"]);
+        assert_eq!(measurements(&report, "a write"), ["40", "3.0 ms", "4.0 ms", "4.0 ms"]);
+        assert_eq!(measurements(&report, "write outage"), ["10", "505.0 ms", "-", "510.0 ms"]);
+        assert_eq!(measurements(&report, "catch-up"), ["10", "40.0 ms", "-", "never"]);
         assert!(!report.text().contains("linearizable read"), "none was measured");
     }
 
@@ -494,11 +494,11 @@ mod tests {
         let mut report = report(0);
         report.faults[0].kind = FaultKind::Zone;
         for run in &mut report.runs {
-            run.figures.hits_leader = run.seed <= 3;
-            run.figures.is_interrupted = run.seed <= 3;
+            run.measurements.hits_leader = run.seed <= 3;
+            run.measurements.is_interrupted = run.seed <= 3;
         }
-        assert_eq!(figures(&report, "with the leader"), ["3", "502.0 ms", "-", "503.0 ms"]);
-        assert_eq!(figures(&report, "without the leader"), ["7", "none", "-", "none"]);
+        assert_eq!(measurements(&report, "with the leader"), ["3", "502.0 ms", "-", "503.0 ms"]);
+        assert_eq!(measurements(&report, "without the leader"), ["7", "none", "-", "none"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::timelines::MemberTimelines;
-use detsim_record::{Effect, Fault, FaultKind, Incident, Mark, MemberIndex, RunRecord};
+use detsim_record::{Effect, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord};
 
 /// A fault from its beginning to its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,11 +14,11 @@ pub struct Band {
     pub to: Option<u64>,
     /// `network`, `down`, `pause`, `process`, `disk`, `clock`, or `moment` for a non-fault.
     pub kind: &'static str,
-    /// The position in the history of the incident that began it.
-    pub incident: usize,
-    /// That incident's text.
+    /// The position in the history of the nemesis event that began it.
+    pub event: usize,
+    /// That nemesis event's text.
     pub what: String,
-    /// The incident that ended it.
+    /// The nemesis event that ended it.
     pub ended_by: String,
     /// The affected members; empty for the whole cluster.
     pub members: Vec<MemberIndex>,
@@ -31,28 +31,28 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
     let mut bands = Vec::new();
     // Band indices of the active faults, by fault ID.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for (position, incident) in run.history.incidents.iter().enumerate() {
-        for mark in &incident.marks {
-            match mark {
-                Mark::Begins(fault) => {
+    for (position, event) in run.history.nemesis_events.iter().enumerate() {
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Begins(fault) => {
                     open.insert(fault.id, bands.len());
-                    bands.push(band(position, incident, fault));
+                    bands.push(band(position, event, fault));
                 }
-                Mark::Happens { fault, effect } => {
-                    let (to, effect) = (Some(incident.at.0), effect.clone());
-                    bands.push(Band { to, effect, ..band(position, incident, fault) });
+                FaultEvent::Happens { fault, effect } => {
+                    let (to, effect) = (Some(event.at.0), effect.clone());
+                    bands.push(Band { to, effect, ..band(position, event, fault) });
                 }
-                Mark::Ends { fault, effect, .. } => {
+                FaultEvent::Ends { fault, effect, .. } => {
                     let Some(index) = open.remove(fault) else { continue };
                     let band: &mut Band = &mut bands[index];
-                    band.to = Some(incident.at.0);
-                    band.ended_by.clone_from(&incident.what);
+                    band.to = Some(event.at.0);
+                    band.ended_by.clone_from(&event.what);
                     band.effect.clone_from(effect);
                 }
                 _ => {}
             }
         }
-        bands.extend(down(position, incident, lives));
+        bands.extend(down(position, event, lives));
     }
     for (fault, effect) in &run.history.unended {
         if let Some(index) = open.get(fault) {
@@ -62,49 +62,49 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
     bands
 }
 
-fn band(position: usize, incident: &Incident, fault: &Fault) -> Band {
+fn band(position: usize, event: &NemesisEvent, fault: &Fault) -> Band {
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
     let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
     members.sort_unstable();
     members.dedup();
     Band {
-        from: incident.at.0,
+        from: event.at.0,
         to: None,
         kind: name(fault.kind),
-        incident: position,
-        what: incident.what.clone(),
+        event: position,
+        what: event.what.clone(),
         ended_by: String::new(),
         members,
         effect: Effect::new(),
     }
 }
 
-/// The downtime of the processes that ended in an incident, until all have restarted.
-fn down(position: usize, incident: &Incident, lives: &MemberTimelines) -> Option<Band> {
-    let ended = |mark: &Mark| match mark {
-        Mark::Ended(member) => Some(*member),
+/// The downtime of the processes that ended in a nemesis event, until all have restarted.
+fn down(position: usize, event: &NemesisEvent, lives: &MemberTimelines) -> Option<Band> {
+    let ended = |fault_event: &FaultEvent| match fault_event {
+        FaultEvent::Ended(member) => Some(*member),
         _ => None,
     };
-    let members: Vec<MemberIndex> = incident.marks.iter().filter_map(ended).collect();
-    let from = incident.at.0;
+    let members: Vec<MemberIndex> = event.fault_events.iter().filter_map(ended).collect();
+    let from = event.at.0;
     let ups: Option<Vec<u64>> =
         members.iter().map(|member| lives.up_after(*member, from)).collect();
     let to = ups.and_then(|ups| ups.into_iter().max());
     // A restart that takes no time shows nothing, unless the host lost power in it.
-    let has_lost_power = incident.marks.iter().any(|it| matches!(it, Mark::PowerLost(_)));
+    let has_lost_power = event.fault_events.iter().any(|it| matches!(it, FaultEvent::PowerLost(_)));
     if members.is_empty() || to == Some(from) && !has_lost_power {
         return None;
     }
     let ended_by = if to.is_some() { "started again".to_owned() } else { String::new() };
-    let (what, effect) = (incident.what.clone(), Effect::new());
-    Some(Band { from, to, kind: "down", incident: position, what, ended_by, members, effect })
+    let (what, effect) = (event.what.clone(), Effect::new());
+    Some(Band { from, to, kind: "down", event: position, what, ended_by, members, effect })
 }
 
 const fn name(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => "network",
         FaultKind::Pause => "pause",
-        FaultKind::Processor | FaultKind::KillToCome => "process",
+        FaultKind::Processor | FaultKind::CrashPoint => "process",
         FaultKind::Hang
         | FaultKind::Disk
         | FaultKind::DiskError

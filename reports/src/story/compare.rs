@@ -25,14 +25,14 @@ pub fn render([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> Stri
     row(&mut text, "", first, second);
     row(&mut text, "", &verdict(one), &verdict(other));
     let Some(at) = (0..longest).find(|&at| left.get(at) != right.get(at)) else {
-        let many = grouped(longest as u64);
-        let _ = writeln!(text, "\nall {many} client, fault and member events are identical");
+        let count = grouped(longest as u64);
+        let _ = writeln!(text, "\nall {count} client, fault and member events are identical");
         return text;
     };
     let times = [left.get(at), right.get(at)].into_iter().flatten().map(|(time, _)| *time);
     let parted = times.min().unwrap_or_default();
-    let (many, when) = (grouped(at as u64), seconds(parted, 6));
-    let _ = writeln!(text, "\nidentical until {when} s: {many} client, fault and member events");
+    let (count, when) = (grouped(at as u64), seconds(parted, 6));
+    let _ = writeln!(text, "\nidentical until {when} s: {count} client, fault and member events");
     for at in at..(at + ROWS_MAX).min(longest) {
         let rendered = |moments: &[(u64, String)]| {
             let moment = moments.get(at);

@@ -3,9 +3,11 @@
 
 use super::bands::Band;
 use super::service::Service;
-use super::timelines::{MemberTimelines, Segment, State};
+use super::timelines::{MemberState, MemberTimelines, Segment};
 use detsim_record::names::Names;
-use detsim_record::{Body, Call, Mark, MemberIndex, Operation, Outcome, PerMember, RunRecord};
+use detsim_record::{
+    Body, Call, FaultEvent, MemberIndex, Operation, Outcome, PerMember, RunRecord,
+};
 
 /// What a line is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +86,7 @@ fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
 /// fault that killed processes appears only as their downtime.
 pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<Event> {
     let ends = |band: &Band| {
-        let same = |it: &&Band| it.kind == "down" && it.incident == band.incident;
+        let same = |it: &&Band| it.kind == "down" && it.event == band.event;
         band.kind != "down" && bands.iter().any(|it| same(&it))
     };
     let shown = bands.iter().filter(|band| band.kind != "moment" && !ends(band));
@@ -98,8 +100,8 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
         if band.kind != "down" || !(1..band.members.len()).contains(&last.len()) {
             return band.what.clone();
         }
-        let fate = if band.to.is_some() { "back last" } else { "down" };
-        format!("{}; {} {fate}", band.what, names(run, &last))
+        let completion = if band.to.is_some() { "back last" } else { "down" };
+        format!("{}; {} {completion}", band.what, names(run, &last))
     };
     let event = |band: &Band| Event {
         from: band.from,
@@ -115,20 +117,20 @@ pub fn faults(run: &RunRecord, bands: &[Band], lives: &MemberTimelines) -> Vec<E
 pub fn disks(run: &RunRecord) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     let mut seen = vec![false; run.history.members.len()];
-    for incident in &run.history.incidents {
+    for event in &run.history.nemesis_events {
         let (mut first, mut wiped, mut restored) = (Vec::new(), Vec::new(), Vec::new());
-        for mark in &incident.marks {
-            match mark {
-                Mark::Started(member) if seen.at(*member) == Some(&false) => {
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Started(member) if seen.at(*member) == Some(&false) => {
                     seen[*member] = true;
                     first.push(*member);
                 }
-                Mark::Wiped(member) => wiped.push(*member),
-                Mark::Restored(member) => restored.push(*member),
-                Mark::Copied { from, to } => {
+                FaultEvent::Wiped(member) => wiped.push(*member),
+                FaultEvent::Restored(member) => restored.push(*member),
+                FaultEvent::Copied { from, to } => {
                     let (of, copy) = (names(run, &[*from]), names(run, &[*to]));
                     let text = format!("the disk of {copy} is copied from {of}");
-                    let (at, members) = (incident.at.0, vec![*to, *from]);
+                    let (at, members) = (event.at.0, vec![*to, *from]);
                     events.push(Event {
                         from: at,
                         to: Some(at),
@@ -145,16 +147,16 @@ pub fn disks(run: &RunRecord) -> Vec<Event> {
             (Topic::Disk, "is restored from a snapshot", "are restored from a snapshot", restored),
             (Topic::Beginning, "starts", "start", first),
         ];
-        for (topic, one, many, members) in shown {
+        for (topic, one, count, members) in shown {
             let who = names(run, &members);
             let text = match (topic, members.len()) {
                 (_, 0) => continue,
                 (Topic::Disk, 1) => format!("the disk of {who} {one}"),
-                (Topic::Disk, _) => format!("the disks of {who} {many}"),
+                (Topic::Disk, _) => format!("the disks of {who} {count}"),
                 (_, 1) => format!("{who} {one}"),
-                _ => format!("{who} {many}"),
+                _ => format!("{who} {count}"),
             };
-            let at = incident.at.0;
+            let at = event.at.0;
             events.push(Event { from: at, to: Some(at), topic, text, members });
         }
     }
@@ -167,14 +169,15 @@ pub fn elections(run: &RunRecord, lives: &MemberTimelines) -> Vec<Event> {
     for (member, life) in lives.0.indexed() {
         for pair in life.windows(2) {
             let (before, segment) = (&pair[0], &pair[1]);
-            let leads = |it: &Segment| it.state == State::Leader && it.term == segment.term;
+            let leads = |it: &Segment| it.state == MemberState::Leader && it.term == segment.term;
             if !leads(segment) || leads(before) {
                 continue;
             }
             let is_deaf = |other: &MemberIndex| {
                 let then = lives.at(*other, segment.from);
                 *other != member
-                    && then.is_some_and(|it| it.state == State::Leader && it.term < segment.term)
+                    && then
+                        .is_some_and(|it| it.state == MemberState::Leader && it.term < segment.term)
             };
             let deaf: Vec<MemberIndex> = lives.0.indices().filter(is_deaf).collect();
             let mut text = format!("{} leads in term {}", names(run, &[member]), segment.term);

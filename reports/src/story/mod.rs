@@ -30,7 +30,7 @@ pub use events::{Event, Topic};
 pub use rules::{Rule, rules};
 pub use service::{Service, services};
 pub use terminal::{Detail, findings, render};
-pub use timelines::{MemberTimelines, Segment, State};
+pub use timelines::{MemberState, MemberTimelines, Segment};
 
 /// Maximum number of lines in a story.
 pub const LINES_MAX: usize = 10;
@@ -69,10 +69,10 @@ impl Story {
         events.extend(events::services(run, &services));
         events.extend(events::changes(run, &names));
         let first = run.primary().or(run.expected.first());
-        let room = LINES_MAX - usize::from(first.is_some());
+        let capacity = LINES_MAX - usize::from(first.is_some());
         events.sort_by_key(|event| (event.from, event.topic.rank()));
         events.iter_mut().for_each(|event| event.shorten(&names));
-        let mut lines = choose(events.clone(), &Focus::of(run, first), room);
+        let mut lines = choose(events.clone(), &Focus::of(run, first), capacity);
         let left_out = events.len() - lines.len();
         let found = first.map(|finding| found(run, finding));
         events.extend(found.clone());
@@ -178,8 +178,8 @@ impl<'a> Focus<'a> {
     }
 }
 
-/// Selects the `room` most relevant events, penalizing repeats of a topic.
-fn choose(mut events: Vec<Event>, focus: &Focus<'_>, room: usize) -> Vec<Event> {
+/// Selects the `capacity` most relevant events, penalizing repeats of a topic.
+fn choose(mut events: Vec<Event>, focus: &Focus<'_>, capacity: usize) -> Vec<Event> {
     const AGAIN: i64 = 8;
     events.sort_by_key(|event| (std::cmp::Reverse(focus.weight(event)), event.from));
     let mut counts: BTreeMap<Topic, i64> = BTreeMap::new();
@@ -190,5 +190,5 @@ fn choose(mut events: Vec<Event>, focus: &Focus<'_>, room: usize) -> Vec<Event> 
         *before += 1;
     }
     ranked.sort_by_key(|(weight, event)| (std::cmp::Reverse(*weight), event.from));
-    ranked.into_iter().take(room).map(|(_, event)| event).collect()
+    ranked.into_iter().take(capacity).map(|(_, event)| event).collect()
 }

@@ -1,11 +1,11 @@
 //! All client, fault and member events as timestamped lines, for comparing and searching runs.
 
-use super::{MemberTimelines, State};
+use super::{MemberState, MemberTimelines};
 use detsim_record::names::Names;
 use detsim_record::words;
 use detsim_record::{Finding, MemberIndex, Outcome, PerMember, RunRecord};
 
-/// Requests, replies, incidents and role changes, in chronological order.
+/// Requests, replies, nemesis events and role changes, in chronological order.
 pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     let names = Names::of(run);
     let member = |index: MemberIndex| run.history.members.at(index).map_or("?", |name| &name.0);
@@ -13,8 +13,8 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
     for operation in &run.history.operations {
         let (number, client) = (operation.id.0, operation.client.0);
         let (whom, call) = (member(operation.member), words::call(&operation.call));
-        let asked = format!("client {client} asks {whom}: {call} #{number}");
-        moments.push((operation.invoked.0, names.replace_ids(&asked).into_owned()));
+        let requested = format!("client {client} asks {whom}: {call} #{number}");
+        moments.push((operation.invoked.0, names.replace_ids(&requested).into_owned()));
         if operation.outcome.is_some() {
             let outcome = words::outcome(operation);
             // Every other outcome begins with its kind.
@@ -25,18 +25,19 @@ pub fn moments(run: &RunRecord) -> Vec<(u64, String)> {
             moments.push((operation.completed.0, names.replace_ids(&rendered).into_owned()));
         }
     }
-    let incidents = run.history.incidents.iter();
+    let nemesis_events = run.history.nemesis_events.iter();
     moments.extend(
-        incidents.map(|it| (it.at.0, names.replace_ids(&words::incident(it)).into_owned())),
+        nemesis_events
+            .map(|it| (it.at.0, names.replace_ids(&words::nemesis_event(it)).into_owned())),
     );
     for (index, life) in MemberTimelines::of(run).0.indexed() {
-        let rendered = |state: State, term: u64| match state {
-            State::Down | State::Up => format!("{} {}", member(index), state.verb()),
+        let rendered = |state: MemberState, term: u64| match state {
+            MemberState::Down | MemberState::Up => format!("{} {}", member(index), state.verb()),
             _ => format!("{} {} in term {term}", member(index), state.verb()),
         };
         moments.extend(life.iter().map(|it| (it.from, rendered(it.state, it.term))));
     }
-    // Stable, so that an incident comes before the change of role that it causes.
+    // Stable, so that a nemesis event comes before the change of role that it causes.
     moments.sort_by_key(|(at, _)| *at);
     moments
 }
@@ -66,7 +67,7 @@ mod tests {
         history.starts(50, &[0], "start n1 wipe");
         history.raft_again(70, 0, 1, leader, 2, 1);
         history.stops(80, &[0], "kill n1");
-        history.incident(90, &[], "heal");
+        history.nemesis_event(90, &[], "heal");
         let moments = moments(&history.run).into_iter().skip(3);
         let moments: Vec<_> = moments.map(|(at, it)| format!("{} {it}", at / 1_000_000)).collect();
         let expected = "50 kill n1, 50 start n1 wipe, 50 n1 runs, 70 n1 leads in term 2, \

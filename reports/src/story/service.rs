@@ -2,7 +2,7 @@
 //! while requests hang. Only requests that need a quorum count, since an isolated member still
 //! serves local reads.
 
-use super::timelines::{MemberTimelines, State};
+use super::timelines::{MemberState, MemberTimelines};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, PerMember, RunRecord};
 
 /// A request that waits this long marks an outage, in nanoseconds.
@@ -21,29 +21,30 @@ pub struct Service {
 
 /// Availability by member index. In the gaps between intervals the member is down or not queried.
 pub fn services(run: &RunRecord, lives: &MemberTimelines) -> Vec<Vec<Service>> {
-    let mut asked: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
+    let mut requested: Vec<Vec<&Operation>> = vec![Vec::new(); run.history.members.len()];
     for operation in run.history.operations.iter().filter(|it| needs_the_cluster(&it.call)) {
-        if let Some(of_member) = asked.at_mut(operation.member) {
+        if let Some(of_member) = requested.at_mut(operation.member) {
             of_member.push(operation);
         }
     }
-    let of_member = |(member, asked): (MemberIndex, &Vec<&Operation>)| {
+    let of_member = |(member, requested): (MemberIndex, &Vec<&Operation>)| {
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
-        let answers = answers(asked);
+        let answers = answers(requested);
         let mut services = Vec::new();
         for (from, to) in running(lives, member) {
-            of_process((from, to), asked, &answers, &ready, &mut services);
+            of_process((from, to), requested, &answers, &ready, &mut services);
         }
         services
     };
-    asked.indexed().map(of_member).collect()
+    requested.indexed().map(of_member).collect()
 }
 
 /// When requests were answered, ascending.
-fn answers(asked: &[&Operation]) -> Vec<u64> {
+fn answers(requested: &[&Operation]) -> Vec<u64> {
     let is_answered = |it: &&&Operation| matches!(it.outcome, Some(Outcome::Ok(_)));
-    let mut answers: Vec<u64> = asked.iter().filter(is_answered).map(|it| it.completed.0).collect();
+    let mut answers: Vec<u64> =
+        requested.iter().filter(is_answered).map(|it| it.completed.0).collect();
     answers.sort_unstable();
     answers
 }
@@ -53,7 +54,7 @@ fn running(lives: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
     let mut running: Vec<(u64, u64)> = Vec::new();
     for segment in lives.0.at(member).into_iter().flatten() {
         match running.last_mut() {
-            _ if segment.state == State::Down => {}
+            _ if segment.state == MemberState::Down => {}
             Some((_, to)) if *to == segment.from => *to = segment.to,
             _ => running.push((segment.from, segment.to)),
         }
@@ -64,7 +65,7 @@ fn running(lives: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
 /// Appends the availability intervals of one process lifetime.
 fn of_process(
     (from, to): (u64, u64),
-    asked: &[&Operation],
+    requested: &[&Operation],
     answers: &[u64],
     ready: &[u64],
     services: &mut Vec<Service>,
@@ -77,7 +78,7 @@ fn of_process(
         at = ready;
     }
     let begins = ready.or(within(answers)).unwrap_or(to);
-    for operation in asked.iter().filter(|it| (from..to).contains(&it.invoked.0)) {
+    for operation in requested.iter().filter(|it| (from..to).contains(&it.invoked.0)) {
         let invoked = operation.invoked.0;
         let next = answers.partition_point(|answer| *answer <= invoked);
         let next = answers.get(next).copied().unwrap_or(to).min(to);
@@ -137,7 +138,7 @@ mod tests {
         }
         let lost = history.put(1, 3_000, "k", "w");
         history.unknown(lost, 8_000);
-        history.incident(10_000, &[], "heal");
+        history.nemesis_event(10_000, &[], "heal");
         assert_eq!(
             shown(&history),
             [(0, 300, false), (300, 3_000, true), (3_000, 9_010, false), (9_010, 10_000, true)]
@@ -148,7 +149,7 @@ mod tests {
     fn availability_is_unknown_without_requests_or_a_process() {
         let mut history = History::new(1);
         history.starts(0, &[0], "start n1");
-        history.incident(5_000, &[], "heal");
+        history.nemesis_event(5_000, &[], "heal");
         assert_eq!(shown(&history), []);
         let put = history.put(0, 6_000, "k", "v");
         history.wrote(put, 6_010, 2);

@@ -20,7 +20,7 @@ pub enum Detail {
 
 impl Detail {
     /// How many characters of a line of evidence, and how many operations, are shown.
-    const fn room(self) -> (usize, usize) {
+    const fn capacity(self) -> (usize, usize) {
         match self {
             Detail::Brief => (200, 2),
             Detail::Verbose => (usize::MAX, usize::MAX),
@@ -59,7 +59,7 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let Diagnosis { finding, signature, sentence, evidence, consequences } = diagnosis;
     let word = if run.findings.is_empty() { "expected" } else { "found" };
     let mut text = format!("{sentence}\n\n{word} {signature}{}\n", when(run, finding));
-    let (chars, operations) = detail.room();
+    let (chars, operations) = detail.capacity();
     let names = Names::of(run);
     let proof =
         finding.operations.iter().filter_map(|op| run.history.operations.get(op.0 as usize));
@@ -92,7 +92,7 @@ fn when(run: &RunRecord, finding: &Finding) -> String {
     let at = words::moment(run, finding.at);
     match run.count(finding) {
         1 => format!(" at {at}"),
-        many => format!(" {many} times, first at {at}"),
+        count => format!(" {count} times, first at {at}"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use detsim_record::samples::{History, healthy, ms, stale_read};
-use detsim_record::{FaultKind, Mark, RaftRole, Severity};
+use detsim_record::{FaultEvent, FaultKind, RaftRole, Severity};
 
 fn rendered(run: &RunRecord) -> Vec<String> {
     let line = |event: &Event| format!("{} {}", event.from / 1_000_000, event.describe());
@@ -36,10 +36,10 @@ fn events_relevant_to_the_first_finding_are_selected() {
         20_000,
         &[1],
         "start n2 wipe",
-        vec![Mark::Wiped(MemberIndex(1)), Mark::Started(MemberIndex(1))],
+        vec![FaultEvent::Wiped(MemberIndex(1)), FaultEvent::Started(MemberIndex(1))],
     );
     history.begins(41_000, (50, FaultKind::Cut), &[0, 1, 2], "cut n1 | n2 n3");
-    history.incident(60_000, &[], "heal");
+    history.nemesis_event(60_000, &[], "heal");
     run.findings[0].at = ms(42_000);
     run.findings[0].operations.clear();
     run.history = history.run.history;
@@ -91,7 +91,7 @@ fn a_kill_of_several_names_those_that_stay_down() {
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.stops(1_000, &[0, 1, 2], "kill n1 n2 n3");
     history.starts(2_000, &[0, 2], "start n1 n3");
-    history.incident(3_000, &[], "heal");
+    history.nemesis_event(3_000, &[], "heal");
     let lines = rendered(&history.run);
     assert!(lines.iter().any(|it| it.starts_with("1000 kill n1 n2 n3; n2 down")), "{lines:#?}");
 }

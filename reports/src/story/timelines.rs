@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Mark, MemberIndex, PerMember, RaftRole, RaftState, RunRecord};
+use detsim_record::{FaultEvent, MemberIndex, PerMember, RaftRole, RaftState, RunRecord};
 
 /// A member's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum MemberState {
     /// No process.
     Down,
     /// A process whose role is not known.
@@ -22,16 +22,16 @@ pub enum State {
     Leader,
 }
 
-impl State {
+impl MemberState {
     /// The verb phrase for display, as in `n1 leads`.
     pub const fn verb(self) -> &'static str {
         match self {
-            State::Down => "is down",
-            State::Up => "runs",
-            State::Follower => "follows",
-            State::PreCandidate => "asks for pre-votes",
-            State::Candidate => "is a candidate",
-            State::Leader => "leads",
+            MemberState::Down => "is down",
+            MemberState::Up => "runs",
+            MemberState::Follower => "follows",
+            MemberState::PreCandidate => "asks for pre-votes",
+            MemberState::Candidate => "is a candidate",
+            MemberState::Leader => "leads",
         }
     }
 }
@@ -44,7 +44,7 @@ pub struct Segment {
     /// When it ends.
     pub to: u64,
     /// The member's state.
-    pub state: State,
+    pub state: MemberState,
     /// Its term; 0 while it has no role.
     pub term: u64,
     /// The member index of its known leader.
@@ -61,11 +61,14 @@ impl MemberTimelines {
         let indices = identities(run);
         let mut members = vec![Member::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
-        for incident in &run.history.incidents {
-            while let Some(state) = raft.next_if(|state| state.at < incident.at) {
+        for event in &run.history.nemesis_events {
+            while let Some(state) = raft.next_if(|state| state.at < event.at) {
                 see(&mut members, &indices, state);
             }
-            incident.marks.iter().for_each(|mark| happen(&mut members, incident.at.0, mark));
+            event
+                .fault_events
+                .iter()
+                .for_each(|fault_event| happen(&mut members, event.at.0, fault_event));
         }
         raft.for_each(|state| see(&mut members, &indices, state));
         MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
@@ -82,7 +85,7 @@ impl MemberTimelines {
     pub fn up_after(&self, member: MemberIndex, at: u64) -> Option<u64> {
         let segments = self.0.at(member)?;
         let later = segments.iter().filter(|segment| segment.to > at);
-        let first = later.into_iter().find(|segment| segment.state != State::Down)?;
+        let first = later.into_iter().find(|segment| segment.state != MemberState::Down)?;
         Some(first.from.max(at))
     }
 }
@@ -104,11 +107,11 @@ struct Member {
 }
 
 impl Member {
-    fn now(&self) -> State {
-        self.segments.last().map_or(State::Down, |segment| segment.state)
+    fn now(&self) -> MemberState {
+        self.segments.last().map_or(MemberState::Down, |segment| segment.state)
     }
 
-    fn become_at(&mut self, at: u64, state: State, term: u64, leader: Option<MemberIndex>) {
+    fn become_at(&mut self, at: u64, state: MemberState, term: u64, leader: Option<MemberIndex>) {
         let same = |it: &Segment| (it.state, it.term, it.leader) == (state, term, leader);
         if self.segments.last().is_some_and(same) {
             return;
@@ -116,7 +119,8 @@ impl Member {
         if let Some(last) = self.segments.last_mut() {
             last.to = at;
         } else if at > 0 {
-            let first = Segment { from: 0, to: at, state: State::Down, term: 0, leader: None };
+            let first =
+                Segment { from: 0, to: at, state: MemberState::Down, term: 0, leader: None };
             self.segments.push(first);
         }
         self.segments.push(Segment { from: at, to: at, state, term, leader });
@@ -124,18 +128,18 @@ impl Member {
 
     fn go_down(&mut self, at: u64) {
         self.ended = self.incarnation;
-        self.become_at(at, State::Down, 0, None);
+        self.become_at(at, MemberState::Down, 0, None);
     }
 
     fn come_up(&mut self, at: u64) {
-        if self.now() == State::Down {
-            self.become_at(at, State::Up, 0, None);
+        if self.now() == MemberState::Down {
+            self.become_at(at, MemberState::Up, 0, None);
         }
     }
 
     fn end(mut self, ended: u64) -> Vec<Segment> {
         if self.segments.is_empty() {
-            self.become_at(0, State::Down, 0, None);
+            self.become_at(0, MemberState::Down, 0, None);
         }
         if let Some(last) = self.segments.last_mut() {
             last.to = last.to.max(ended);
@@ -145,10 +149,14 @@ impl Member {
     }
 }
 
-fn happen(members: &mut [Member], at: u64, mark: &Mark) {
-    match mark {
-        Mark::Started(member) => members.at_mut(*member).into_iter().for_each(|it| it.come_up(at)),
-        Mark::Ended(member) => members.at_mut(*member).into_iter().for_each(|it| it.go_down(at)),
+fn happen(members: &mut [Member], at: u64, fault_event: &FaultEvent) {
+    match fault_event {
+        FaultEvent::Started(member) => {
+            members.at_mut(*member).into_iter().for_each(|it| it.come_up(at))
+        }
+        FaultEvent::Ended(member) => {
+            members.at_mut(*member).into_iter().for_each(|it| it.go_down(at))
+        }
         _ => {}
     }
 }
@@ -161,10 +169,10 @@ fn see(members: &mut [Member], indices: &BTreeMap<u64, MemberIndex>, seen: &Raft
     }
     member.incarnation = Some(seen.incarnation);
     let state = match seen.role {
-        RaftRole::Follower => State::Follower,
-        RaftRole::PreCandidate => State::PreCandidate,
-        RaftRole::Candidate => State::Candidate,
-        RaftRole::Leader => State::Leader,
+        RaftRole::Follower => MemberState::Follower,
+        RaftRole::PreCandidate => MemberState::PreCandidate,
+        RaftRole::Candidate => MemberState::Candidate,
+        RaftRole::Leader => MemberState::Leader,
     };
     let leader = indices.get(&seen.leader).copied();
     member.become_at(seen.at.0, state, seen.term, leader);

@@ -49,12 +49,12 @@ pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
     // A seed's branches share its features, so each outcome of a seed counts once.
     let mut seen = BTreeSet::new();
     let independent = runs.iter().filter(|run| {
-        seen.insert((run.outline.seed, run.outline.failure())) || run.outline.branch == 0
+        seen.insert((run.summary.seed, run.summary.failure())) || run.summary.branch == 0
     });
     for run in independent {
-        let counts = if run.outline.has_failed() {
-            let (many, counts) = failed.entry(run.outline.failure()).or_default();
-            *many += 1;
+        let counts = if run.summary.has_failed() {
+            let (count, counts) = failed.entry(run.summary.failure()).or_default();
+            *count += 1;
             counts
         } else {
             healthy += 1;
@@ -67,19 +67,19 @@ pub fn shared(runs: &[SeedResult]) -> Vec<Correlation<'_>> {
     let names: BTreeSet<&str> = failed.values().flat_map(|(_, it)| it.keys().copied()).collect();
     // Bonferroni correction for comparing many features.
     let least = (ACCIDENT * names.len() as f64).ln();
-    let all = failed.into_iter().map(|(signature, (many, counts))| {
+    let all = failed.into_iter().map(|(signature, (count, counts))| {
         let mut common: Vec<(f64, CorrelatedFeature<'_>)> = Vec::new();
         for (name, failed) in counts {
             let passed = passed.get(name).copied().unwrap_or(0);
-            let evidence = evidence((failed, many), (passed, healthy));
+            let evidence = evidence((failed, count), (passed, healthy));
             // Any single run has many features that others lack.
-            if evidence > least && many > 1 {
+            if evidence > least && count > 1 {
                 common.push((evidence, CorrelatedFeature { name, failed, passed }));
             }
         }
         common.sort_by(|(one, _), (other, _)| other.total_cmp(one));
         let common = common.into_iter().take(SHOWN_MAX).map(|(_, common)| common).collect();
-        Correlation { signature, failed: many, passed: healthy, common }
+        Correlation { signature, failed: count, passed: healthy, common }
     });
     all.filter(|shared| !shared.common.is_empty()).collect()
 }
@@ -151,15 +151,15 @@ pub fn section(runs: &[SeedResult]) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outline::Outline;
+    use crate::run_summary::RunSummary;
     use detsim_record::samples::{healthy, stale_read};
 
     /// A run for each of a hundred seeds, of which every tenth fails.
     fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {
         let run = |seed| SeedResult {
-            outline: Outline {
+            summary: RunSummary {
                 seed,
-                ..Outline::of(&if seed % 10 == 0 { stale_read() } else { healthy() })
+                ..RunSummary::of(&if seed % 10 == 0 { stale_read() } else { healthy() })
             },
             features: super::super::swarm::labels(&features(seed)),
             goals: Vec::new(),
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn one_run_proves_nothing() {
         let mut runs = runs(|seed| if seed == 0 { vec!["nemesis pause"] } else { Vec::new() });
-        runs.retain(|run| run.outline.seed % 10 != 0 || run.outline.seed == 0);
+        runs.retain(|run| run.summary.seed % 10 != 0 || run.summary.seed == 0);
         assert_eq!(shared(&runs), []);
     }
 }

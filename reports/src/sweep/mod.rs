@@ -12,9 +12,9 @@ use maud::{Markup, html};
 
 use self::catalog::Catalog;
 use crate::cells;
-use crate::outline::Outline;
 use crate::render::html::{self, address, document, grouped, script};
 use crate::render::table::{Cell, Column, Table};
+use crate::run_summary::RunSummary;
 use crate::summary::{Group, clock, groups, verdicts};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
@@ -30,49 +30,49 @@ const LISTED_MAX: usize = 25;
 /// The number of slowest runs listed.
 const SLOWEST: usize = 10;
 
-/// The page of many runs, ending with the sections in `last`. Links are the outlines' page paths.
-pub fn index(title: &str, runs: &[Outline], catalog: &Catalog, last: &Markup) -> String {
+/// The page of many runs, ending with the sections in `last`. Links are the summaries' page paths.
+pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup) -> String {
     document(title, STYLE, &body(title, runs, catalog, &[], (&catalog.demonstrations(), last)))
 }
 
-/// The page body, with extra header `figures`, and extra sections after the failures (`second`) and
-/// at the end (`last`).
+/// The page body, with extra header `measurements`, and extra sections after the failures
+/// (`second`) and at the end (`last`).
 fn body(
     title: &str,
-    runs: &[Outline],
+    runs: &[RunSummary],
     catalog: &Catalog,
-    figures: &[(&str, String)],
+    measurements: &[(&str, String)],
     (second, last): (&Markup, &Markup),
 ) -> Markup {
     html! {
-        (header(title, runs, figures))
+        (header(title, runs, measurements))
         main { (failures(runs)) (second) (scenarios(runs, catalog)) (slowest(runs)) (last) }
         (script(&[SCRIPT]))
     }
 }
 
-fn header(title: &str, runs: &[Outline], more: &[(&str, String)]) -> Markup {
+fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
     let worst = runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Skipped).name();
-    let sum = |of: fn(&Outline) -> u64| runs.iter().map(of).sum::<u64>();
+    let sum = |of: fn(&RunSummary) -> u64| runs.iter().map(of).sum::<u64>();
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
-    let mut figures = vec![
+    let mut measurements = vec![
         ("runs", grouped(runs.len() as u64)),
         ("scenarios", grouped(scenarios.len() as u64)),
         ("operations", grouped(sum(|run| run.operations))),
         (clock(runs), format!("{} s", seconds(sum(|run| run.simulated_ns), 1))),
         ("cpu", format!("{} s", seconds(sum(|run| run.cpu_ns), 2))),
     ];
-    figures.extend(crate::outline::servers(runs).map(|servers| ("servers", servers)));
+    measurements.extend(crate::run_summary::servers(runs).map(|servers| ("servers", servers)));
     html! {
         header {
             h1 { (title) }
             p class={ "verdict " (worst) } { (verdicts(&counts(runs.iter()))) }
-            (html::figures(&[&figures[..], more].concat()))
+            (html::measurements(&[&measurements[..], more].concat()))
         }
     }
 }
 
-fn counts<'a>(runs: impl Iterator<Item = &'a Outline>) -> BTreeMap<Verdict, u64> {
+fn counts<'a>(runs: impl Iterator<Item = &'a RunSummary>) -> BTreeMap<Verdict, u64> {
     let mut counts = BTreeMap::new();
     for run in runs {
         *counts.entry(run.verdict).or_default() += 1;
@@ -80,7 +80,7 @@ fn counts<'a>(runs: impl Iterator<Item = &'a Outline>) -> BTreeMap<Verdict, u64>
     counts
 }
 
-fn failures(runs: &[Outline]) -> Markup {
+fn failures(runs: &[RunSummary]) -> Markup {
     let groups = groups(runs);
     html! {
         @if groups.is_empty() {
@@ -99,7 +99,7 @@ fn failure(group: &Group<'_>) -> Markup {
         article.failure {
             h3 {
                 span class={ "verdict " (verdict) } { (verdict) } " " (group.name) " "
-                span.many { (count) @if count == 1 { " run" } @else { " runs" } }
+                span.count { (count) @if count == 1 { " run" } @else { " runs" } }
             }
             @if !shortest.explanation.is_empty() { p.explanation { (shortest.explanation) } }
             @if let Some(small) = &shortest.small {
@@ -122,7 +122,7 @@ fn failure(group: &Group<'_>) -> Markup {
     }
 }
 
-fn failed_runs(runs: &[&Outline]) -> Table {
+fn failed_runs(runs: &[&RunSummary]) -> Table {
     let time = format!("{} s", clock(runs.iter().copied()));
     let names = ["scenario", "world"].map(Column::text);
     let numbers = ["seed", "operations", time.as_str()].map(Column::number);
@@ -136,12 +136,12 @@ fn failed_runs(runs: &[&Outline]) -> Table {
 }
 
 /// A run's scenario, linked to the run's page if it has one.
-fn scenario(run: &Outline) -> Cell {
+fn scenario(run: &RunSummary) -> Cell {
     Cell::from(&run.scenario).class("name").link(run.page.as_deref())
 }
 
-fn scenarios(runs: &[Outline], catalog: &Catalog) -> Markup {
-    let mut rows: BTreeMap<(&str, &str), Vec<&Outline>> = BTreeMap::new();
+fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
+    let mut rows: BTreeMap<(&str, &str), Vec<&RunSummary>> = BTreeMap::new();
     for run in runs {
         rows.entry((&run.scenario, &run.world)).or_default().push(run);
     }
@@ -153,7 +153,7 @@ fn scenarios(runs: &[Outline], catalog: &Catalog) -> Markup {
         runs.sort_by_key(|run| run.seed);
         let counts = counts(runs.iter().copied());
         let worst = counts.last_key_value().map_or(Verdict::Skipped, |(it, _)| *it);
-        let sum = |of: fn(&Outline) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
+        let sum = |of: fn(&RunSummary) -> u64| runs.iter().map(|run| of(run)).sum::<u64>();
         let row = cells![
             Cell::from(scenario).markup(catalog.describe(scenario)).class("name"),
             world,
@@ -182,7 +182,7 @@ fn scenarios(runs: &[Outline], catalog: &Catalog) -> Markup {
 }
 
 /// A cell for each seed, or proportions where there are too many.
-fn seeds(runs: &[&Outline], counts: &BTreeMap<Verdict, u64>) -> Markup {
+fn seeds(runs: &[&RunSummary], counts: &BTreeMap<Verdict, u64>) -> Markup {
     html! {
         span.cells {
             @if runs.len() > CELLS_MAX {
@@ -200,8 +200,8 @@ fn seeds(runs: &[&Outline], counts: &BTreeMap<Verdict, u64>) -> Markup {
     }
 }
 
-fn slowest(runs: &[Outline]) -> Markup {
-    let mut costly: Vec<&Outline> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
+fn slowest(runs: &[RunSummary]) -> Markup {
+    let mut costly: Vec<&RunSummary> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
     costly.sort_by_key(|run| std::cmp::Reverse(run.cpu_ns));
     let mut table = Table::new([
         Column::text("scenario"),
@@ -233,12 +233,12 @@ mod tests {
     use super::*;
     use detsim_record::samples::{healthy, stale_read};
 
-    fn runs(many: u64) -> Vec<Outline> {
-        let mut runs: Vec<Outline> =
-            (1..=many).map(|seed| Outline { seed, ..Outline::of(&healthy()) }).collect();
+    fn runs(count: u64) -> Vec<RunSummary> {
+        let mut runs: Vec<RunSummary> =
+            (1..=count).map(|seed| RunSummary { seed, ..RunSummary::of(&healthy()) }).collect();
         for seed in [7, 8] {
             let page = Some(format!("partition/leader #{seed}.html"));
-            runs.push(Outline { seed, page, ..Outline::of(&stale_read()) });
+            runs.push(RunSummary { seed, page, ..RunSummary::of(&stale_read()) });
         }
         runs
     }
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_scenario_has_its_description_and_a_link_to_its_text() {
-        let run = Outline::of(&healthy());
+        let run = RunSummary::of(&healthy());
         let (description, text) = ("Nothing <breaks>.".to_owned(), "cluster n1".to_owned());
         let entry = catalog::Entry { description, text, ..catalog::Entry::default() };
         let catalog = Catalog { scenarios: [(run.scenario.clone(), entry)].into(), found: vec![] };
@@ -276,7 +276,7 @@ mod tests {
     fn hostile_names_stay_text() {
         let scenario = "<img src=x onerror=alert(1)>\"".to_owned();
         let page = Some("javascript:alert(1)\"".to_owned());
-        let run = Outline { scenario, page, ..Outline::of(&stale_read()) };
+        let run = RunSummary { scenario, page, ..RunSummary::of(&stale_read()) };
         let text = index("<script>", &[run], &Catalog::default(), &html! {});
         assert!(!text.contains("<img"));
         assert!(text.contains("<h1>&lt;script&gt;</h1>"));
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn the_page_says_when_no_run_failed() {
         assert!(
-            index("run", &[Outline::of(&healthy())], &Catalog::default(), &html! {})
+            index("run", &[RunSummary::of(&healthy())], &Catalog::default(), &html! {})
                 .contains("No run failed.")
         );
         assert!(index("run", &[], &Catalog::default(), &html! {}).contains("No run failed."));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use crate::outline::Outline;
 use crate::render::table::{self, Cell, Column};
+use crate::run_summary::RunSummary;
 
 /// The table's rows and columns.
 #[derive(Clone, Debug, Default)]
@@ -22,11 +22,11 @@ pub struct RequestCoverage(BTreeMap<String, (u64, (u64, String))>);
 
 impl RequestCoverage {
     /// Adds what a run reached.
-    pub fn add(&mut self, run: &Outline, cells: &[impl ToString]) {
+    pub fn add(&mut self, run: &RunSummary, cells: &[impl ToString]) {
         for cell in cells {
             let this = || (run.seed, run.scenario.clone());
-            let (many, first) = self.0.entry(cell.to_string()).or_insert_with(|| (0, this()));
-            *many += 1;
+            let (count, first) = self.0.entry(cell.to_string()).or_insert_with(|| (0, this()));
+            *count += 1;
             if (run.seed, &run.scenario) < (first.0, &first.1) {
                 *first = this();
             }
@@ -35,7 +35,7 @@ impl RequestCoverage {
 
     /// How many runs reached each cell.
     pub fn counts(&self) -> BTreeMap<&str, u64> {
-        self.0.iter().map(|(cell, (many, _))| (cell.as_str(), *many)).collect()
+        self.0.iter().map(|(cell, (count, _))| (cell.as_str(), *count)).collect()
     }
 
     /// One line for the terminal; empty if the table is.

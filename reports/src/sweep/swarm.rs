@@ -12,9 +12,9 @@ use super::requests::{self, RequestCoverage};
 use super::{body, correlation, counts};
 use crate::cells;
 use crate::obligations::{Counts, Totals};
-use crate::outline::Outline;
 use crate::render::html::{document, grouped};
 use crate::render::table::{Cell, Column, Table};
+use crate::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_record::words::seconds;
@@ -31,7 +31,7 @@ pub fn labels<T: AsRef<str>>(names: &[T]) -> Vec<Label> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
     /// Its run.
-    pub outline: Outline,
+    pub summary: RunSummary,
     /// The names of the drawn features: `nemesis kill`.
     pub features: Vec<Label>,
     /// The names of the goals that it reached.
@@ -51,25 +51,25 @@ pub struct SeedResult {
 impl SeedResult {
     /// Identifies the run within a sweep.
     pub fn key(&self) -> (u64, u64) {
-        (self.outline.seed, self.outline.branch)
+        (self.summary.seed, self.summary.branch)
     }
 
     /// Frees what no report shows of a run that passed, which is most of its memory: the scenario,
     /// and of a branch also what it has from its seed.
     pub fn forget_details(&mut self) {
-        if self.outline.has_failed() {
+        if self.summary.has_failed() {
             return;
         }
         self.script = String::new();
-        if self.outline.branch > 0 {
-            (self.features, self.outline.remarks) = Default::default();
+        if self.summary.branch > 0 {
+            (self.features, self.summary.remarks) = Default::default();
         }
     }
 }
 
 /// The runs that are not branches. Only they are independent samples.
 fn seeds(runs: &[SeedResult]) -> impl Iterator<Item = &SeedResult> {
-    runs.iter().filter(|run| run.outline.branch == 0)
+    runs.iter().filter(|run| run.summary.branch == 0)
 }
 
 /// How many runs are branches.
@@ -92,7 +92,7 @@ pub struct CoverageGoals<'a> {
     /// Goals, in display order.
     pub goals: Vec<CoverageGoal<'a>>,
     /// Requests, and how each can end.
-    pub asked: requests::Table<'a>,
+    pub requested: requests::Table<'a>,
     /// All rules, as `checker/rule`.
     pub rules: Vec<String>,
 }
@@ -103,10 +103,10 @@ fn obligations(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> Totals {
 }
 
 /// The runs' request coverage.
-fn asked(runs: &[SeedResult]) -> RequestCoverage {
-    let mut asked = RequestCoverage::default();
-    seeds(runs).for_each(|run| asked.add(&run.outline, &run.requests));
-    asked
+fn request_coverage(runs: &[SeedResult]) -> RequestCoverage {
+    let mut requested = RequestCoverage::default();
+    seeds(runs).for_each(|run| requested.add(&run.summary, &run.requests));
+    requested
 }
 
 /// How many seeds reached each goal, in the goals' order.
@@ -124,7 +124,7 @@ pub fn reached<'a>(
 
 /// Seeds per core-hour, based on CPU time so far; `None` if none was measured.
 pub fn per_core_hour(runs: &[SeedResult]) -> Option<u64> {
-    let cost: u64 = runs.iter().map(|run| run.outline.cpu_ns).sum();
+    let cost: u64 = runs.iter().map(|run| run.summary.cpu_ns).sum();
     let hour = 3_600_000_000_000_u128 * seeds(runs).count() as u128;
     (cost > 0).then(|| (hour / u128::from(cost)) as u64)
 }
@@ -149,8 +149,8 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
     if let Some(rate) = per_core_hour(runs) {
         let _ = writeln!(text, "{rate} seeds per core-hour");
     }
-    if let many @ 1.. = branches(runs) {
-        let _ = writeln!(text, "branches: {many} of {}", counted(runs.len(), "runs"));
+    if let count @ 1.. = branches(runs) {
+        let _ = writeln!(text, "branches: {count} of {}", counted(runs.len(), "runs"));
     }
     let repeated = runs.iter().filter(|run| run.repeated).count();
     if repeated > 0 {
@@ -158,12 +158,12 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
             writeln!(text, "{repeated} of {} repeated and compared", counted(runs.len(), "runs"));
     }
     let reached = reached(runs, &coverage.goals);
-    let met = reached.iter().filter(|(_, many)| *many > 0).count();
+    let met = reached.iter().filter(|(_, count)| *count > 0).count();
     let _ = writeln!(text, "{met} of {} goals reached", coverage.goals.len());
-    for (aim, _) in reached.iter().filter(|(_, many)| *many == 0) {
+    for (aim, _) in reached.iter().filter(|(_, count)| *count == 0) {
         let _ = writeln!(text, "  never: {} ({})", aim.name, aim.meaning);
     }
-    text.push_str(&asked(runs).summary(&coverage.asked));
+    text.push_str(&request_coverage(runs).summary(&coverage.requested));
     text.push_str(&obligations(runs, coverage).summary());
     let (learned, seeds) = (last_new_coverage(runs), seeds(runs).count());
     if learned < seeds {
@@ -174,20 +174,23 @@ pub fn summary(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
 
 /// The sweep as one line of JSON: figures, goals with counts, and those that were never reached.
 pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
-    let outlines: Vec<&Outline> = runs.iter().map(|run| &run.outline).collect();
-    let verdicts: BTreeMap<&str, u64> =
-        counts(outlines.iter().copied()).into_iter().map(|(it, many)| (it.name(), many)).collect();
+    let summaries: Vec<&RunSummary> = runs.iter().map(|run| &run.summary).collect();
+    let verdicts: BTreeMap<&str, u64> = counts(summaries.iter().copied())
+        .into_iter()
+        .map(|(it, count)| (it.name(), count))
+        .collect();
     let mut signatures: BTreeMap<&str, u64> = BTreeMap::new();
-    for run in outlines.iter().filter(|run| run.has_failed()) {
+    for run in summaries.iter().filter(|run| run.has_failed()) {
         *signatures.entry(run.failure()).or_default() += 1;
     }
     let reached = reached(runs, &coverage.goals);
-    let asked = asked(runs);
-    let goals: BTreeMap<&str, u64> = reached.iter().map(|(aim, many)| (aim.name, *many)).collect();
-    let never = reached.iter().filter(|(_, many)| *many == 0).map(|(aim, _)| aim.name);
+    let requested = request_coverage(runs);
+    let goals: BTreeMap<&str, u64> =
+        reached.iter().map(|(aim, count)| (aim.name, *count)).collect();
+    let never = reached.iter().filter(|(_, count)| *count == 0).map(|(aim, _)| aim.name);
     let obligations = obligations(runs, coverage);
     let line = serde_json::json!({
-        "seeds": seeds(runs).map(|run| run.outline.seed).collect::<BTreeSet<_>>().len(),
+        "seeds": seeds(runs).map(|run| run.summary.seed).collect::<BTreeSet<_>>().len(),
         "branches": branches(runs),
         "seeds_per_core_hour": per_core_hour(runs),
         "learned_until_seed_number": last_new_coverage(runs),
@@ -196,7 +199,7 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),
-        "requests": asked.counts(),
+        "requests": requested.counts(),
         "obligations": obligations.by_rule(),
         "rules_that_checked_nothing": obligations.idle(),
     });
@@ -205,11 +208,11 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
 
 /// The page of a sweep.
 pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
-    let outlines: Vec<Outline> = runs.iter().map(|run| run.outline.clone()).collect();
+    let summaries: Vec<RunSummary> = runs.iter().map(|run| run.summary.clone()).collect();
     let mut more = Vec::new();
-    if let many @ 1.. = branches(runs) {
+    if let count @ 1.. = branches(runs) {
         more.push(("seeds", grouped(seeds(runs).count() as u64)));
-        more.push(("branches", grouped(many)));
+        more.push(("branches", grouped(count)));
     }
     more.extend(per_core_hour(runs).map(|rate| ("seeds per core-hour", grouped(rate))));
     let repeated = runs.iter().filter(|run| run.repeated).count() as u64;
@@ -222,14 +225,14 @@ pub fn page(title: &str, runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> S
             div.pair {
                 (goals(&reached(runs, &coverage.goals), seeds(runs).count())) (features(runs))
             }
-            (asked(runs).section(&coverage.asked))
+            (request_coverage(runs).section(&coverage.requested))
         } }
         (obligations(runs, coverage).section())
     };
     document(
         title,
         super::STYLE,
-        &body(title, &outlines, &super::Catalog::default(), &more, (&own, &html! {})),
+        &body(title, &summaries, &super::Catalog::default(), &more, (&own, &html! {})),
     )
 }
 
@@ -278,8 +281,8 @@ fn features(runs: &[SeedResult]) -> Markup {
         for feature in &run.features {
             let row = rows.entry(by_number(feature)).or_default();
             row.0 += 1;
-            row.1 += u64::from(run.outline.has_failed());
-            row.2 += run.outline.cpu_ns;
+            row.1 += u64::from(run.summary.has_failed());
+            row.2 += run.summary.cpu_ns;
         }
     }
     let numbers = ["seeds", "failed", "per 1000", "cpu s per seed"].map(Column::number);
@@ -301,7 +304,7 @@ fn features(runs: &[SeedResult]) -> Markup {
 
 /// The worst verdict of a sweep.
 pub fn worst(runs: &[SeedResult]) -> Verdict {
-    runs.iter().map(|run| run.outline.verdict).max().unwrap_or(Verdict::Skipped)
+    runs.iter().map(|run| run.summary.verdict).max().unwrap_or(Verdict::Skipped)
 }
 
 #[cfg(test)]
@@ -315,7 +318,7 @@ mod tests {
                 CoverageGoal { name: "split-vote", meaning: "a vote was split" },
                 CoverageGoal { name: "torn-tail", meaning: "a tail was torn <off>" },
             ],
-            asked: requests::Table {
+            requested: requests::Table {
                 requests: vec!["get", "put"],
                 endings: vec!["succeeds", "is lost"],
             },
@@ -325,7 +328,7 @@ mod tests {
 
     fn runs() -> Vec<SeedResult> {
         let swept = |seed, run: &detsim_record::RunRecord, goals: &[&str]| SeedResult {
-            outline: Outline { seed, cpu_ns: 500_000_000, ..Outline::of(run) },
+            summary: RunSummary { seed, cpu_ns: 500_000_000, ..RunSummary::of(run) },
             features: labels(&["nemesis kill"]),
             goals: labels(goals),
             requests: if seed < 3 { labels(&["put: is lost"]) } else { Vec::new() },
@@ -358,7 +361,7 @@ mod tests {
     fn the_page_counts_branches_apart_from_seeds() {
         let mut runs = runs();
         assert!(!page("", &runs, &coverage()).contains("<dt>branches"));
-        runs[0].outline.branch = 1;
+        runs[0].summary.branch = 1;
         let text = page("", &runs, &coverage());
         assert!(text.contains("<dt>seeds</dt><dd>2</dd></div><div><dt>branches</dt><dd>1<"));
         assert!(text.contains("<td>nemesis kill</td><td class=\"n\">2<"));

@@ -59,7 +59,7 @@ const GROUPS_FROM_3_7: &[&str] = &["auth"];
 /// Peers, relays, snapshots and every kind of stream.
 const OVER_TLS: [&str; 4] = [
     "disaster/restore-advertised",
-    "operations/ranges-in-pieces",
+    "operations/range-stream",
     "partition/leader-isolated",
     "partition/half-open-clients",
 ];

@@ -102,10 +102,10 @@ const BANS: &[Ban] = &[
     },
     Ban {
         rule: "prose",
-        words: &["incident.what"],
+        words: &["event.what"],
         within: &["sim/checkers/", "sim/harness/src/swarm/"],
         except: &[],
-        instead: "an incident's text is for humans: use its marks, and add one if none fits",
+        instead: "a nemesis event's text is for humans: use its fault events, and add one if none fits",
     },
     Ban {
         rule: "direction",

@@ -31,12 +31,12 @@ fn tree(fixture: &str) -> Tree {
 #[test]
 fn every_rule_says_what_to_do_instead() {
     let findings = check(&tree(include_str!("fixture.txt")));
-    let said: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
+    let given: String = findings.iter().map(|finding| format!("{finding}\n")).collect();
     if std::env::var_os("DETCD_BLESS").is_some() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tidy/expected.txt");
-        std::fs::write(path, &said).unwrap();
+        std::fs::write(path, &given).unwrap();
     }
-    assert_eq!(said, include_str!("expected.txt"));
+    assert_eq!(given, include_str!("expected.txt"));
 }
 
 #[test]

@@ -37,7 +37,11 @@ fn push(findings: &mut Vec<Finding>, path: &str, line: usize, rule: &'static str
 }
 
 fn header(path: &str, source: &Source, findings: &mut Vec<Finding>) {
-    let lines = source.text.lines().take_while(|line| line.starts_with("//!")).count();
+    let header: Vec<&str> =
+        source.text.lines().take_while(|line| line.starts_with("//!")).collect();
+    // Every other part is an example, which a test runs.
+    let lines: usize =
+        header.split(|line| line.starts_with("//! ```")).step_by(2).map(<[_]>::len).sum();
     if lines == 0 {
         let message = "open the file with `//!`: what it is, its invariants, what it does not do";
         push(findings, path, 1, "header", message.to_owned());

@@ -33,8 +33,8 @@ impl Tree {
             .current_dir(root)
             .output()?;
         if !listed.status.success() {
-            let said = String::from_utf8_lossy(&listed.stderr).trim().to_owned();
-            return Err(io::Error::other(format!("git ls-files: {said}")));
+            let given = String::from_utf8_lossy(&listed.stderr).trim().to_owned();
+            return Err(io::Error::other(format!("git ls-files: {given}")));
         }
         let mut tree = Tree::default();
         for path in String::from_utf8_lossy(&listed.stdout).split_terminator('\0') {

@@ -34,11 +34,11 @@ fn digest_of(mut program: File) -> std::io::Result<String> {
     }
     let mut hasher = TraceHasher::default();
     hasher.write(&head);
-    let mut piece = vec![0; 1 << 18];
+    let mut chunk = vec![0; 1 << 18];
     loop {
-        match program.read(&mut piece)? {
+        match program.read(&mut chunk)? {
             0 => return Ok(format!("{:016x}", hasher.finish())),
-            read => hasher.write(&piece[..read]),
+            read => hasher.write(&chunk[..read]),
         }
     }
 }

@@ -65,6 +65,10 @@ impl<'a> Campaign<'a> {
     }
 
     /// Runs all jobs, passing each record to `finished` as it arrives.
+    ///
+    /// # Errors
+    ///
+    /// If the signal handlers cannot be installed.
     pub fn run(
         &self,
         finished: &mut dyn FnMut(&Job<'a>, RunRecord, &mut Progress),
@@ -74,6 +78,10 @@ impl<'a> Campaign<'a> {
 
     /// Runs `work` on all jobs in parallel, passing each result to `finished` as it arrives. Stops
     /// early on an interrupt, which the return value reports.
+    ///
+    /// # Errors
+    ///
+    /// If the signal handlers cannot be installed.
     pub fn each<T: Send>(
         &self,
         work: impl Fn(&Job<'a>) -> T + Sync,

@@ -23,6 +23,10 @@ enum Compared {
 }
 
 /// Checks all jobs of a campaign.
+///
+/// # Errors
+///
+/// If the world is not deterministic, or this program cannot find its own executable.
 pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
     if !matches!(campaign.choice, Choice::Loop) {
         return Err(Usage(

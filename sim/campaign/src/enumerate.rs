@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use detsim_record::words::counted;
-use detsim_record::{FaultKind, Incident, Mark, MemberIndex, RunRecord, Time, Verdict};
+use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord, Time, Verdict};
 use detsim_reports::command;
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 
 use crate::campaign::{Campaign, Job, Keep, Series, run_one};
 use crate::folder::Folder;
@@ -27,7 +27,7 @@ use crate::seeds::Seeds;
 use crate::worlds::Choice;
 use crate::{Usage, pool};
 use detsim::check::{self, Uninterrupted};
-use detsim::fault::{CrashTrigger, Side, Trap};
+use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::{duration, show_duration};
@@ -110,11 +110,11 @@ impl CrashKind {
         }
     }
 
-    /// The trap that crashes a member at disk operation `count`, counted from 1.
-    fn trap(self, count: u32, back: Duration) -> Trap {
+    /// The crash point that crashes a member at disk operation `count`, counted from 1.
+    fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
         let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
         let power = self != CrashKind::Kill;
-        Trap { side, occasion: CrashTrigger::Disk, count, power, back: Some(back) }
+        CrashPoint { side, occasion: CrashTrigger::Disk, count, power, back: Some(back) }
     }
 }
 
@@ -156,6 +156,10 @@ fn time(text: &str) -> Result<Duration, String> {
 }
 
 /// Runs a scenario once for every point.
+///
+/// # Errors
+///
+/// If the scenario cannot be read or does not pass unmodified, or an option names nothing in it.
 pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let scenario = Library::find().one(&command.scenario)?;
     if command.every == 0 {
@@ -217,23 +221,28 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     Ok(Enumerated { points: done, failed, exit_code: interrupt.code(code) })
 }
 
-/// The incident that ended the point's trap: the crash, or the heal that disarmed it. The point's
-/// trap is the first `KillToCome` fault of the run.
-fn end(record: &RunRecord) -> Option<&Incident> {
-    let incidents = &record.history.incidents;
-    let trap =
-        incidents.iter().flat_map(|incident| &incident.marks).find_map(|mark| match mark {
-            Mark::Begins(fault) if fault.kind == FaultKind::KillToCome => Some(fault.id),
-            _ => None,
+/// The nemesis event that ended the point's crash point: the crash, or the heal that disarmed it.
+/// The point's crash point is the first `CrashPoint` fault of the run.
+fn end(record: &RunRecord) -> Option<&NemesisEvent> {
+    let nemesis_events = &record.history.nemesis_events;
+    let crash_point =
+        nemesis_events.iter().flat_map(|event| &event.fault_events).find_map(|fault_event| {
+            match fault_event {
+                FaultEvent::Begins(fault) if fault.kind == FaultKind::CrashPoint => Some(fault.id),
+                _ => None,
+            }
         })?;
-    let is_end = |mark: &Mark| matches!(mark, Mark::Ends { fault, .. } if *fault == trap);
-    incidents.iter().find(|incident| incident.marks.iter().any(is_end))
+    let is_end =
+        |it: &FaultEvent| matches!(it, FaultEvent::Ends { fault, .. } if *fault == crash_point);
+    nemesis_events.iter().find(|event| event.fault_events.iter().any(is_end))
 }
 
 /// Whether the point's crash happened.
 fn has_crashed(record: &RunRecord) -> bool {
-    let is_crash = |mark: &Mark| matches!(mark, Mark::Ended(_) | Mark::ToolKilled(_));
-    end(record).is_some_and(|incident| incident.marks.iter().any(is_crash))
+    let is_crash = |fault_event: &FaultEvent| {
+        matches!(fault_event, FaultEvent::Ended(_) | FaultEvent::ToolKilled(_))
+    };
+    end(record).is_some_and(|event| event.fault_events.iter().any(is_crash))
 }
 
 /// Compares a point's run with the crash-free run, and adds any findings.
@@ -241,7 +250,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     if record.verdict == Verdict::Harness {
         return;
     }
-    let until = end(record).map_or(Time::NEVER, |incident| incident.at);
+    let until = end(record).map_or(Time::NEVER, |event| event.at);
     let found = reference.compare(record, until);
     record.findings.extend(found);
     detsim_record::diagnosis::rank(record);
@@ -263,7 +272,7 @@ fn uninterrupted(scenario: &Loaded, command: &Enumerate) -> Result<RunRecord, Us
     Ok(record)
 }
 
-/// Counts each member's disk operations up to the first `heal`, which disarms all traps.
+/// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
 fn operations(scenario: &Loaded, command: &Enumerate) -> Result<Vec<(String, u64)>, Usage> {
     let lines = &scenario.script.lines;
     let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
@@ -282,8 +291,8 @@ fn operations(scenario: &Loaded, command: &Enumerate) -> Result<Vec<(String, u64
         let count = world.disk(member).changes;
         (name, count)
     });
-    let is_wanted = |name: &String| command.members.is_empty() || command.members.contains(name);
-    Ok(counted.filter(|(name, _)| is_wanted(name)).collect())
+    let is_selected = |name: &String| command.members.is_empty() || command.members.contains(name);
+    Ok(counted.filter(|(name, _)| is_selected(name)).collect())
 }
 
 /// The crash points that the command selects.
@@ -307,8 +316,9 @@ fn points<'a>(
 
 /// The scenario with a point's `kill-at` line.
 fn with_end(scenario: &Loaded, member: &str, at: u32, ending: CrashKind, back: Duration) -> Loaded {
-    let trap = Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.trap(at, back)));
-    let script = scenario.script.with(Statement::Do(trap), |line| !is_before_all(line));
+    let crash_point =
+        Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
+    let script = scenario.script.with(Statement::Do(crash_point), |line| !is_before_all(line));
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
     let name = format!("{base}@{member}-{at}-{}", ending.name());
     Loaded { name, script, story: scenario.story.clone() }
@@ -332,7 +342,7 @@ fn is_before_all(line: &Line) -> bool {
 /// Failed points by signature.
 struct Failures {
     folder: Folder,
-    by_kind: BTreeMap<String, Vec<Outline>>,
+    by_kind: BTreeMap<String, Vec<RunSummary>>,
     write_error: Option<String>,
 }
 
@@ -340,12 +350,12 @@ impl Failures {
     /// Saves a run if it failed, and returns whether it did. `alone` builds the command that reruns
     /// the point with the comparison.
     fn keep(&mut self, record: &RunRecord, alone: impl FnOnce() -> String) -> bool {
-        let mut outline = Outline::of(record);
-        if !outline.has_failed() {
+        let mut summary = RunSummary::of(record);
+        if !summary.has_failed() {
             return false;
         }
         let name = self.folder.name(record);
-        outline.command = match record.findings.iter().all(|it| it.checker == check::UNINTERRUPTED)
+        summary.command = match record.findings.iter().all(|it| it.checker == check::UNINTERRUPTED)
         {
             true => alone(),
             false => {
@@ -353,19 +363,19 @@ impl Failures {
                 command::line([program().as_str(), "replay", &shown(&plan)])
             }
         };
-        if let Err(error) = self.folder.keep(&name, record, &mut outline) {
+        if let Err(error) = self.folder.keep(&name, record, &mut summary) {
             self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
-        self.by_kind.entry(outline.failure().to_owned()).or_default().push(outline);
+        self.by_kind.entry(summary.failure().to_owned()).or_default().push(summary);
         true
     }
 
     /// Prints the failures and returns their count.
     fn print(&self) -> usize {
-        for (kind, outlines) in &self.by_kind {
-            println!("\n{kind}: {}", counted(outlines.len(), "points"));
-            for outline in outlines.iter().take(SHOWN_MAX) {
-                println!("  {}: {}", outline.scenario, outline.explanation);
+        for (kind, summaries) in &self.by_kind {
+            println!("\n{kind}: {}", counted(summaries.len(), "points"));
+            for summary in summaries.iter().take(SHOWN_MAX) {
+                println!("  {}: {}", summary.scenario, summary.explanation);
             }
         }
         self.by_kind.values().map(Vec::len).sum()
@@ -373,7 +383,7 @@ impl Failures {
 
     fn print_replay(&self) {
         let all = self.by_kind.values().flatten();
-        let order = |it: &&Outline| (std::cmp::Reverse(it.verdict), it.operations);
+        let order = |it: &&RunSummary| (std::cmp::Reverse(it.verdict), it.operations);
         if let Some(first) = all.min_by_key(order) {
             println!("{}", shown(self.folder.path()));
             println!("{}", first.command);
@@ -469,8 +479,8 @@ mod tests {
             let mut record = run::run_with(registry(), &setup, &mut world);
             compare(&reference, &mut record);
             assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
-            let starts = record.history.incidents.iter();
-            let starts = starts.filter(|incident| incident.what.starts_with("start")).count();
+            let starts = record.history.nemesis_events.iter();
+            let starts = starts.filter(|event| event.what.starts_with("start")).count();
             assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
             crashed += usize::from(has_crashed(&record));
         }

@@ -20,6 +20,10 @@ pub struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
     /// Installs the signal handlers.
+    ///
+    /// # Errors
+    ///
+    /// If the operating system refuses them.
     pub fn catch() -> Result<Interrupt, Usage> {
         let flag = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {

@@ -67,8 +67,8 @@ impl Loaded {
 
     /// Its rank among the scenarios that are recommended to newcomers, if it is one of them.
     pub fn showcase(&self) -> Option<u32> {
-        let said = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
-        said.trim().trim_end_matches('.').parse().ok()
+        let given = self.story.iter().find_map(|line| line.strip_prefix(SHOWCASE))?;
+        given.trim().trim_end_matches('.').parse().ok()
     }
 
     /// The capabilities that it needs of a world.
@@ -142,45 +142,55 @@ impl Library {
 
     /// Loads scenarios by name, group (the part before the slash), file or folder; all if none is
     /// named.
-    pub fn select(&self, wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
-        if wanted.is_empty() {
+    ///
+    /// # Errors
+    ///
+    /// If a name matches nothing, or a script cannot be read or has errors.
+    pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
+        if sought.is_empty() {
             return self.entries.iter().map(|(name, text)| load(name, text)).collect();
         }
         let mut selected = Vec::new();
-        for wanted in wanted {
-            selected.extend(self.matching(wanted)?);
+        for sought in sought {
+            selected.extend(self.matching(sought)?);
         }
         Ok(selected)
     }
 
     /// Loads exactly one scenario or plan.
-    pub fn one(&self, wanted: &str) -> Result<Loaded, Usage> {
-        match self.matching(wanted)?.as_slice() {
+    ///
+    /// # Errors
+    ///
+    /// As `select`, and if the name matches several.
+    pub fn one(&self, selected: &str) -> Result<Loaded, Usage> {
+        match self.matching(selected)?.as_slice() {
             [one] => Ok(one.clone()),
-            many => Err(Usage(format!("`{wanted}` matches {} scenarios: choose one", many.len()))),
+            count => {
+                Err(Usage(format!("`{selected}` matches {} scenarios: choose one", count.len())))
+            }
         }
     }
 
-    fn matching(&self, wanted: &str) -> Result<Vec<Loaded>, Usage> {
+    fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
         // The user's folder may be named like a group.
-        let files = Library::in_folder(Path::new(wanted)).files();
+        let files = Library::in_folder(Path::new(selected)).files();
         if !files.is_empty() {
             let load = |path: PathBuf| load(&path.display().to_string(), &Text::File(path));
             return files.into_iter().map(load).collect();
         }
-        let group = format!("{}/", wanted.trim_end_matches('/'));
+        let group = format!("{}/", selected.trim_end_matches('/'));
         let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
             let entries = library.entries.iter();
-            let found = entries.filter(|(name, _)| name == wanted || name.starts_with(&group));
+            let found = entries.filter(|(name, _)| name == selected || name.starts_with(&group));
             found.map(|(name, text)| load(name, text)).collect()
         };
         let found = named_in(self)?;
         if !found.is_empty() {
             return Ok(found);
         }
-        let path = Path::new(wanted);
+        let path = Path::new(selected);
         if path.is_file() {
-            return Ok(vec![load(wanted, &Text::File(path.to_owned()))?]);
+            return Ok(vec![load(selected, &Text::File(path.to_owned()))?]);
         }
         // A folder of the user's own scenarios does not hide the shipped ones.
         let shipped = named_in(&Library::embedded())?;
@@ -188,13 +198,13 @@ impl Library {
             return Ok(shipped);
         }
         if path.is_dir() {
-            return Err(Usage(format!("the folder {wanted} has no file named *.scenario")));
+            return Err(Usage(format!("the folder {selected} has no file named *.scenario")));
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
-        let meant = detsim::language::nearest(wanted, names.chain(groups))
+        let meant = detsim::language::nearest(selected, names.chain(groups))
             .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
-        Err(Usage(format!("there is no scenario and no file `{wanted}`{meant}")))
+        Err(Usage(format!("there is no scenario and no file `{selected}`{meant}")))
     }
 }
 
@@ -249,6 +259,10 @@ fn planned(path: &Path, text: String) -> Result<String, Usage> {
 }
 
 /// Parses a script, reporting errors by line.
+///
+/// # Errors
+///
+/// With the script's first errors, one on each line.
 pub fn read(name: &str, text: &str) -> Result<Script, Usage> {
     registry().parse(name, text).map_err(|errors| syntax_errors(name, &errors))
 }

@@ -22,6 +22,10 @@ pub struct Merge {
 }
 
 /// Reports the combined results, with the exit code that a single machine would have had.
+///
+/// # Errors
+///
+/// If a folder holds no sweep, or the sweeps do not belong together.
 pub fn merge(command: &Merge) -> Result<u8, Usage> {
     if let Some(other) = command.folders.iter().find(|folder| !folder.is_dir()) {
         return Err(Usage(format!("{} is not a sweep's output folder", shown(other))));

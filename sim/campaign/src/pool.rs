@@ -21,8 +21,8 @@ pub fn is_past(deadline: Option<Instant>) -> bool {
 }
 
 /// The thread count: as requested, or one per core; at least one.
-pub fn threads(asked: Option<usize>) -> usize {
-    asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from)).max(1)
+pub fn threads(requested: Option<usize>) -> usize {
+    requested.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from)).max(1)
 }
 
 /// Locks what the jobs of a pool share.

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+use crate::Usage;
+
 /// An inclusive seed range, optionally unbounded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
@@ -44,9 +46,9 @@ impl fmt::Display for Seeds {
 }
 
 impl FromStr for Seeds {
-    type Err = String;
+    type Err = Usage;
 
-    fn from_str(text: &str) -> Result<Seeds, String> {
+    fn from_str(text: &str) -> Result<Seeds, Usage> {
         let read = text.split_once("..").and_then(|(first, last)| {
             let first = first.parse().ok()?;
             let last = match last {
@@ -55,14 +57,19 @@ impl FromStr for Seeds {
             };
             Some(Seeds { first, last })
         });
-        read.ok_or_else(|| "expected a range like `1..500`, or `1000..` without an end".to_owned())
+        let expected = "expected a range like `1..500`, or `1000..` without an end";
+        read.ok_or_else(|| Usage(expected.to_owned()))
     }
 }
 
 /// Parses a bounded range, for commands that must run every seed.
-pub fn ending(text: &str) -> Result<Seeds, String> {
+///
+/// # Errors
+///
+/// If it is no range, or has no end.
+pub fn ending(text: &str) -> Result<Seeds, Usage> {
     let seeds: Seeds = text.parse()?;
-    seeds.last.map(|_| seeds).ok_or_else(|| "give a bounded range, such as `1..50`".to_owned())
+    seeds.last.map(|_| seeds).ok_or_else(|| Usage("give a bounded range, such as `1..50`".into()))
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::seeds::Seeds;
 
+use crate::Usage;
+
 /// Every nth seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
@@ -86,10 +88,10 @@ impl Default for Shard {
 }
 
 impl FromStr for Shard {
-    type Err = String;
+    type Err = Usage;
 
-    fn from_str(text: &str) -> Result<Shard, String> {
-        Shard::read(text, |name| std::env::var(name).ok()?.parse().ok())
+    fn from_str(text: &str) -> Result<Shard, Usage> {
+        Shard::read(text, |name| std::env::var(name).ok()?.parse().ok()).map_err(Usage)
     }
 }
 
@@ -112,8 +114,8 @@ mod tests {
                 assert_eq!(parts.clone().filter(|part| part.has(seed)).count(), 1);
             }
             for part in parts {
-                let many = seeds.iter().filter(|seed| part.has(*seed)).count() as u64;
-                assert_eq!(part.count(seeds), Some(many), "{part}");
+                let count = seeds.iter().filter(|seed| part.has(*seed)).count() as u64;
+                assert_eq!(part.count(seeds), Some(count), "{part}");
             }
         }
     }

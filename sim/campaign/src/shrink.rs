@@ -11,7 +11,7 @@ use clap::Args;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{Call, Finding, RunRecord, Verdict};
-use detsim_reports::outline::{self, Outline, ShrunkRun};
+use detsim_reports::run_summary::{self, RunSummary, ShrunkRun};
 use detsim_reports::{command, summary};
 
 use crate::campaign::simulate;
@@ -72,18 +72,18 @@ impl AutoShrinkArgs {
     /// there. A run that cannot be shrunk is left as it is.
     pub fn shrink(
         &self,
-        mut runs: Vec<&mut Outline>,
+        mut runs: Vec<&mut RunSummary>,
         folder: &Folder,
         threads: usize,
         interrupt: &Interrupt,
     ) {
-        let outlines: Vec<Outline> = runs.iter().map(|run| (**run).clone()).collect();
-        let is_wanted = |run: &&Outline| {
+        let summaries: Vec<RunSummary> = runs.iter().map(|run| (**run).clone()).collect();
+        let is_selected = |run: &&RunSummary| {
             run.verdict >= Verdict::Unmet && run.world == "loop" && !self.shrink.is_zero()
         };
-        let groups = summary::groups(&outlines);
+        let groups = summary::groups(&summaries);
         let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
-        for run in shortest.filter(is_wanted).take(KINDS_MAX) {
+        for run in shortest.filter(is_selected).take(KINDS_MAX) {
             if interrupt.is_requested() {
                 return;
             }
@@ -104,7 +104,7 @@ impl AutoShrinkArgs {
 
     fn shrink_one(
         &self,
-        run: &Outline,
+        run: &RunSummary,
         folder: &Folder,
         threads: usize,
         interrupt: &Interrupt,
@@ -115,7 +115,7 @@ impl AutoShrinkArgs {
         let plan = Library::find().one(&plan.to_string_lossy())?;
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
         let record = simulate(&loaded, run.seed);
-        if outline::signature(&record) != run.signature {
+        if run_summary::signature(&record) != run.signature {
             return Err(Usage("its plan does not fail the same way".to_owned()));
         }
         let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
@@ -135,6 +135,10 @@ impl AutoShrinkArgs {
 }
 
 /// Shrinks a run and prints the resulting scenario.
+///
+/// # Errors
+///
+/// If the run cannot be read or does not fail, or the result cannot be written.
 pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     let interrupt = Interrupt::catch()?;
     let (loaded, record) = failing(command)?;
@@ -199,6 +203,10 @@ fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
 }
 
 /// Shrinks a failing run within a time budget.
+///
+/// # Errors
+///
+/// If the run's plan cannot be parsed.
 pub fn shrink_run(
     loaded: &Loaded,
     record: RunRecord,
@@ -277,7 +285,7 @@ impl Failure {
         let calls = calls.map(|operation| discriminant(&operation.call)).collect();
         Failure {
             verdict: record.verdict,
-            signature: outline::signature(record),
+            signature: run_summary::signature(record),
             calls,
             rules: record.findings.iter().map(Finding::signature).collect(),
             is_undecided: !record.reason.is_empty(),

@@ -123,11 +123,15 @@ impl Choice {
 }
 
 /// Parses a `NAME=PATH` server argument.
-pub fn named(said: &str) -> Result<(String, PathBuf), Usage> {
-    let known = said.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
+///
+/// # Errors
+///
+/// If the name is neither `etcd` nor `detcd`, or there is no such file.
+pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
+    let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
     let Some((name, path)) = known else {
         let what = "--server: expected `etcd=PATH` or `detcd=PATH`";
-        return Err(Usage(format!("{what}, found `{said}`")));
+        return Err(Usage(format!("{what}, found `{given}`")));
     };
     match Path::new(path) {
         program if program.is_file() => Ok((name.to_owned(), program.to_owned())),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim::capability::Capability;
 use detsim::fault::MessageClass;
 use detsim::language::ast::{Action, Direction};
-use detsim::language::value::{Entry, Kind, Parameter, Settings};
+use detsim::language::value::{Entry, Parameter, Settings, ValueType};
 use detsim::record::{
     Blob, Body, Call, CheckReport, Compare, Finding, History, Internals, Operation, Operator,
     Outcome, Put, Range, Reply, Severity, Target, Txn, TxnOp,
@@ -24,7 +24,7 @@ const COUNTER: Entry = Entry {
     meaning: "one client for each of three members reads a counter and writes the next number",
     parameters: &[Parameter {
         name: "guard",
-        kind: Kind::Words(&["mod-revision", "none"]),
+        kind: ValueType::Words(&["mod-revision", "none"]),
         default: "mod-revision",
         meaning: "what the write compares",
     }],

@@ -22,7 +22,7 @@ use detsim_campaign::{
     output, shrink, sweep, time,
 };
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::outline::json_line;
+use detsim_reports::run_summary::json_line;
 use detsim_reports::story;
 
 use commands::{

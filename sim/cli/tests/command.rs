@@ -211,13 +211,14 @@ fn size_measures_write_downtime() {
     let csv = ["--csv", "figures.csv"];
     let output = workdir.run(&[&["size", "--seeds", "1..2"], &settings[..], &csv].concat());
     let printed = text(&output.stdout);
-    let figures = std::fs::read_to_string(workdir.0.join("figures.csv")).unwrap();
+    let measurements = std::fs::read_to_string(workdir.0.join("figures.csv")).unwrap();
     assert!(
-        figures.starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
+        measurements
+            .starts_with("what,election_timeout_ms,heartbeat_interval_ms,seed,unit,value\n")
     );
     let after = |election: &str| -> Vec<f64> {
         let begins = format!("write outage after the leader is killed,{election},");
-        let rows = figures.lines().filter(|line| line.starts_with(&begins));
+        let rows = measurements.lines().filter(|line| line.starts_with(&begins));
         rows.map(|row| row.rsplit(',').next().unwrap().parse::<f64>().unwrap() / 1e9).collect()
     };
     // An election starts after one to two election timeouts.

@@ -106,9 +106,9 @@ struct Search<'a, 'b> {
 }
 
 impl Search<'_, '_> {
-    fn branches(&mut self, at: u64, of: &[RandomSource], many: u32) -> Vec<Branch> {
+    fn branches(&mut self, at: u64, of: &[RandomSource], count: u32) -> Vec<Branch> {
         let first = self.next;
-        self.next += u64::from(many);
+        self.next += u64::from(count);
         let branch = |number| Branch { at: Duration::from_nanos(at), number, of: of.to_vec() };
         (first..self.next).map(branch).collect()
     }

@@ -26,7 +26,7 @@ pub enum Fault {
     /// SIGCONT.
     Resume(MemberIndex),
     /// Arms a kill at a future event; `None` clears it.
-    CrashPoint(MemberIndex, Option<Trap>),
+    CrashPoint(MemberIndex, Option<CrashPoint>),
     /// Sets the processor time of each step; zero restores the default.
     Processor(MemberIndex, Duration),
     /// A change of the network.
@@ -52,7 +52,7 @@ pub enum End {
 
 /// A member or a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum FaultTarget {
     /// The member with this index.
     Member(MemberIndex),
     /// A link from one end to another.
@@ -250,7 +250,7 @@ pub enum CrashTrigger {
 
 /// A pending kill, triggered by an event in the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trap {
+pub struct CrashPoint {
     /// Before, within or after the event.
     pub side: Side,
     /// The triggering event.

@@ -1,6 +1,6 @@
 //! The harness: the scenario language, workloads, nemeses, and the runner that carries a script out
-//! in a [`world::World`]. It knows no world and no server. Most users want the crate `detsim`, which
-//! has all of this and the simulated world.
+//! in a [`world::World`]. It knows no world and no server. Most users want the crate `detsim`,
+//! which has all of this and the simulated world.
 
 pub mod capability;
 pub mod certainty;

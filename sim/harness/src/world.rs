@@ -16,7 +16,7 @@ use detsim_record::{
 use thiserror::Error;
 
 use crate::capability::{Capabilities, Capability};
-use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, LinkQuality, Subject};
+use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality};
 use crate::seed::RandomSource;
 
 /// A world cannot do what a scenario asks.
@@ -153,7 +153,7 @@ pub enum WorldEvent {
         exit: Exit,
     },
     /// A `Fault::CrashPoint` killed a member's process or cut its power.
-    Trapped {
+    Crashed {
         /// The member's index.
         member: MemberIndex,
     },
@@ -271,7 +271,7 @@ pub trait Faults {
     /// The quality of a healthy link between members.
     fn link_quality(&self) -> LinkQuality;
     /// The fault effects on a member or link so far; zero for effects that are not counted.
-    fn effect_counts(&self, subject: Subject) -> EffectCounts;
+    fn effect_counts(&self, target: FaultTarget) -> EffectCounts;
 }
 
 /// The clients of the cluster.
@@ -291,9 +291,9 @@ pub trait Clients {
 /// process. A tool's own failure is a result.
 pub trait Backups {
     /// Starts restoring a data directory from a saved snapshot. Completes with
-    /// `WorldEvent::Restored` or `Trapped`.
+    /// `WorldEvent::Restored` or `Crashed`.
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError>;
-    /// Starts defragmenting a database. Completes with `WorldEvent::Restored` or `Trapped`.
+    /// Starts defragmenting a database. Completes with `WorldEvent::Restored` or `Crashed`.
     fn defragment_offline(&mut self, member: MemberIndex, data_dir: &str)
     -> Result<(), WorldError>;
     /// Imports an external snapshot as if a client had saved it. Returns its content and size.
@@ -328,9 +328,9 @@ pub trait Simulation {
     fn branch(&mut self, number: u64, kinds: &[RandomSource]);
     /// The state of a member's disk.
     fn disk(&self, member: MemberIndex) -> DiskState;
-    /// Assigns a member to another of the run's clusters from its next start. Era 0 is the first
-    /// cluster; the others are restored from snapshots.
-    fn enter(&mut self, member: MemberIndex, era: usize);
+    /// Assigns a member to another of the run's clusters from its next start. Generation 0 is the
+    /// first cluster; the others are restored from snapshots.
+    fn enter(&mut self, member: MemberIndex, generation: usize);
     /// Takes the internals recorded so far, with the members' current states. Empty without
     /// [`Capability::Internals`].
     fn internals(&mut self) -> Internals;

@@ -32,7 +32,7 @@ pub struct Addresses {
 
 impl Addresses {
     /// Finds a block of free ports.
-    pub fn find() -> Result<Addresses, WorldError> {
+    pub(crate) fn find() -> Result<Addresses, WorldError> {
         let first = std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed);
         let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
         let found = bases.find_map(Addresses::reserve);
@@ -74,12 +74,12 @@ impl Addresses {
     /// members dial what a scenario invents, and on a real network somebody may be there.
     pub fn localize(&self, text: &str) -> String {
         let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
-        let pieces = text.split_inclusive(is_separator).map(|piece| {
-            let address = piece.trim_end_matches(|c: char| !c.is_ascii_digit());
+        let chunks = text.split_inclusive(is_separator).map(|chunk| {
+            let address = chunk.trim_end_matches(|c: char| !c.is_ascii_digit());
             let local = self.local(address).unwrap_or_else(|| address.to_owned());
-            local + &piece[address.len()..]
+            local + &chunk[address.len()..]
         });
-        pieces.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
+        chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
     }
 
     /// The replacement of an IPv4 address, with or without a port.

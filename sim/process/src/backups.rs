@@ -16,11 +16,11 @@ use detsim::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, Wor
 
 /// The last error message of a failed tool.
 fn exit_reason(stderr: &[u8]) -> String {
-    let said = String::from_utf8_lossy(stderr);
-    let mut errors = said.lines().filter_map(|line| line.strip_prefix("Error: "));
+    let given = String::from_utf8_lossy(stderr);
+    let mut errors = given.lines().filter_map(|line| line.strip_prefix("Error: "));
     match errors.next_back() {
         Some(error) => error.to_owned(),
-        None => said.trim_end().lines().next_back().unwrap_or_default().to_owned(),
+        None => given.trim_end().lines().next_back().unwrap_or_default().to_owned(),
     }
 }
 

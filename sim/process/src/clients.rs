@@ -94,7 +94,7 @@ impl Connection {
 
 impl ClientHost {
     /// Sockets whose clock counts from `began`.
-    pub fn new(began: Instant) -> io::Result<ClientHost> {
+    pub(crate) fn new(began: Instant) -> io::Result<ClientHost> {
         let (endpoints, tls, open, touched) = Default::default();
         let (poll, events) = (Poll::new()?, Events::with_capacity(64));
         let buffer = vec![0; READ_BYTES];

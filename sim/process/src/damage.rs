@@ -12,7 +12,7 @@ use detsim::fault::{FileDamage, Missing};
 const SECTOR: u64 = 512;
 
 /// Zeroes the last used sector of the newest segment. Returns false if there is no segment.
-pub fn tear_tail(log: &Path) -> io::Result<bool> {
+pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
     let Some((file, used)) = newest(log)? else { return Ok(false) };
     let offset = (used - 1) / SECTOR * SECTOR;
     file.write_all_at(&vec![0; (used - offset) as usize], offset)?;
@@ -21,7 +21,7 @@ pub fn tear_tail(log: &Path) -> io::Result<bool> {
 
 /// Flips a bit in the middle record of the newest segment. The bit is in the record's last byte,
 /// which is payload, so only the checksum detects it. Returns false if there is no segment.
-pub fn corrupt_middle(log: &Path) -> io::Result<bool> {
+pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
     let Some((file, used)) = newest(log)? else { return Ok(false) };
     let mut at = 0;
     while let Some((last, next)) = record(&file, at)? {
@@ -38,7 +38,7 @@ pub fn corrupt_middle(log: &Path) -> io::Result<bool> {
 }
 
 /// Removes segments, as in an incomplete copy. Returns false if there are none.
-pub fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
+pub(crate) fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
     let mut segments = segments(log)?;
     missing.of(&mut segments);
     for path in &segments {
@@ -48,7 +48,7 @@ pub fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
 }
 
 /// Damages the database or a snapshot. False where there is nothing to damage.
-pub fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
+pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
     let names: Vec<String> = files(dir)?.iter().map(|path| name(path)).collect();
     let Some(path) = damaged_file(harm, &names).map(|name| dir.join(name)) else {
         return Ok(false);

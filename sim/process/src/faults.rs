@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use detsim::capability::Capability;
 use detsim::fault::{
-    DiskFault, EffectCounts, Fault, LinkQuality, MessageClass, NetworkFault, Subject,
+    DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality, MessageClass, NetworkFault,
 };
 use detsim::world::{Faults, World, WorldError};
 use detsim_record::MemberIndex;
@@ -40,9 +40,9 @@ impl Faults for ProcessWorld {
         LinkQuality { latency, ..LinkQuality::LAN }
     }
 
-    fn effect_counts(&self, subject: Subject) -> EffectCounts {
-        match (subject, &self.relays) {
-            (Subject::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
+    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
+        match (target, &self.relays) {
+            (FaultTarget::Link(from, to), Some(relays)) => relays.effect_counts((from, to)),
             _ => EffectCounts::default(),
         }
     }
@@ -91,7 +91,7 @@ impl ProcessWorld {
     fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         let log = &self.members[member].log.clone();
         let damaged = match fault {
-            DiskFault::Recover => return self.members[member].host.make_room(),
+            DiskFault::Recover => return self.members[member].host.restore_capacity(),
             DiskFault::Full => {
                 return match self.members[member].host.fill_disk()? {
                     true => Ok(()),

@@ -47,7 +47,7 @@ impl Drop for Scratch {
 }
 
 /// Removes a directory's content, if the directory exists.
-pub fn empty(folder: &Path) -> io::Result<()> {
+pub(crate) fn empty(folder: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -65,6 +65,10 @@ pub fn empty(folder: &Path) -> io::Result<()> {
 
 /// Copies a folder with the folders and regular files below it, which keep their permissions.
 /// Zeros become holes.
+///
+/// # Errors
+///
+/// If a file cannot be read or written.
 pub fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;

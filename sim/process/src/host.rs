@@ -49,7 +49,10 @@ pub struct Incarnation {
 
 impl Host {
     /// Creates the directory.
-    pub fn new(directory: PathBuf, small_disk: Option<SmallDisk>) -> Result<Host, WorldError> {
+    pub(crate) fn new(
+        directory: PathBuf,
+        small_disk: Option<SmallDisk>,
+    ) -> Result<Host, WorldError> {
         std::fs::create_dir_all(&directory).map_err(|error| harness(&directory, &error))?;
         if let Some(disk) = &small_disk {
             let link = directory.join("disk");
@@ -70,7 +73,7 @@ impl Host {
     }
 
     /// Fills the member's disk. Returns false if the member uses the machine's disk.
-    pub fn fill_disk(&mut self) -> Result<bool, WorldError> {
+    pub(crate) fn fill_disk(&mut self) -> Result<bool, WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(false) };
         // Pause the process, because concurrent writes would be lost.
         let is_running = self.is_running() && !self.is_paused;
@@ -86,9 +89,9 @@ impl Host {
     }
 
     /// Undoes `fill_disk`.
-    pub fn make_room(&self) -> Result<(), WorldError> {
+    pub(crate) fn restore_capacity(&self) -> Result<(), WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(()) };
-        disk.make_room().map_err(|error| harness(&disk.path(), &error))
+        disk.restore_capacity().map_err(|error| harness(&disk.path(), &error))
     }
 
     /// Copies the member's own file system to the machine's disk, so that its files persist.
@@ -177,7 +180,7 @@ impl Host {
     }
 
     /// Removes everything on the member's disk.
-    pub fn wipe(&mut self) -> Result<(), WorldError> {
+    pub(crate) fn wipe(&mut self) -> Result<(), WorldError> {
         self.set_disk_aside("wipe").map_err(|error| harness(&self.directory, &error))
     }
 
@@ -206,7 +209,7 @@ impl Host {
 
     /// Starts a process with an empty environment, because an inherited `ETCD_...` or proxy
     /// variable would affect the run.
-    pub fn start(&mut self, program: &Path, arguments: &[String]) -> Result<(), WorldError> {
+    pub(crate) fn start(&mut self, program: &Path, arguments: &[String]) -> Result<(), WorldError> {
         assert!(self.child.is_none(), "the world asks for one process at a time");
         let disk = self.directory.join("disk");
         std::fs::create_dir_all(&disk).map_err(|error| harness(&disk, &error))?;
@@ -241,13 +244,13 @@ impl Host {
     }
 
     /// Asks the process to stop.
-    pub fn terminate(&mut self) -> Result<(), WorldError> {
+    pub(crate) fn terminate(&mut self) -> Result<(), WorldError> {
         self.is_stopping = true;
         self.signal(Signal::TERM)
     }
 
     /// Pauses the process, and returns once all its threads have stopped.
-    pub fn pause(&mut self) -> Result<(), WorldError> {
+    pub(crate) fn pause(&mut self) -> Result<(), WorldError> {
         self.signal(Signal::STOP)?;
         let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -258,7 +261,7 @@ impl Host {
     }
 
     /// Resumes the process.
-    pub fn resume(&mut self) -> Result<(), WorldError> {
+    pub(crate) fn resume(&mut self) -> Result<(), WorldError> {
         self.signal(Signal::CONT)?;
         self.is_paused = false;
         Ok(())

@@ -2,9 +2,9 @@
 //! validates the simulation and the scenarios' expectations against real servers.
 //!
 //! Time is real, and runs are not deterministic. Clients are those of the loop world, on real
-//! sockets. Processes are started, signalled and reaped on the world's own thread, and none outlives
-//! the world. Links can be broken if they go through relays, logs can be damaged, and with root,
-//! small disks can be filled. The harness's own requests bypass the relays.
+//! sockets. Processes are started, signalled and reaped on the world's own thread, and none
+//! outlives the world. Links can be broken if they go through relays, logs can be damaged, and with
+//! root, small disks can be filled. The harness's own requests bypass the relays.
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,

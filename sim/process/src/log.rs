@@ -31,8 +31,8 @@ pub fn exit_reason(log: &str) -> String {
         parsed.iter().rev().find_map(|line| {
             let is_level = line["level"].as_str().is_some_and(|level| levels.contains(&level));
             let error = line["error"].as_str();
-            let said = if must_carry_error { error } else { error.or(line["msg"].as_str()) };
-            said.filter(|_| is_level).map(str::to_owned)
+            let given = if must_carry_error { error } else { error.or(line["msg"].as_str()) };
+            given.filter(|_| is_level).map(str::to_owned)
         })
     };
     let panicked =

@@ -50,12 +50,12 @@ pub enum Dialers {
 
 #[derive(Debug, Default)]
 struct Shared {
-    state: Mutex<State>,
+    state: Mutex<Links>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct Links {
     is_over: bool,
     cuts: BTreeSet<Link>,
     /// The qualities of degraded links.
@@ -81,7 +81,7 @@ struct Connection {
     unnotified: Option<End>,
 }
 
-impl State {
+impl Links {
     /// Breaks and counts the connections between two ends that wait for a cut to heal. A dialer
     /// that is `unnotified` finds out only then.
     fn break_waiting(&mut self, link: Link, unnotified: Option<End>) -> i64 {
@@ -106,7 +106,7 @@ impl Connection {
 
 impl Relays {
     /// Puts a relay in front of the member that will listen at `upstream`.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         member: MemberIndex,
         dialers: Dialers,
@@ -216,7 +216,7 @@ impl Drop for Relays {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Links> {
         self.state.lock().expect("no thread panics while it holds the lock")
     }
 

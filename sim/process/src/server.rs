@@ -47,7 +47,7 @@ pub struct Server {
 
 impl Server {
     /// Identifies a binary from its `--version` output.
-    pub fn identify(program: &Path) -> Result<Server, WorldError> {
+    pub(crate) fn identify(program: &Path) -> Result<Server, WorldError> {
         let harness = |why: String| WorldError::Harness(format!("{}: {why}", program.display()));
         // A process starts in its own folder, where a relative path would mean something else.
         let program = program.canonicalize().map_err(|error| harness(error.to_string()))?;
@@ -56,9 +56,9 @@ impl Server {
             .env_clear()
             .output()
             .map_err(|error| harness(error.to_string()))?;
-        let said = String::from_utf8_lossy(&output.stdout);
+        let given = String::from_utf8_lossy(&output.stdout);
         let version =
-            version_of(&said).ok_or_else(|| harness("it is neither etcd nor detcd".into()))?;
+            version_of(&given).ok_or_else(|| harness("it is neither etcd nor detcd".into()))?;
         Ok(Server { program, minor: minor_of(&version), version, compat: None })
     }
 
@@ -78,7 +78,7 @@ impl Server {
     }
 
     /// The flags as this server names them.
-    pub fn translate(
+    pub(crate) fn translate(
         &self,
         flags: Vec<(String, String)>,
     ) -> Result<Vec<(String, String)>, WorldError> {
@@ -103,7 +103,7 @@ impl Server {
 }
 
 /// Identifies binaries. A detcd that runs alongside an etcd emulates that etcd's version.
-pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, WorldError> {
+pub(crate) fn identify(programs: &[&Path]) -> Result<Vec<Server>, WorldError> {
     let mut servers: Vec<Server> =
         programs.iter().map(|program| Server::identify(program)).collect::<Result<_, _>>()?;
     let beside = servers.iter().find_map(|server| server.minor);
@@ -113,7 +113,11 @@ pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, WorldError> {
     Ok(servers)
 }
 
-/// A binary's name and version: `etcd 3.6.18`, `detcd 0.1.0`. Fails if it is neither.
+/// A binary's name and version: `etcd 3.6.18`, `detcd 0.1.0`.
+///
+/// # Errors
+///
+/// If the program cannot be run, or is neither.
 pub fn version(program: &Path) -> Result<String, WorldError> {
     Ok(Server::identify(program)?.version)
 }
@@ -123,8 +127,8 @@ pub fn cannot(what: String) -> WorldError {
 }
 
 /// Name and version, from what `--version` prints. detcd has its own where etcd has its commit.
-fn version_of(said: &str) -> Option<String> {
-    let after = |prefix: &str| said.lines().find_map(|line| line.strip_prefix(prefix));
+fn version_of(given: &str) -> Option<String> {
+    let after = |prefix: &str| given.lines().find_map(|line| line.strip_prefix(prefix));
     let detcd = after("Git SHA: detcd-").map(|version| format!("detcd {version}"));
     detcd.or_else(|| Some(format!("etcd 3.{}", after("etcd Version: 3.")?)))
 }

@@ -21,8 +21,8 @@ impl ProcessWorld {
     /// A member's status; `None` if it does not answer.
     pub(crate) fn ask_status(&mut self, member: MemberIndex) -> Option<MemberStatus> {
         let outcome = self.probe(member)?;
-        let asked = &self.members[member];
-        let (ready, identity) = (!asked.host.is_stopping(), asked.identity);
+        let requested = &self.members[member];
+        let (ready, identity) = (!requested.host.is_stopping(), requested.identity);
         let serving = MemberStatus { running: true, ready, identity, ..MemberStatus::default() };
         let reply = match outcome {
             Outcome::Ok(reply) => reply,

@@ -1,5 +1,5 @@
-//! The clients of a run, without I/O: they turn operations into calls on connections, and what comes
-//! back into outcomes. Their host owns the sockets and the clock.
+//! The clients of a run, without I/O: they turn operations into calls on connections, and what
+//! comes back into outcomes. Their host owns the sockets and the clock.
 //!
 //! A client talks only to the member that it was given, and never retries. An operation fails for
 //! certain if it was refused, or never left; a write without an answer has an unknown outcome.

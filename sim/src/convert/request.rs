@@ -71,8 +71,8 @@ pub fn shape(call: &Call) -> Shape {
             let (name, password) = (user.clone(), password.clone());
             Request::Authenticate(pb::AuthenticateRequest { name, password })
         }
-        Call::Auth(asked) => Request::Auth(Box::new(auth_request(asked))),
-        Call::Concurrency(asked) => concurrency_request(asked),
+        Call::Auth(requested) => Request::Auth(Box::new(auth_request(requested))),
+        Call::Concurrency(requested) => concurrency_request(requested),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
         Call::Snapshot { .. } => {
             let message = StreamMessage::Snapshot(pb::SnapshotRequest {});
@@ -90,14 +90,14 @@ pub fn shape(call: &Call) -> Shape {
     Shape::Unary(Box::new(request))
 }
 
-fn concurrency_request(asked: &ConcurrencyCall) -> Request {
-    let name = asked.name().0.to_bytes();
-    let value = asked.value().map(|value| value.0.to_bytes()).unwrap_or_default();
+fn concurrency_request(requested: &ConcurrencyCall) -> Request {
+    let name = requested.name().0.to_bytes();
+    let value = requested.value().map(|value| value.0.to_bytes()).unwrap_or_default();
     let leader = |it: &Contender, rev: i64| {
         let (name, key, lease) = (it.name.0.to_bytes(), it.key().0.to_bytes(), it.lease);
         Some(v3electionpb::LeaderKey { name, key, rev, lease })
     };
-    match asked {
+    match requested {
         ConcurrencyCall::Lock(it) => Request::Lock(v3lockpb::LockRequest { name, lease: it.lease }),
         ConcurrencyCall::Unlock(it) => {
             Request::Unlock(v3lockpb::UnlockRequest { key: it.key().0.to_bytes() })
@@ -117,9 +117,9 @@ fn concurrency_request(asked: &ConcurrencyCall) -> Request {
     }
 }
 
-fn auth_request(asked: &AuthCall) -> AuthRequest {
+fn auth_request(requested: &AuthCall) -> AuthRequest {
     let both = |one: &String, other: &String| (one.clone(), other.clone());
-    match asked {
+    match requested {
         AuthCall::Enable => AuthRequest::Enable(pb::AuthEnableRequest {}),
         AuthCall::Disable => AuthRequest::Disable(pb::AuthDisableRequest {}),
         AuthCall::Status => AuthRequest::Status(pb::AuthStatusRequest {}),

@@ -107,7 +107,7 @@ impl Backups for LoopWorld {
             // The snapshot has only password hashes, so clients cannot log in by password.
             self.shared.clients.credentials = Credentials::Certificate(ROOT.to_owned());
         }
-        self.shared.observer.imported(self.shared.kernel.now().0, imported.clone());
+        self.shared.observer.imported(self.shared.now(), imported.clone());
         Ok((imported, size))
     }
 

@@ -1,16 +1,16 @@
-//! Faults of links and disks, and crash points. The kernel injects them, except those that depend on
-//! etcd's messages or files.
+//! Faults of links and disks, and crash points. The kernel injects them, except those that depend
+//! on etcd's messages or files.
 
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;
-use detsim_kernel::{CrashPoint, HostId};
+use detsim_kernel::HostId;
 use detsim_record::MemberIndex;
 
 use super::{CLIENTS, LoopWorld, Shared, host_of};
 use crate::disk::{Fault as DeviceFault, OperationKind, VirtualDisk};
 use crate::fault::{
-    CrashTrigger, DiskFault, EffectCounts, End, Fault, FaultEffect, LinkQuality, MessageClass,
-    NetworkFault, Side, Subject, Trap,
+    CrashPoint, CrashTrigger, DiskFault, EffectCounts, End, Fault, FaultEffect, FaultTarget,
+    LinkQuality, MessageClass, NetworkFault, Side,
 };
 use crate::world::{Faults, WorldError};
 
@@ -61,7 +61,7 @@ impl Shared {
     /// Counts a raft message toward a member's crash point. Returns its side if this is it.
     #[inline]
     pub(super) fn count_message(&mut self, index: MemberIndex, kind: MessageType) -> Option<Side> {
-        let Trap { side, occasion, count, .. } = self.hosts[index].crash_point.as_mut()?;
+        let CrashPoint { side, occasion, count, .. } = self.hosts[index].crash_point.as_mut()?;
         let CrashTrigger::Send(class) = *occasion else { return None };
         if *count == 0 || class != MessageClass::All && class_of(kind) != Some(class) {
             return None;
@@ -173,12 +173,12 @@ impl LoopWorld {
     }
 
     /// Sets or clears the point at which a host's process is killed.
-    pub(super) fn set_crash_point(&mut self, index: MemberIndex, point: Option<Trap>) {
+    pub(super) fn set_crash_point(&mut self, index: MemberIndex, point: Option<CrashPoint>) {
         use OperationKind::{Metadata, Sync, Write};
         self.shared.fact(("crash point", index, format!("{point:?}")));
         let host = &mut self.shared.hosts[index];
         (host.crash_point, host.crashes_after) = (point, None);
-        let on_disk = point.and_then(|Trap { side, occasion, count, power, .. }| {
+        let on_disk = point.and_then(|CrashPoint { side, occasion, count, power, .. }| {
             let kinds: &[OperationKind] = match occasion {
                 CrashTrigger::Write => &[Write],
                 CrashTrigger::Sync => &[Sync],
@@ -186,7 +186,7 @@ impl LoopWorld {
                 CrashTrigger::Disk => &[Write, Sync, Metadata],
                 CrashTrigger::Send(_) => return None,
             };
-            Some(CrashPoint { kinds, count, side, cuts_power: power })
+            Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power })
         });
         self.shared.kernel.set_crash_point(host_of(index), on_disk);
     }
@@ -242,14 +242,14 @@ impl Faults for LoopWorld {
         self.shared.options.peers.clone()
     }
 
-    fn effect_counts(&self, subject: Subject) -> EffectCounts {
+    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         let kernel = &self.shared.kernel;
-        match subject {
-            Subject::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
-            Subject::Member(index) if index.0 < self.names.len() => {
+        match target {
+            FaultTarget::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
+            FaultTarget::Member(index) if index.0 < self.names.len() => {
                 kernel.host_effects(host_of(index))
             }
-            Subject::Member(_) => EffectCounts::default(),
+            FaultTarget::Member(_) => EffectCounts::default(),
         }
     }
 }

@@ -11,7 +11,7 @@ use detsim_record::{LOG_LINES_MAX, LogEvent, LogLevel, MemberLog, Time};
 /// The last `LOG_LINES_MAX` lines of a host, with their times in nanoseconds.
 #[derive(Debug, Default)]
 pub struct HostLog {
-    lines: VecDeque<(u64, LogLine)>,
+    lines: VecDeque<(Time, LogLine)>,
     dropped: u64,
     /// How many lines, dropped ones included, were written before the last process started.
     earlier: u64,
@@ -19,7 +19,7 @@ pub struct HostLog {
 
 impl HostLog {
     /// Adds a line.
-    pub fn write(&mut self, time: u64, line: LogLine) {
+    pub fn write(&mut self, time: Time, line: LogLine) {
         if self.lines.len() == LOG_LINES_MAX {
             self.lines.pop_front();
             self.dropped += 1;
@@ -33,14 +33,14 @@ impl HostLog {
     }
 
     /// The lines of the running process, or of the last one.
-    pub fn of_last_process(&self) -> impl Iterator<Item = &(u64, LogLine)> {
+    pub fn of_last_process(&self) -> impl Iterator<Item = &(Time, LogLine)> {
         self.lines.range(self.earlier.saturating_sub(self.dropped) as usize..)
     }
 
     /// The log for a run's record.
     pub fn into_record(self) -> MemberLog {
-        let event = |(at, line): (u64, LogLine)| LogEvent {
-            at: Time(at),
+        let event = |(at, line): (Time, LogLine)| LogEvent {
+            at,
             level: match line.level {
                 Level::Debug => LogLevel::Debug,
                 Level::Info => LogLevel::Info,
@@ -63,8 +63,8 @@ mod tests {
     #[test]
     fn a_restart_keeps_earlier_lines_apart_and_a_long_log_counts_what_it_drops() {
         let mut log = HostLog::default();
-        let write = |log: &mut HostLog, many: usize| {
-            (0..many).for_each(|_| log.write(0, LogLine::new(Level::Info, "line")));
+        let write = |log: &mut HostLog, count: usize| {
+            (0..count).for_each(|_| log.write(Time::ZERO, LogLine::new(Level::Info, "line")));
         };
         write(&mut log, LOG_LINES_MAX - 1);
         log.begin_process();

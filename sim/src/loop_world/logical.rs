@@ -36,7 +36,7 @@ const CHAIN_MAX: usize = 32;
 
 /// A state of a database.
 #[derive(Clone, Debug, Default)]
-struct State {
+struct Contents {
     image: DatabaseImage,
     /// The total size of all rows.
     row_bytes: u64,
@@ -44,7 +44,7 @@ struct State {
     most_bytes: u64,
 }
 
-impl State {
+impl Contents {
     fn apply(&mut self, changes: &[BucketChange]) {
         for change in changes {
             let bytes = |value: &Bytes| (change.key.len() + value.len()) as u64 + ROW_BYTES;
@@ -64,7 +64,7 @@ impl State {
 /// How a state is retained. After each whole one, the next commits copy the nodes that they change.
 #[derive(Debug)]
 enum Retained {
-    Whole(State),
+    Whole(Contents),
     /// The state of this number, with these changes applied.
     After(u64, Vec<BucketChange>),
 }
@@ -88,7 +88,7 @@ impl LogicalEngine {
     }
 
     /// The state of this number, and how many commits lie between it and a whole one.
-    fn state(&self, number: u64) -> Option<(State, usize)> {
+    fn state(&self, number: u64) -> Option<(Contents, usize)> {
         match self.states.borrow().get(number as usize)? {
             Retained::Whole(state) => Some((state.clone(), 0)),
             Retained::After(before, changes) => {
@@ -102,7 +102,7 @@ impl LogicalEngine {
 
 impl Engine for LogicalEngine {
     fn create(&self, disk: &Arc<dyn Disk>, path: &Path) -> Result<(), DatabaseError> {
-        let state = State { image: DatabaseImage::initial(), ..State::default() };
+        let state = Contents { image: DatabaseImage::initial(), ..Contents::default() };
         let name = name_of(self.add(Retained::Whole(state)), 0);
         write_new(&**disk, path, &name)
     }
@@ -167,7 +167,7 @@ struct LogicalDatabase {
     path: String,
     file: Box<dyn File>,
     number: u64,
-    state: State,
+    state: Contents,
     /// The commits since the last state that was retained whole.
     chain: usize,
     has_failed: bool,
@@ -218,7 +218,7 @@ impl Database for LogicalDatabase {
     }
 
     fn copy_into(&mut self, path: &Path) -> Result<(), DatabaseError> {
-        let state = State { most_bytes: self.state.row_bytes, ..self.state.clone() };
+        let state = Contents { most_bytes: self.state.row_bytes, ..self.state.clone() };
         let index = consistent_index(&state.image);
         let name = name_of(self.engine.add(Retained::Whole(state)), index);
         write_new(&*self.disk, path, &name)
@@ -228,7 +228,7 @@ impl Database for LogicalDatabase {
 #[derive(Debug)]
 struct PinnedState {
     name: [u8; FILE_BYTES],
-    state: State,
+    state: Contents,
 }
 
 impl Pinned for PinnedState {

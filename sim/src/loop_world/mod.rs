@@ -1,4 +1,5 @@
-//! The loop world: members and clients as guests of the kernel, on one virtual clock, in one thread.
+//! The loop world: members and clients as guests of the kernel, on one virtual clock, in one
+//! thread.
 //!
 //! A run is a function of the options, the seed, and the calls made on the world. `README.md` in
 //! this directory says how things behave, and what is not modelled.
@@ -31,7 +32,7 @@ use detcd::storage::bolt::BoltOptions;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::wal::WalSettings;
 use detsim_kernel::HostId;
-use detsim_record::{MemberIndex, MemberName, PerMember};
+use detsim_record::{MemberIndex, MemberName, PerMember, Time};
 use rand_chacha::rand_core::RngCore;
 
 use self::clients::{ClientHost, Connections};
@@ -43,7 +44,7 @@ use self::process::Process;
 use crate::capability::{Capabilities, Capability};
 use crate::client::{self, ClientEvent, ClientFrame, Clients, ServerFrame};
 use crate::disk::{DiskTimes, VirtualDisk};
-use crate::fault::{LinkQuality, MessageClass, Trap};
+use crate::fault::{CrashPoint, LinkQuality, MessageClass};
 use crate::language::Script;
 pub use crate::run::{DatabaseKind, Wire};
 use crate::seed::Stream;
@@ -153,7 +154,7 @@ struct Host {
     /// How its last process ended.
     exit: Option<Exit>,
     /// Where its process is to be killed.
-    crash_point: Option<Trap>,
+    crash_point: Option<CrashPoint>,
     /// That is once its snapshot for this peer is over.
     crashes_after: Option<MemberId>,
 }
@@ -179,12 +180,17 @@ struct Shared {
 }
 
 impl Shared {
+    fn now(&self) -> Time {
+        Time(self.kernel.now().0)
+    }
+
     fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
         self.kernel.trace.fact(self.kernel.now(), what);
     }
 
     fn log(&mut self, index: MemberIndex, line: LogLine) {
-        self.hosts[index].log.write(self.kernel.now().0, line);
+        let now = self.now();
+        self.hosts[index].log.write(now, line);
     }
 
     /// A handle to a member's disk for its current process.
@@ -206,9 +212,9 @@ impl Shared {
 
     /// Where the member `id` runs, or last ran, in the cluster of the member `asker`.
     fn index_of(&self, asker: MemberIndex, id: MemberId) -> Option<MemberIndex> {
-        let wanted = Some((id, self.hosts[asker].identity?.1));
-        let running = self.hosts.index_where(|it| it.runs_member && it.identity == wanted);
-        running.or_else(|| self.hosts.index_where(|host| host.identity == wanted))
+        let expected = Some((id, self.hosts[asker].identity?.1));
+        let running = self.hosts.index_where(|it| it.runs_member && it.identity == expected);
+        running.or_else(|| self.hosts.index_where(|host| host.identity == expected))
     }
 }
 

@@ -175,7 +175,7 @@ impl LoopWorld {
         self.shared.fact(("crash point", index));
         let has_lost_power = self.shared.hosts[index].crash_point.take().is_some_and(|it| it.power);
         self.killed(index, if has_lost_power { "power loss" } else { "signal: killed" });
-        self.happened.push_back(WorldEvent::Trapped { member: index });
+        self.happened.push_back(WorldEvent::Crashed { member: index });
     }
 
     fn killed(&mut self, index: MemberIndex, reason: &str) {
@@ -185,7 +185,7 @@ impl LoopWorld {
     /// Drops a process that the kernel has ended.
     fn forget(&mut self, index: MemberIndex, exit: Exit) {
         self.processes[index] = None;
-        self.shared.observer.flush_deferred(index, self.shared.kernel.now().0);
+        self.shared.observer.flush_deferred(index, self.shared.now());
         let host = &mut self.shared.hosts[index];
         (host.exit, host.runs_member, host.crashes_after) = (Some(exit), false, None);
     }

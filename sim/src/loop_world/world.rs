@@ -27,7 +27,7 @@ impl World for LoopWorld {
     }
 
     fn now(&self) -> Time {
-        Time(self.shared.kernel.now().0)
+        self.shared.now()
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
@@ -177,13 +177,13 @@ impl Simulation for LoopWorld {
         }
     }
 
-    fn enter(&mut self, member: MemberIndex, era: usize) {
-        self.shared.observer.enter(member, era);
+    fn enter(&mut self, member: MemberIndex, generation: usize) {
+        self.shared.observer.enter(member, generation);
     }
 
     fn internals(&mut self) -> Internals {
         self.sample_all();
-        let mut internals = self.shared.observer.take_recorded(self.shared.kernel.now().0);
+        let mut internals = self.shared.observer.take_recorded(self.shared.now());
         internals.identities.resize(self.names.len(), 0);
         internals
     }

@@ -1,8 +1,8 @@
-//! Tests that runs record the start, end and subjects of each fault.
+//! Tests that runs record the start, end and targets of each fault.
 
 use std::collections::BTreeMap;
 
-use detsim_record::{FaultKind, Mark, RunRecord, Verdict};
+use detsim_record::{FaultEvent, FaultKind, RunRecord, Verdict};
 
 use detsim::language::parse;
 use detsim::loop_world;
@@ -20,25 +20,25 @@ fn of(faults: &str) -> RunRecord {
     record
 }
 
-/// Each fault's kind, with the incidents that began and ended it.
+/// Each fault's kind, with the nemesis events that began and ended it.
 fn spans(record: &RunRecord) -> Vec<(FaultKind, String, String)> {
     let mut spans = Vec::new();
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for incident in &record.history.incidents {
-        for mark in &incident.marks {
-            match mark {
-                Mark::Begins(fault) => {
+    for event in &record.history.nemesis_events {
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Begins(fault) => {
                     assert!(open.insert(fault.id, spans.len()).is_none());
-                    spans.push((fault.kind, incident.what.clone(), "lasts".to_owned()));
+                    spans.push((fault.kind, event.what.clone(), "lasts".to_owned()));
                 }
-                Mark::Ends { fault, .. } => {
+                FaultEvent::Ends { fault, .. } => {
                     let index = open.remove(fault).expect("it began");
                     // Ignore the exit code and reason.
-                    let what = incident.what.split(" code=").next();
+                    let what = event.what.split(" code=").next();
                     spans[index].2 = what.unwrap_or_default().to_owned();
                 }
-                Mark::Happens { fault, .. } => {
-                    spans.push((fault.kind, incident.what.clone(), "at once".to_owned()));
+                FaultEvent::Happens { fault, .. } => {
+                    spans.push((fault.kind, event.what.clone(), "at once".to_owned()));
                 }
                 _ => {}
             }
@@ -89,7 +89,7 @@ fn clock_faults_last_until_reverted() {
 }
 
 #[test]
-fn disk_faults_slow_processors_and_traps_last_until_cleared() {
+fn disk_faults_slow_processors_and_crash_points_last_until_cleared() {
     for fault in ["hang", "sync-latency=20ms", "bandwidth=1MB", "syncs-lie", "names-lie"] {
         let kind = match fault {
             "hang" => FaultKind::Hang,
@@ -111,8 +111,8 @@ fn disk_faults_slow_processors_and_traps_last_until_cleared() {
         "kill-at n1 before=sync\nput k v via=n2; expect any\nwait 1s\nkill-at n2 before=sync count=99\n\
          kill-at n2 never\nstart n1",
         &[
-            (FaultKind::KillToCome, "kill-at n1 before=sync", "kill n1"),
-            (FaultKind::KillToCome, "kill-at n2 before=sync count=99", "kill-at n2 never"),
+            (FaultKind::CrashPoint, "kill-at n1 before=sync", "kill n1"),
+            (FaultKind::CrashPoint, "kill-at n2 before=sync count=99", "kill-at n2 never"),
         ],
     );
 }

@@ -9,7 +9,7 @@ use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
 use detsim_record::{
-    AuthCall, Blob, Call, ClientId, Command, FaultKind, Finding, Mark, MemberIndex, OpId,
+    AuthCall, Blob, Call, ClientId, Command, FaultEvent, FaultKind, Finding, MemberIndex, OpId,
     Operation, Outcome, Range, RunRecord, Time, Verdict, lasting_faults,
 };
 
@@ -66,10 +66,10 @@ fn every_exemption_is_needed_and_a_defect_just_outside_it_is_found() {
 /// Edits a defect into the record that misses the exemption's cause, scope or end by a little.
 /// `waived` is what is found without the exemption.
 fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) {
-    let faults = lasting_faults(&record.history.incidents);
+    let faults = lasting_faults(&record.history.nemesis_events);
     let (began, ended) = faults.last().map_or_else(Default::default, |it| (it.from, it.felt_until));
     let excused = waived.operations.last().map(|op| op.0 as usize);
-    let last_incident = record.history.incidents.last().map_or(Time::ZERO, |last| last.at);
+    let last_event = record.history.nemesis_events.last().map_or(Time::ZERO, |last| last.at);
     let last_ready = record.internals.ready.last().map_or(Time::ZERO, |last| last.at);
     let operations = &mut record.history.operations;
     match exemption {
@@ -92,9 +92,10 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         }
         // One follower is enough.
         Exemption::NoQuorum => {
-            let marks = record.history.incidents.iter_mut().flat_map(|it| &mut it.marks);
-            for mark in marks {
-                if let Mark::Begins(fault) = mark {
+            let fault_events =
+                record.history.nemesis_events.iter_mut().flat_map(|it| &mut it.fault_events);
+            for fault_event in fault_events {
+                if let FaultEvent::Begins(fault) = fault_event {
                     fault.links.truncate(1);
                 }
             }
@@ -115,12 +116,12 @@ fn step_outside(exemption: Exemption, record: &mut RunRecord, waived: &Finding) 
         }
         Exemption::Unhealed => {
             let within = Duration::from_millis(record.history.settings.recovery_within_ms);
-            fail(record, 0, last_incident.after(within), Duration::from_millis(200));
+            fail(record, 0, last_event.after(within), Duration::from_millis(200));
         }
         // The renewal comes when the cluster has long been quiet.
         Exemption::StaleLeader => {
             let renewal = &mut operations[excused.expect("a request")];
-            renewal.invoked = last_incident.after(TOO_LONG);
+            renewal.invoked = last_event.after(TOO_LONG);
             renewal.completed = renewal.invoked.after(INSTANT);
         }
         _ => change_cause(exemption, record),
@@ -148,7 +149,10 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
             let mut log = record.internals.committed.iter_mut();
             let expiry = log.find(|it| matches!(it.command, Command::LeaseExpired { .. }));
             expiry.expect("the lease expires").at = record.history.ended;
-            record.history.incidents.retain(|it| it.faults().all(|it| it.kind != FaultKind::Link));
+            record
+                .history
+                .nemesis_events
+                .retain(|it| it.faults().all(|it| it.kind != FaultKind::Link));
         }
         // The change is about another key.
         Exemption::UnknownAuthChange => {
@@ -208,7 +212,7 @@ fn add(record: &mut RunRecord, member: usize, call: Call, invoked: Time, takes: 
 #[test]
 fn an_option_withholds_an_exemption() {
     let text = format!("option without-exemption=paused\n{}", scenario(Exemption::Paused));
-    assert_eq!(simulate(&text, 1).signature, "answers/hangs");
+    assert_eq!(simulate(&text, 1).signature, "responsiveness/hangs");
 }
 
 #[test]

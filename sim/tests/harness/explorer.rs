@@ -6,7 +6,7 @@ use detsim::loop_world;
 use detsim::run::{Setup, run};
 use detsim::swarm::FAULTS;
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim_record::{DiskTransition, Mark, RunRecord, Verdict};
+use detsim_record::{DiskTransition, FaultEvent, RunRecord, Verdict};
 
 fn simulate(trial: &Trial) -> RunRecord {
     let (script, seed) = (&trial.drawn.script, trial.seed);
@@ -28,9 +28,9 @@ fn a_branch_repeats_its_run_and_crashes_the_member_within_the_job() {
         assert!(branch.simulated_ns < parent.simulated_ns / 2);
         let is_crashed = |job: &DiskTransition| {
             let during = job.at..job.at.after(Duration::from_secs(1));
-            let mut incidents =
-                branch.history.incidents.iter().filter(|it| during.contains(&it.at));
-            incidents.any(|it| it.marks.contains(&Mark::Ended(job.member)))
+            let mut nemesis_events =
+                branch.history.nemesis_events.iter().filter(|it| during.contains(&it.at));
+            nemesis_events.any(|it| it.fault_events.contains(&FaultEvent::Ended(job.member)))
         };
         let jobs = branch.internals.transitions.iter();
         let mut jobs = jobs.filter(|it| Some(&it.name) == trial.transition.as_ref());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Effect, Incident, Mark, RunRecord, Verdict};
+use detsim_record::{Effect, FaultEvent, NemesisEvent, RunRecord, Verdict};
 
 use detsim::language::parse;
 use detsim::loop_world;
@@ -28,8 +28,9 @@ fn under(nemesis: &str, seed: u64) -> RunRecord {
     record
 }
 
-/// For each nemesis: its statement, the incident that begins its fault, a later incident, and its
-/// expected effect. The effect is empty if the incidents already show it, as for an exit.
+/// For each nemesis: its statement, the nemesis event that begins its fault, a later nemesis event,
+/// and its expected effect. The effect is empty if the nemesis events already show it, as for an
+/// exit.
 const FAULTS: &[(&str, &str, &str, &str)] = &[
     ("partition shape=leader every=1s for=2s", "cut n", "heal n", "messages held"),
     ("one-way every=1s for=2s", "cut n", "heal n", "messages held"),
@@ -87,20 +88,21 @@ const FAULTS: &[(&str, &str, &str, &str)] = &[
 const WITHOUT_CLIENTS: &str = "half-open clients=100% direction=out every=1s";
 const WITHOUT_MEMBER: &str = "half-open clients=100% direction=in every=1s";
 
-/// The first incident at or after index `from` whose text contains `what`.
-fn find<'r>(record: &'r RunRecord, what: &str, from: usize) -> Option<(usize, &'r Incident)> {
-    let incidents = record.history.incidents.iter().enumerate().skip(from);
-    let mut incidents = incidents.filter(|(_, it)| !it.what.starts_with("start n1 n2 n3"));
-    incidents.find(|(_, it)| it.what.contains(what))
+/// The first nemesis event at or after index `from` whose text contains `what`.
+fn find<'r>(record: &'r RunRecord, what: &str, from: usize) -> Option<(usize, &'r NemesisEvent)> {
+    let nemesis_events = record.history.nemesis_events.iter().enumerate().skip(from);
+    let mut nemesis_events =
+        nemesis_events.filter(|(_, it)| !it.what.starts_with("start n1 n2 n3"));
+    nemesis_events.find(|(_, it)| it.what.contains(what))
 }
 
 /// The total effect of a run's faults.
 fn effect(record: &RunRecord) -> Effect {
     let mut done = Effect::new();
-    let marks = record.history.incidents.iter().flat_map(|it| &it.marks);
+    let fault_events = record.history.nemesis_events.iter().flat_map(|it| &it.fault_events);
     let unended = record.history.unended.iter().map(|(_, effect)| effect);
-    for (what, many) in marks.filter_map(Mark::effect).chain(unended).flatten() {
-        *done.entry(what.clone()).or_default() += many;
+    for (what, count) in fault_events.filter_map(FaultEvent::effect).chain(unended).flatten() {
+        *done.entry(what.clone()).or_default() += count;
     }
     done
 }
@@ -114,8 +116,8 @@ fn every_nemesis_begins_has_its_effect_and_ends_and_the_cluster_heals() {
     for (nemesis, begins, ends, does) in FAULTS {
         let record = under(nemesis, 1);
         let seen = || {
-            let incidents = record.history.incidents.iter();
-            incidents.map(|it| format!("{:?} {}\n", it.at, it.what)).collect::<String>()
+            let nemesis_events = record.history.nemesis_events.iter();
+            nemesis_events.map(|it| format!("{:?} {}\n", it.at, it.what)).collect::<String>()
         };
         let Some((begun, begin)) = find(&record, begins, 0) else {
             panic!("{nemesis}: no `{begins}` in\n{}", seen());
@@ -125,7 +127,7 @@ fn every_nemesis_begins_has_its_effect_and_ends_and_the_cluster_heals() {
         };
         assert!(begin.at <= end.at);
         let done = effect(&record);
-        let has_done = done.get(*does).is_some_and(|many| *many > 0);
+        let has_done = done.get(*does).is_some_and(|count| *count > 0);
         assert!(has_done || does.is_empty(), "{nemesis} has done {done:?}, not {does}\n{}", seen());
     }
 }
@@ -192,24 +194,24 @@ fn syncs_are_not_faked_during_a_membership_change() {
                 expect all ready\nwait 6s\nnemesis membership change=replace every=1s for=1s\n\
                 nemesis lies about=syncs every=200ms for=100ms\nrun 30s\nheal\n";
     let script = parse("test", text, VOCABULARY).expect("it is a script");
-    let (mut asked, mut begun) = (0, 0);
+    let (mut requested, mut begun) = (0, 0);
     for seed in 1..=8 {
         let record = run(&Setup { scenario: "test", script: &script, seed }, &mut {
             loop_world(&script, seed)
         });
         let mut is_changing = false;
-        for incident in &record.history.incidents {
-            let what = incident.what.as_str();
+        for event in &record.history.nemesis_events {
+            let what = event.what.as_str();
             if what.starts_with("member-") {
                 is_changing = ["succeeds", "fails"].iter().all(|end| !what.contains(end));
-                asked += usize::from(is_changing);
+                requested += usize::from(is_changing);
             } else if what.ends_with("syncs-lie") {
-                assert!(!is_changing, "seed {seed}: {what} at {:?}", incident.at);
+                assert!(!is_changing, "seed {seed}: {what} at {:?}", event.at);
                 begun += 1;
             }
         }
     }
-    assert!(asked > 8 && begun > 8, "{asked} changes, {begun} disks");
+    assert!(requested > 8 && begun > 8, "{requested} changes, {begun} disks");
 }
 
 #[test]
@@ -222,12 +224,12 @@ fn a_replaced_member_is_recorded_as_wiped() {
     let record =
         run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1));
     assert_eq!(record.verdict, Verdict::Passed, "{:?}\n{}", record.findings, record.plan);
-    let mut incidents = record.history.incidents.iter();
-    assert!(incidents.any(|it| it.what.starts_with("start n") && it.what.ends_with(" wipe")));
+    let mut nemesis_events = record.history.nemesis_events.iter();
+    assert!(nemesis_events.any(|it| it.what.starts_with("start n") && it.what.ends_with(" wipe")));
 }
 
 #[test]
-fn a_trap_fires_and_replays() {
+fn a_crash_point_fires_and_replays() {
     let text = "cluster n1 n2 n3\nstart all\nexpect all ready\n\
                 workload register clients=3 rate=60/s\nat 1s kill-at n2 after=sync count=5\n\
                 at 1s kill-at leader before=appends count=9\nat 3s start all\nrun 5s\n\
@@ -236,7 +238,7 @@ fn a_trap_fires_and_replays() {
     let first =
         run(&Setup { scenario: "test", script: &script, seed: 5 }, &mut loop_world(&script, 5));
     assert_eq!(first.verdict, Verdict::Passed, "{:?}\n{}", first.findings, first.plan);
-    let kills = first.history.incidents.iter().filter(|it| it.what.starts_with("kill n"));
+    let kills = first.history.nemesis_events.iter().filter(|it| it.what.starts_with("kill n"));
     assert!(kills.count() >= 1);
     let plan = parse("plan", &first.plan, VOCABULARY).expect("it is a script");
     let again = run(&Setup { scenario: "test", script: &plan, seed: 5 }, &mut loop_world(&plan, 5));

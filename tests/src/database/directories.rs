@@ -1,5 +1,6 @@
 //! Data directories that etcd 3.5.16 left, whose databases list other members than it did.
-//! `server/shell/tests/process/cluster/replacement.rs` wrote them; `members.json` is etcd's own list.
+//! `server/shell/tests/process/cluster/replacement.rs` wrote them; `members.json` is etcd's own
+//! list.
 
 use std::path::{Path, PathBuf};
 use std::rc::Rc;

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::words;
 use crate::{
-    Fault, FaultKind, Finding, History, Incident, LinkEnd, Mark, MemberIndex, Outcome, PerMember,
-    RunRecord, Severity, Time,
+    Fault, FaultEvent, FaultKind, Finding, History, LinkEnd, MemberIndex, NemesisEvent, Outcome,
+    PerMember, RunRecord, Severity, Time,
 };
 
 /// A kind of fault in words, with `#` for its members: for one, and for several.
@@ -22,7 +22,7 @@ const FORGOT: Phrase = ["# lost synced data in a power loss"; 2];
 /// Faults that healing does not undo, so that they matter however long ago they were.
 const PERMANENT: [Phrase; 7] = [WIPED, RESTORED, FORCED, COPIED, MOVED, DAMAGED, FORGOT];
 
-/// A fault of one kind, on all the members that one incident concerns.
+/// A fault of one kind, on all the members that one nemesis event concerns.
 struct Struck<'a> {
     phrase: Phrase,
     members: BTreeSet<MemberIndex>,
@@ -37,23 +37,25 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
         return String::new();
     }
     // A crash does not precede itself.
-    let own =
-        super::signature::exit(history, finding).map(|exit| (exit.at, Mark::Ended(exit.member)));
-    let is_own = |it: &Incident| {
-        own.as_ref().is_some_and(|(at, mark)| it.at == *at && it.marks.contains(mark))
+    let own = super::signature::exit(history, finding)
+        .map(|exit| (exit.at, FaultEvent::Ended(exit.member)));
+    let is_own = |it: &NemesisEvent| {
+        own.as_ref()
+            .is_some_and(|(at, fault_event)| it.at == *at && it.fault_events.contains(fault_event))
     };
     // A script goes on at the instant of the answer that it has waited for.
     let [_, last] = super::loss::ends(history, finding);
     let answered = last.filter(|it| matches!(it.outcome, Some(Outcome::Ok(_))));
-    let is_later = |it: &Incident| {
+    let is_later = |it: &NemesisEvent| {
         it.at > finding.at
             || it.at == finding.at && answered.is_some_and(|op| op.completed == it.at)
     };
-    let earlier = || history.incidents.iter().filter(|it| !is_later(it) && !is_own(it));
+    let earlier = || history.nemesis_events.iter().filter(|it| !is_later(it) && !is_own(it));
     let faults: Vec<Struck<'_>> =
         earlier().filter_map(|it| struck(history, it, finding.at)).collect();
     let Some(latest) = faults.last() else {
-        let is_start = |it: &Incident| matches!(it.marks.first(), Some(Mark::Started(_)));
+        let is_start =
+            |it: &NemesisEvent| matches!(it.fault_events.first(), Some(FaultEvent::Started(_)));
         let is_quiet = earlier().count() > 0 && earlier().all(is_start);
         let is_notable = is_quiet && finding.severity != Severity::Unmet;
         return if is_notable { ", without any fault".to_owned() } else { String::new() };
@@ -81,36 +83,37 @@ pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) ->
     if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }
 
-/// The gravest fault of an incident, if it has one, as seen from the time `now`.
-fn struck<'a>(history: &History, incident: &'a Incident, now: Time) -> Option<Struck<'a>> {
+/// The gravest fault of a nemesis event, if it has one, as seen from the time `now`.
+fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<Struck<'a>> {
     let is_back = |member: &MemberIndex| {
-        let mut since = history.incidents.iter().filter(|it| (incident.at..=now).contains(&it.at));
-        since.any(|it| it.marks.contains(&Mark::Started(*member)))
+        let mut since =
+            history.nemesis_events.iter().filter(|it| (event.at..=now).contains(&it.at));
+        since.any(|it| it.fault_events.contains(&FaultEvent::Started(*member)))
     };
     let one =
         |phrase, member: &MemberIndex| Struck { phrase, members: [*member].into(), links: &[] };
     let has_exited = |member: &MemberIndex| {
-        history.exits.iter().any(|it| (it.at, it.member) == (incident.at, *member))
+        history.exits.iter().any(|it| (it.at, it.member) == (event.at, *member))
     };
     let is_damaged = |member: &MemberIndex| {
-        incident.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
+        event.faults().any(|it| it.kind == FaultKind::Damage && it.members.contains(member))
     };
-    let graded = incident.marks.iter().filter_map(|mark| {
-        Some(match mark {
-            Mark::Restored(member) => (0, one(RESTORED, member)),
-            Mark::Forced(member) => (1, one(FORCED, member)),
-            Mark::Copied { to, .. } => (1, one(COPIED, to)),
-            Mark::Wiped(member) => (2, one(WIPED, member)),
-            Mark::Elsewhere(member) => (3, one(MOVED, member)),
+    let graded = event.fault_events.iter().filter_map(|fault_event| {
+        Some(match fault_event {
+            FaultEvent::Restored(member) => (0, one(RESTORED, member)),
+            FaultEvent::Forced(member) => (1, one(FORCED, member)),
+            FaultEvent::Copied { to, .. } => (1, one(COPIED, to)),
+            FaultEvent::Wiped(member) => (2, one(WIPED, member)),
+            FaultEvent::Elsewhere(member) => (3, one(MOVED, member)),
             // Its damage is what the power loss discarded of synced data.
-            Mark::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
-            Mark::PowerLost(member) => (4, one(["# lost power"; 2], member)),
-            Mark::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
-            Mark::Begins(fault) | Mark::Happens { fault, .. } => (6, of_fault(fault)?),
-            Mark::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
-            Mark::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
-            Mark::Ended(member) => (8, one(["# went down"; 2], member)),
-            Mark::Started(_) | Mark::Ends { .. } => return None,
+            FaultEvent::PowerLost(member) if is_damaged(member) => (4, one(FORGOT, member)),
+            FaultEvent::PowerLost(member) => (4, one(["# lost power"; 2], member)),
+            FaultEvent::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
+            FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => (6, of_fault(fault)?),
+            FaultEvent::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
+            FaultEvent::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
+            FaultEvent::Ended(member) => (8, one(["# went down"; 2], member)),
+            FaultEvent::Started(_) | FaultEvent::Ends { .. } => return None,
         })
     });
     let mut graded: Vec<(u8, Struck<'a>)> = graded.collect();
@@ -137,7 +140,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
         FaultKind::Damage | FaultKind::BitRot => DAMAGED,
         FaultKind::Clock => ["the clock of # was skewed", "the clocks of # were skewed"],
         // The first two show when the process ends.
-        FaultKind::KillToCome | FaultKind::Stop | FaultKind::Operation => return None,
+        FaultKind::CrashPoint | FaultKind::Stop | FaultKind::Operation => return None,
     };
     let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
     let members = fault.members.iter().copied().chain(ends).collect();

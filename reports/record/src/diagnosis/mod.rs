@@ -106,12 +106,14 @@ fn divergence(history: &History, findings: &[Finding]) -> Option<Finding> {
     })
 }
 
-/// Consequences on one line, naming at most `room`: `log/lost-write ×2, watch/reliable and 3 more`.
-pub fn list(consequences: &[(String, u64)], room: usize) -> String {
-    let shown = consequences.iter().take(room).map(|(name, count)| match count {
+/// Consequences on one line, naming at most `capacity`: `log/lost-write ×2, watch/reliable and 3
+/// more`.
+pub fn list(consequences: &[(String, u64)], capacity: usize) -> String {
+    let shown = consequences.iter().take(capacity).map(|(name, count)| match count {
         1 => name.clone(),
         count => format!("{name} ×{count}"),
     });
-    let rest = (consequences.len() > room).then(|| format!("{} more", consequences.len() - room));
+    let rest =
+        (consequences.len() > capacity).then(|| format!("{} more", consequences.len() - capacity));
     words::and(shown.chain(rest).collect())
 }

@@ -53,7 +53,7 @@ fn template(run: &RunRecord, finding: &Finding) -> String {
     let forms = template.strip_prefix('[').and_then(|it| it.split_once(']'));
     match forms.and_then(|(forms, rest)| Some((forms.split_once('|')?, rest))) {
         Some(((one, _), rest)) if count == 1 => format!("{one}{rest}"),
-        Some(((_, many), rest)) => format!("{}{rest}", many.replace('#', &count.to_string())),
+        Some(((_, total), rest)) => format!("{}{rest}", total.replace('#', &count.to_string())),
         None => template.to_owned(),
     }
 }

@@ -9,7 +9,7 @@ pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let name = finding.signature();
     let detail = match name.as_str() {
         "replicas/replica-divergence" => onset(&run.internals, finding).map(str::to_owned),
-        "rights/not-allowed" => request(&run.history, finding).map(str::to_owned),
+        "authorization/not-allowed" => request(&run.history, finding).map(str::to_owned),
         _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
     };
     match detail.filter(|it| !it.is_empty()) {

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::samples::{History, ms, stale_read};
-use crate::{Body, Call, CheckReport, FaultKind, Mark, MemberIndex, OpId, Restored, Severity};
+use crate::{
+    Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, Restored, Severity,
+};
 
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
     let (checker, rule) = signature.split_once('/').unwrap();
@@ -39,8 +41,11 @@ fn after_wiping(members: &[usize]) -> RunRecord {
     let before = [2, 3, 4].map(|revision| write(&mut history, revision as u64 * 100, revision));
     history.stops(1_000, &[0, 1, 2], "kill all");
     for member in members {
-        let marks = vec![Mark::Wiped(MemberIndex(*member)), Mark::Started(MemberIndex(*member))];
-        history.marked(1_100, &[*member], "start wipe", marks);
+        let fault_events = vec![
+            FaultEvent::Wiped(MemberIndex(*member)),
+            FaultEvent::Started(MemberIndex(*member)),
+        ];
+        history.marked(1_100, &[*member], "start wipe", fault_events);
     }
     let after = write(&mut history, 2_000, 2);
     let lost = finding("linearizability/lost-write", 2_010, &[before[2], after]);
@@ -86,7 +91,7 @@ fn a_restore_loses_the_writes_after_its_snapshot() {
         1_000,
         &[0],
         "restore n1",
-        vec![Mark::Wiped(MemberIndex(0)), Mark::Restored(MemberIndex(0))],
+        vec![FaultEvent::Wiped(MemberIndex(0)), FaultEvent::Restored(MemberIndex(0))],
     );
     let entered = vec![(MemberIndex(0), ms(1_000))];
     history.run.history.restored.push(Restored { saved, entered, ..Restored::default() });
@@ -161,7 +166,7 @@ fn only_earlier_faults_are_named() {
         3_000,
         &[0],
         "start n1 wipe",
-        vec![Mark::Wiped(MemberIndex(0)), Mark::Started(MemberIndex(0))],
+        vec![FaultEvent::Wiped(MemberIndex(0)), FaultEvent::Started(MemberIndex(0))],
     );
     history.begins(4_000, (1, FaultKind::Hang), &[1], "disk n2 hang");
     let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));

@@ -55,7 +55,7 @@ pub enum Integrity {
 }
 
 /// Reads a backup, or says what is wrong with it.
-pub fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
+pub(crate) fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
     let Some(metas) = meta_pages(file).filter(|_| wrapper(file).is_none()) else {
         return Err(without_meta_pages(file));
     };
@@ -132,8 +132,8 @@ fn without_meta_pages(file: &[u8]) -> Flaw {
     }
 }
 
-fn position(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes.windows(wanted.len()).position(|it| it == wanted)
+fn position(bytes: &[u8], selected: &[u8]) -> Option<usize> {
+    bytes.windows(selected.len()).position(|it| it == selected)
 }
 
 /// The first line, if the file begins with text.

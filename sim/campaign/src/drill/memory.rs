@@ -23,13 +23,13 @@ pub fn available(root: &Path) -> Option<u64> {
         let files = if controllers.is_empty() { V2 } else { is_v1.then_some(V1)? };
         // A container may see its own group as the hierarchy's root, which is the last ancestor.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        groups.filter_map(|group| room(&root.join(files[0]).join(group), files)).min()
+        groups.filter_map(|group| capacity(&root.join(files[0]).join(group), files)).min()
     });
     of_groups.chain(machine).min()
 }
 
 /// What is left of one group's limit, if it has one.
-fn room(group: &Path, [_, limit, usage, cache]: [&str; 4]) -> Option<u64> {
+fn capacity(group: &Path, [_, limit, usage, cache]: [&str; 4]) -> Option<u64> {
     let usage = number(&group.join(usage), "").unwrap_or(0);
     let cache = number(&group.join("memory.stat"), cache).unwrap_or(0);
     Some(number(&group.join(limit), "")?.saturating_sub(usage.saturating_sub(cache)))

@@ -17,7 +17,7 @@ use detsim_record::words::counted;
 use detsim_record::{Finding, Imported, RunRecord, Time, Verdict};
 use detsim_reports::command;
 use detsim_reports::drill::{Conclusion, Content, Failure, Flaw, Report, Restores};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 
 use self::file::Integrity;
 use crate::campaign::simulate;
@@ -113,6 +113,10 @@ impl RestoreMode {
 }
 
 /// Runs the drill and reports whether the backup can be relied on.
+///
+/// # Errors
+///
+/// If the backup cannot be opened, or the reports cannot be written. A damaged backup is a result.
 pub fn drill(command: &Drill) -> Result<Drilled, Usage> {
     let named = shown(&command.backup);
     let folder = Folder::open(command.out.as_deref(), "drill")?;
@@ -213,11 +217,11 @@ fn jobs(command: &Drill, content: &Content) -> usize {
     // the checkers keep a model of each cluster.
     let per_change = (300 * command.members).max(1_600) + 400;
     let needed = 80_000_000 + content.size_bytes * 3 / 2 + content.changes * per_change;
-    let wanted = pool::threads(command.jobs);
-    let Some(available) = memory::available(Path::new("/")) else { return wanted };
+    let selected = pool::threads(command.jobs);
+    let Some(available) = memory::available(Path::new("/")) else { return selected };
     let fitting = (available / needed) as usize;
-    let jobs = if command.jobs.is_some() { wanted } else { wanted.min(fitting).max(1) };
-    if fitting < wanted {
+    let jobs = if command.jobs.is_some() { selected } else { selected.min(fitting).max(1) };
+    if fitting < selected {
         let (needed, available) = (needed / 1_000_000, available / 1_000_000);
         let risk = if fitting < jobs { ", which may run out of memory" } else { "" };
         eprintln!(
@@ -260,7 +264,7 @@ fn restore(command: &Drill, backup: Backup, folder: &Folder) -> Result<(Report, 
 
 /// Whether the runs prove the backup usable, and the exit code.
 fn conclude(runs: &[Run], interrupt: &Interrupt) -> (Conclusion, u8) {
-    let failures: Vec<&Outline> = runs.iter().filter_map(|run| run.failure.as_ref()).collect();
+    let failures: Vec<&RunSummary> = runs.iter().filter_map(|run| run.failure.as_ref()).collect();
     let Some(worst) = failures.iter().max_by_key(|failure| failure.verdict) else {
         let unproved = Conclusion::Unproved("the drill was interrupted".to_owned());
         let conclusion = if interrupt.is_requested() { unproved } else { Conclusion::Usable };
@@ -319,7 +323,7 @@ struct Run {
     serves_after_ns: Option<u64>,
     /// The signatures of its findings that do not count against the backup.
     of_old_clients: BTreeSet<String>,
-    failure: Option<Outline>,
+    failure: Option<RunSummary>,
     page: Option<String>,
 }
 
@@ -339,7 +343,7 @@ impl Run {
             diagnosis::rank(&mut record);
         }
         let is_excused = record.findings.first().is_some_and(|finding| !mode.counts(finding));
-        let failure = Some(Outline::of(&record)).filter(|run| run.has_failed() && !is_excused);
+        let failure = Some(RunSummary::of(&record)).filter(|run| run.has_failed() && !is_excused);
         let seed = record.seed.to_string();
         let is_shown = failure.is_some() || record.seed == first;
         let page = is_shown.then(|| format!("{}-{seed}.html", mode.name()));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use detsim_reports::nights::{Night, State, failure_histories};
+use detsim_reports::nights::{FailureStatus, Night, failure_histories};
 
 use crate::Usage;
 use crate::library::shown;
@@ -25,6 +25,10 @@ pub struct Acknowledgements {
 
 impl Acknowledgements {
     /// Reads the named file, or the usual one.
+    ///
+    /// # Errors
+    ///
+    /// If a named file is missing, or a file cannot be read.
     pub fn read(named: Option<&Path>) -> Result<Acknowledgements, Usage> {
         let file = named.unwrap_or(Path::new(USUAL));
         match std::fs::read(file) {
@@ -56,10 +60,10 @@ impl Acknowledgements {
         let failures = failure_histories(nights);
         let warnings = self.lines.iter().filter_map(|(number, name, _)| {
             let what = match failures.iter().find(|it| it.name == name).map(|it| it.state) {
-                Some(State::Resolved) => {
+                Some(FailureStatus::Resolved) => {
                     "is resolved; remove the line, or it will hide the failure's return".to_owned()
                 }
-                Some(State::Untested) => {
+                Some(FailureStatus::Untested) => {
                     "is of a scenario that did not run; if that is gone, remove the line".to_owned()
                 }
                 Some(_) => return None,

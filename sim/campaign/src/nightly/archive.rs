@@ -45,6 +45,10 @@ pub struct Archive {
 
 impl Archive {
     /// Opens the archive in a folder, creating or repairing it if needed.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be created, read or locked.
     pub fn open(folder: &Path) -> Result<Archive, Usage> {
         let fail = |error: io::Error| fail(folder, &error);
         let lock = lock(folder).map_err(fail)?;
@@ -93,6 +97,10 @@ impl Archive {
     }
 
     /// The nights, for a shard. Many shards can read a sound archive at once.
+    ///
+    /// # Errors
+    ///
+    /// If the archive cannot be read.
     pub fn read(folder: &Path) -> Result<Vec<Night>, Usage> {
         let files = files(folder).map_err(|error| fail(folder, &error))?;
         match files.into_values().collect::<Result<Vec<Night>, String>>() {
@@ -123,6 +131,10 @@ impl Archive {
     }
 
     /// Stores a night with its runs, and removes the runs of seeds before `oldest_seed`.
+    ///
+    /// # Errors
+    ///
+    /// If the archive cannot be written.
     pub fn keep(&self, night: &Night, runs: &[SeedResult], oldest_seed: u64) -> Result<(), Usage> {
         let keep = || -> io::Result<()> {
             self.put(night, runs)?;
@@ -141,7 +153,7 @@ impl Archive {
         for run in runs {
             let (seed, branch) = run.key();
             let key =
-                [&seed.to_be_bytes()[..], &branch.to_be_bytes(), run.outline.scenario.as_bytes()];
+                [&seed.to_be_bytes()[..], &branch.to_be_bytes(), run.summary.scenario.as_bytes()];
             // These would be most of the archive, and only the night's report needs them.
             let (requests, obligations) = Default::default();
             let kept = SeedResult { requests, obligations, ..run.clone() };
@@ -284,7 +296,7 @@ fn fail(folder: &Path, error: &io::Error) -> Usage {
 #[cfg(test)]
 mod tests {
     use detsim_record::RunRecord;
-    use detsim_reports::outline::Outline;
+    use detsim_reports::run_summary::RunSummary;
 
     use super::*;
 
@@ -294,9 +306,9 @@ mod tests {
         let archive = Archive::open(&location).unwrap();
         let runs =
             [("a", 6, 0), ("a", 7, 0), ("b", 7, 0), ("a", 6, 301)].map(|(name, seed, branch)| {
-                let outline = Outline { branch, ..Outline::of(&RunRecord::of(name, seed)) };
+                let summary = RunSummary { branch, ..RunSummary::of(&RunRecord::of(name, seed)) };
                 let (features, goals, requests, obligations, repeated, script) = Default::default();
-                SeedResult { outline, features, goals, requests, obligations, repeated, script }
+                SeedResult { summary, features, goals, requests, obligations, repeated, script }
             });
         for (number, oldest_seed, left) in [(1, 0, 4), (2, 7, 2)] {
             archive.keep(&Night { number, ..Night::default() }, &runs, oldest_seed).unwrap();

@@ -15,8 +15,8 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::Verdict;
 use detsim_reports::command;
-use detsim_reports::nights::{self, Format, Night, Report, State, failure_name};
-use detsim_reports::outline::Outline;
+use detsim_reports::nights::{self, FailureStatus, Format, Night, Report, failure_name};
+use detsim_reports::run_summary::RunSummary;
 use serde::{Deserialize, Serialize};
 
 use self::acknowledged::Acknowledgements;
@@ -93,6 +93,11 @@ struct Shard {
 }
 
 /// Runs a night, or one shard of it, and reports the results.
+///
+/// # Errors
+///
+/// If the scenarios, the acknowledgements or the archive cannot be read, or the folder is not
+/// empty.
 pub fn nightly(command: &Nightly) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     let known = Acknowledgements::read(command.memory.acknowledged.as_deref())?;
@@ -128,6 +133,10 @@ pub fn is_shard(folder: &Path) -> bool {
 }
 
 /// Archives and reports the night whose shards are in `folders`, and whose runs `recorder` has.
+///
+/// # Errors
+///
+/// If the shards are of different nights, or not of the one that the archive expects.
 pub fn merge(
     folders: &[PathBuf],
     recorder: SweepRecorder,
@@ -236,17 +245,17 @@ fn replay_known(
     let world = suite.world();
     let tonight = tally::failures(recorder);
     for known in nights::failure_histories(earlier) {
-        if known.state == State::Resolved
+        if known.state == FailureStatus::Resolved
             || tonight.contains_key(known.name)
             || interrupt.is_requested()
         {
             continue;
         }
-        let (failure, is_it) =
+        let (failure, predicate) =
             (known.failure, |name| tally::test(name, &world) == known.failure.test);
-        let scenario = match suite.scenarios.iter().find(|it| is_it(&it.name)) {
+        let scenario = match suite.scenarios.iter().find(|it| predicate(&it.name)) {
             Some(scenario) => scenario.clone(),
-            None if suite.generates && is_it(sweep::NAME) => {
+            None if suite.generates && predicate(sweep::NAME) => {
                 match read(known.name, &failure.plan) {
                     Ok(script) => sweep::loaded(script),
                     Err(_) => {
@@ -259,18 +268,18 @@ fn replay_known(
         };
         let seed = planned_seed(&scenario.script).unwrap_or(failure.seed);
         let (record, _) = run_one(&Job { scenario: &scenario, seed }, &suite.choice, Keep::Nothing);
-        let mut outline = Outline::of(&record);
-        if !outline.has_failed() {
+        let mut summary = RunSummary::of(&record);
+        if !summary.has_failed() {
             continue;
         }
         let name = recorder.folder.free(format!("replayed/{}", night.failures.len() + 1));
         let plan = shown(&recorder.folder.path().join(format!("{name}.plan")));
         let words = [vec![output::program(), "replay".to_owned(), plan], suite.choice.arguments()];
-        outline.command = command::line(words.iter().flatten().map(String::as_str));
-        let kept = recorder.folder.keep(&name, &record, &mut outline);
+        summary.command = command::line(words.iter().flatten().map(String::as_str));
+        let kept = recorder.folder.keep(&name, &record, &mut summary);
         recorder.note(kept);
-        let again = tally::failure(&outline, &failure.test, 0, &recorder.folder);
-        night.failures.insert(failure_name(outline.failure(), &failure.test), again);
+        let again = tally::failure(&summary, &failure.test, 0, &recorder.folder);
+        night.failures.insert(failure_name(summary.failure(), &failure.test), again);
     }
 }
 

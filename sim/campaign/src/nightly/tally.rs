@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::Verdict;
 use detsim_reports::nights::{Coverage, Failure, Night, failure_name};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::summary;
 use detsim_reports::sweep::swarm::reached;
 
@@ -19,7 +19,7 @@ pub fn test(scenario: &str, world: &str) -> String {
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let (mut seeds, mut skipped) = (BTreeSet::new(), BTreeMap::new());
-    for run in recorder.runs.iter().map(|run| &run.outline) {
+    for run in recorder.runs.iter().map(|run| &run.summary) {
         night.cpu_ns += run.cpu_ns;
         let test = test(&run.scenario, &recorder.head.world);
         if run.verdict == Verdict::Skipped {
@@ -52,7 +52,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
         outcomes: (
             outcomes.len() as u64,
-            (all.asked.requests.len() * all.asked.endings.len()) as u64,
+            (all.requested.requests.len() * all.requested.endings.len()) as u64,
         ),
     };
     night.failures.extend(failures(recorder));
@@ -60,8 +60,8 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
 
 /// The failures of a sweep, by name.
 pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
-    let mut failed: BTreeMap<String, Vec<Outline>> = BTreeMap::new();
-    for run in recorder.runs.iter().map(|run| &run.outline).filter(|run| run.has_failed()) {
+    let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
+    for run in recorder.runs.iter().map(|run| &run.summary).filter(|run| run.has_failed()) {
         failed.entry(test(&run.scenario, &recorder.head.world)).or_default().push(run.clone());
     }
     let mut failures = BTreeMap::new();
@@ -79,7 +79,7 @@ pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
 }
 
 /// A failure of this many `runs`, as shown by one of them, whose files are in `folder`.
-pub fn failure(run: &Outline, test: &str, runs: u64, folder: &Folder) -> Failure {
+pub fn failure(run: &RunSummary, test: &str, runs: u64, folder: &Folder) -> Failure {
     let plan =
         run.page.as_ref().and_then(|page| Some(format!("{}.plan", page.strip_suffix(".html")?)));
     let script = run.small.as_ref().map(|small| small.scenario.clone()).or(plan);

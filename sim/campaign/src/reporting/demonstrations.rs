@@ -7,7 +7,7 @@ use std::io;
 
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::catalog::Found;
 
 use super::folder::Folder;
@@ -32,12 +32,12 @@ struct Demonstration {
 
 impl Demonstrations {
     /// Keeps a run if it is the demonstration with the lowest seed so far, and writes its page,
-    /// whose path is stored in `outline`.
-    pub fn add(
+    /// whose path is stored in `summary`.
+    pub(crate) fn add(
         &mut self,
         loaded: &Loaded,
         record: &RunRecord,
-        outline: &mut Outline,
+        summary: &mut RunSummary,
         folder: &mut Folder,
     ) -> io::Result<()> {
         let is_first = self.0.get(&loaded.name).is_none_or(|known| record.seed < known.seed);
@@ -45,8 +45,8 @@ impl Demonstrations {
         let diagnosis = if is_shown { Diagnosis::expected(record) } else { None };
         let Some(Diagnosis { signature, sentence, .. }) = diagnosis else { return Ok(()) };
         let file = format!("{}.html", folder.name(record));
-        let page = folder.put_run(&file, record, &outline.command)?;
-        outline.page = Some(file.clone());
+        let page = folder.put_run(&file, record, &summary.command)?;
+        summary.page = Some(file.clone());
         let demonstration = Demonstration {
             showcase: loaded.showcase(),
             seed: record.seed,
@@ -54,7 +54,7 @@ impl Demonstrations {
             sentence,
             file,
             page: shown(&page),
-            command: outline.command.clone(),
+            command: summary.command.clone(),
         };
         self.0.insert(loaded.name.clone(), demonstration);
         Ok(())

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use detsim_process::copy_folder;
 use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_folder};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::{page, summary};
 
 use super::folder::{Folder, write};
@@ -15,6 +15,10 @@ use crate::Usage;
 use crate::library::shown;
 
 /// Writes the page of a run to `file`, and the members' files beside it. `command` replays the run.
+///
+/// # Errors
+///
+/// If a file cannot be written.
 pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<()> {
     // Nothing can lie beside a pipe or a terminal.
     let is_device = ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| file.starts_with(it));
@@ -33,6 +37,10 @@ pub fn write_page(file: &Path, record: &RunRecord, command: &str) -> io::Result<
 }
 
 /// Writes the logs alone into `folder`: the real servers' own files, or else the record's lines.
+///
+/// # Errors
+///
+/// If a file cannot be written.
 pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
     let members = record.history.members.iter().zip(&record.evidence.logs);
     for (member, (name, log)) in MemberIndex::enumerate(members) {
@@ -46,17 +54,21 @@ pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
 
 /// Keeps a replay with real servers that found something: the next one would be another run. Says
 /// on standard error where it is.
+///
+/// # Errors
+///
+/// If a file cannot be written.
 pub fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
-    let mut outline = Outline { command: command.to_owned(), ..Outline::of(record) };
-    if outline.servers.is_empty() || !outline.has_failed() && record.expected.is_empty() {
+    let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
+    if run_summary.servers.is_empty() || !run_summary.has_failed() && record.expected.is_empty() {
         return Ok(());
     }
     let mut folder = Folder::open(None, "replay")?;
     let (name, location) = (folder.name(record), shown(folder.path()));
-    let kept = folder.keep(&name, record, &mut outline);
+    let kept = folder.keep(&name, record, &mut run_summary);
     kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
     eprintln!("{location}/{name}.html");
-    summary::evidence(&outline, &location).iter().for_each(|line| eprintln!("{line}"));
+    summary::evidence(&run_summary, &location).iter().for_each(|line| eprintln!("{line}"));
     Ok(())
 }
 

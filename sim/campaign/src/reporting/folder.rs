@@ -13,7 +13,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use detsim_record::RunRecord;
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::catalog::{self, Catalog};
 use detsim_reports::{Markup, junit, sweep};
 
@@ -52,6 +52,10 @@ pub struct Folder {
 
 impl Folder {
     /// Creates the command's next numbered folder, or opens the named one, which must be empty.
+    ///
+    /// # Errors
+    ///
+    /// If the folder cannot be created, or is not empty.
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
         let location = named.map_or_else(|| usual(command), Path::to_owned);
         let fail = |error: io::Error| {
@@ -77,6 +81,10 @@ impl Folder {
     }
 
     /// Reopens the named folder, or the command's newest.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such folder.
     pub fn resume(named: Option<&Path>, command: &str) -> Result<Folder, Usage> {
         let location = usual(command);
         let newest = || Some(location.join(newest(&location)?.to_string()));
@@ -109,6 +117,10 @@ impl Folder {
     }
 
     /// Writes a file and returns its path.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
     pub fn put(&self, name: &str, contents: impl AsRef<[u8]>) -> io::Result<PathBuf> {
         let path = self.directory.join(name);
         write(&path, contents)?;
@@ -117,6 +129,10 @@ impl Folder {
     }
 
     /// Writes the page of a run, with its members' files beside it, and returns its path.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
     pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> io::Result<PathBuf> {
         let path = self.directory.join(name);
         evidence::write_page(&path, record, command)?;
@@ -125,6 +141,10 @@ impl Folder {
     }
 
     /// Writes the page of a measurement, which shows the command line, and prints where it is.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
     pub fn put_page(&self, page: impl FnOnce(&str) -> String) -> Result<(), Usage> {
         let words: Vec<String> = std::env::args().skip(1).collect();
         let page = self.put("index.html", page(&format!("detsim {}", words.join(" "))));
@@ -169,35 +189,43 @@ impl Folder {
         free
     }
 
-    /// Saves a failed run under `name`. If a page is written, its path is stored in `outline`.
+    /// Saves a failed run under `name`. If a page is written, its path is stored in `summary`.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
     pub fn keep(
         &mut self,
         name: &str,
         record: &RunRecord,
-        outline: &mut Outline,
+        summary: &mut RunSummary,
     ) -> io::Result<()> {
         self.put(&format!("{name}.plan"), &record.plan)?;
-        let alike = (outline.scenario.clone(), outline.failure().to_owned());
-        let (many, fewest) = self.kept.get(&alike).copied().unwrap_or((0, u64::MAX));
-        if many >= ALIKE && record.operations >= fewest {
+        let alike = (summary.scenario.clone(), summary.failure().to_owned());
+        let (count, fewest) = self.kept.get(&alike).copied().unwrap_or((0, u64::MAX));
+        if count >= ALIKE && record.operations >= fewest {
             if record.evidence.directory.is_some() {
                 let page = self.directory.join(format!("{name}.html"));
                 evidence::write_logs(&evidence::beside(&page), record)?;
             }
             return Ok(());
         }
-        self.kept.insert(alike, (many + 1, record.operations.min(fewest)));
+        self.kept.insert(alike, (count + 1, record.operations.min(fewest)));
         self.put(&format!("{name}.json"), record.to_json())?;
         let file = format!("{name}.html");
-        self.put_run(&file, record, &outline.command)?;
-        outline.page = Some(file);
+        self.put_run(&file, record, &summary.command)?;
+        summary.page = Some(file);
         Ok(())
     }
 
     /// Writes the scenarios' texts and the index of all runs, and returns the index's path.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be written.
     pub fn index(
         &self,
-        runs: &[Outline],
+        runs: &[RunSummary],
         catalog: &Catalog,
         sections: &Markup,
     ) -> io::Result<PathBuf> {
@@ -249,6 +277,10 @@ fn numbered(location: &Path) -> io::Result<PathBuf> {
 }
 
 /// Copies a folder's files and subfolders, except those at its top that are `left_out`.
+///
+/// # Errors
+///
+/// If a file cannot be read or written.
 pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -267,16 +299,28 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
 }
 
 /// Writes all runs as JUnit XML.
-pub fn write_junit(path: &Path, runs: &[Outline]) -> io::Result<()> {
+///
+/// # Errors
+///
+/// If a file cannot be written.
+pub fn write_junit(path: &Path, runs: &[RunSummary]) -> io::Result<()> {
     write(path, junit::xml(runs))
 }
 
 /// Writes a file atomically, creating its parent folders.
+///
+/// # Errors
+///
+/// If a file cannot be written.
 pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
     write_with(path, |out| out.write_all(contents.as_ref()))
 }
 
 /// Like `write`, for contents that are too large to hold in memory.
+///
+/// # Errors
+///
+/// If the file cannot be written, or the writer fails.
 pub fn write_with(
     path: &Path,
     fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,

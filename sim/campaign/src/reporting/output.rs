@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::outline::{Outline, json_line};
+use detsim_reports::run_summary::{RunSummary, json_line};
 use detsim_reports::summary::Colours;
 use detsim_reports::sweep::catalog::{Catalog, Entry};
 use detsim_reports::sweep::requests::{RequestCoverage, Table};
@@ -80,11 +80,11 @@ pub struct Output {
     folder: Folder,
     junit: Option<PathBuf>,
     choice: Choice,
-    runs: Vec<Outline>,
+    runs: Vec<RunSummary>,
     demonstrations: Demonstrations,
     catalog: Catalog,
     /// The runs' request coverage.
-    asked: RequestCoverage,
+    requested: RequestCoverage,
     /// The (scenario, failure) pairs already printed.
     printed: BTreeSet<(String, String)>,
     write_error: Option<String>,
@@ -109,7 +109,7 @@ impl Output {
             runs: Vec::new(),
             demonstrations: Demonstrations::default(),
             catalog: Catalog::default(),
-            asked: RequestCoverage::default(),
+            requested: RequestCoverage::default(),
             printed: BTreeSet::new(),
             write_error: None,
             remarks: Vec::new(),
@@ -139,32 +139,32 @@ impl Output {
 
     /// Records a finished run.
     pub fn finished(&mut self, loaded: &Loaded, record: &RunRecord, progress: &mut Progress) {
-        let mut outline = Outline::of(record);
-        outline.command = replay_command(loaded, record, &self.choice);
-        progress.done(outline.has_failed());
-        if outline.has_failed() {
+        let mut summary = RunSummary::of(record);
+        summary.command = replay_command(loaded, record, &self.choice);
+        progress.done(summary.has_failed());
+        if summary.has_failed() {
             let name = self.folder.name(record);
-            if let Err(error) = self.folder.keep(&name, record, &mut outline) {
+            if let Err(error) = self.folder.keep(&name, record, &mut summary) {
                 self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
             }
-            if self.printed.insert((outline.scenario.clone(), outline.failure().to_owned())) {
-                progress.suspend(|| eprintln!("{}", at_once(&outline)));
+            if self.printed.insert((summary.scenario.clone(), summary.failure().to_owned())) {
+                progress.suspend(|| eprintln!("{}", at_once(&summary)));
             }
         }
-        if let Err(error) = self.demonstrations.add(loaded, record, &mut outline, &mut self.folder)
+        if let Err(error) = self.demonstrations.add(loaded, record, &mut summary, &mut self.folder)
         {
             self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
         }
         self.catalog.scenarios.entry(loaded.name.clone()).or_insert_with(|| Entry {
             description: loaded.description(),
             text: loaded.script.to_string(),
-            explain: outline.command.replacen(" replay ", " explain ", 1),
+            explain: summary.command.replacen(" replay ", " explain ", 1),
         });
         if self.form == OutputFormat::Json {
-            progress.suspend(|| println!("{}", json_line(record, &outline.command)));
+            progress.suspend(|| println!("{}", json_line(record, &summary.command)));
         }
-        self.asked.add(&outline, &requests::reached(record));
-        self.runs.push(outline);
+        self.requested.add(&summary, &requests::reached(record));
+        self.runs.push(summary);
     }
 
     /// Shrinks the failures.
@@ -180,14 +180,14 @@ impl Output {
         // Request coverage is meaningful only across many scenarios.
         let table = if self.is_long() { request_table() } else { Table::default() };
         self.catalog.found = self.demonstrations.found();
-        let report = match self.folder.index(&self.runs, &self.catalog, &self.asked.section(&table))
-        {
-            Ok(path) => shown(&path),
-            Err(error) => {
-                self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
-                String::new()
-            }
-        };
+        let report =
+            match self.folder.index(&self.runs, &self.catalog, &self.requested.section(&table)) {
+                Ok(path) => shown(&path),
+                Err(error) => {
+                    self.write_error = Some(format!("{}: {error}", shown(self.folder.path())));
+                    String::new()
+                }
+            };
         if let Some(path) = &self.junit
             && let Err(error) = write_junit(path, &self.runs)
         {
@@ -206,7 +206,7 @@ impl Output {
         };
         if let Some(rows) = rows {
             let failures = summary::failures(&self.runs, &shown(self.folder.path()));
-            print!("{rows}{}", self.asked.summary(&table));
+            print!("{rows}{}", self.requested.summary(&table));
             for remark in self.skipped().iter().chain(&self.remarks) {
                 println!("{remark}");
             }
@@ -260,7 +260,7 @@ impl Output {
     }
 
     /// The runs for the table, renamed after their folders if there are too many scenarios.
-    fn rows(&self) -> Vec<Outline> {
+    fn rows(&self) -> Vec<RunSummary> {
         if !self.is_long() {
             return self.runs.clone();
         }
@@ -270,7 +270,7 @@ impl Output {
         for folder in scenarios.iter().filter_map(|scenario| folder(scenario)) {
             *counts.entry(folder).or_default() += 1;
         }
-        let row = |run: &Outline| {
+        let row = |run: &RunSummary| {
             let counted = folder(&run.scenario).map(|it| format!("{it} ({})", counts[&it]));
             let mut row = run.clone();
             row.scenario = counted.unwrap_or(row.scenario);
@@ -290,15 +290,15 @@ pub fn request_table() -> Table<'static> {
 }
 
 /// The line printed as soon as a failure occurs.
-fn at_once(outline: &Outline) -> String {
-    let (verdict, seed) = (outline.verdict.name(), outline.seed);
-    let signature = match outline.signature.as_str() {
+fn at_once(summary: &RunSummary) -> String {
+    let (verdict, seed) = (summary.verdict.name(), summary.seed);
+    let signature = match summary.signature.as_str() {
         "" => String::new(),
         signature => format!(" {signature}"),
     };
     format!(
         "{verdict}{signature} in {} with seed {seed}: {}",
-        outline.scenario, outline.explanation
+        summary.scenario, summary.explanation
     )
 }
 

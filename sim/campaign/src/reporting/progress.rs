@@ -30,7 +30,7 @@ pub struct Goal {
 
 /// The work done so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Figures {
+struct Totals {
     /// A status shown instead of the number of findings.
     state: Option<String>,
     runs: u64,
@@ -43,7 +43,7 @@ struct Figures {
 pub struct Progress {
     goal: Goal,
     began: Instant,
-    figures: Figures,
+    measurements: Totals,
     bar: Option<ProgressBar>,
     /// When the next plain line is due.
     next: Duration,
@@ -76,8 +76,8 @@ impl Progress {
             bar.set_style(style.expect("the template is legal"));
             bar
         });
-        let (began, figures, has_shown_interrupt) = (Instant::now(), Figures::default(), false);
-        Progress { goal, began, figures, bar, next: LINES.0, has_shown_interrupt }
+        let (began, measurements, has_shown_interrupt) = (Instant::now(), Totals::default(), false);
+        Progress { goal, began, measurements, bar, next: LINES.0, has_shown_interrupt }
     }
 
     /// Runs one batch of the total work in parallel.
@@ -102,25 +102,25 @@ impl Progress {
 
     /// Sets a status to show instead of the number of findings.
     pub fn set_status(&mut self, state: String) {
-        self.figures.state = Some(state);
+        self.measurements.state = Some(state);
     }
 
     /// Counts a finished run.
     pub fn done(&mut self, has_failed: bool) {
-        self.figures.runs += 1;
-        self.figures.findings += u64::from(has_failed);
+        self.measurements.runs += 1;
+        self.measurements.findings += u64::from(has_failed);
     }
 
     /// Refreshes the display.
     fn show(&mut self) {
-        self.figures.elapsed = self.began.elapsed();
-        let text = line(self.goal, &self.figures);
+        self.measurements.elapsed = self.began.elapsed();
+        let text = line(self.goal, &self.measurements);
         match &self.bar {
             Some(bar) => {
-                bar.set_position(per_mille(self.goal, &self.figures));
+                bar.set_position(per_mille(self.goal, &self.measurements));
                 bar.set_message(text);
             }
-            None if self.figures.elapsed >= self.next => {
+            None if self.measurements.elapsed >= self.next => {
                 self.next += self.next.min(LINES.1);
                 eprintln!("{text}");
             }
@@ -145,14 +145,14 @@ impl Progress {
 }
 
 /// Elapsed time in thousandths of the estimated total.
-fn per_mille(goal: Goal, now: &Figures) -> u64 {
+fn per_mille(goal: Goal, now: &Totals) -> u64 {
     let Some(left) = left(goal, now) else { return 0 };
     let all = (now.elapsed + left).as_millis().max(1);
     (now.elapsed.as_millis() * 1_000 / all) as u64
 }
 
 /// `40 of 500 runs, 2 findings, 3.1 runs/s, 2m 28s left`.
-fn line(goal: Goal, now: &Figures) -> String {
+fn line(goal: Goal, now: &Totals) -> String {
     let runs = match goal.runs {
         Some(all) => format!("{} of {}", now.runs, counted(all, "runs")),
         None => counted(now.runs, "runs"),
@@ -181,7 +181,7 @@ pub fn rough_duration(time: Duration) -> String {
 
 /// The estimated time left: until all runs finish at the current rate, or until the budget is spent
 /// and the minimum runs are done, whichever comes first.
-fn left(goal: Goal, now: &Figures) -> Option<Duration> {
+fn left(goal: Goal, now: &Totals) -> Option<Duration> {
     let at_this_rate = |runs: u64| {
         let nanos = now.elapsed.as_nanos() * u128::from(runs.saturating_sub(now.runs));
         Some(Duration::from_nanos((nanos / u128::from(now.runs.max(1))) as u64))
@@ -201,15 +201,15 @@ mod tests {
     #[test]
     fn a_line_shows_rate_findings_and_time_left() {
         let elapsed = Duration::from_secs(20);
-        let now = &Figures { runs: 40, findings: 1, elapsed, ..Figures::default() };
+        let now = &Totals { runs: 40, findings: 1, elapsed, ..Totals::default() };
         let goal = Goal { runs: Some(500), ..Goal::default() };
         assert_eq!(line(goal, now), "40 of 500 runs, 1 finding, 2.0 runs/s, 3m 50s left");
         let goal = Goal { time: Some(Duration::from_secs(60)), ..Goal::default() };
         assert_eq!(line(goal, now), "40 runs, 1 finding, 2.0 runs/s, 40s left");
         assert_eq!(per_mille(goal, now), 333);
-        let small = Figures { state: Some("12 lines left".to_owned()), ..now.clone() };
+        let small = Totals { state: Some("12 lines left".to_owned()), ..now.clone() };
         assert_eq!(line(goal, &small), "40 runs, 12 lines left, 2.0 runs/s, 40s left");
-        let nothing = &Figures::default();
+        let nothing = &Totals::default();
         let goal = Goal { runs: Some(5), ..Goal::default() };
         assert_eq!(line(goal, nothing), "0 of 5 runs, 0 findings, 0.0 runs/s");
     }
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn the_minimum_runs_count_towards_the_time_left() {
         let elapsed = Duration::from_secs(50);
-        let now = &Figures { runs: 100, elapsed, ..Figures::default() };
+        let now = &Totals { runs: 100, elapsed, ..Totals::default() };
         let time = Some(Duration::from_secs(60));
         let left = |least| left(Goal { runs: Some(1_000), time, least }, now);
         assert_eq!(left(100), Some(Duration::from_secs(10)));

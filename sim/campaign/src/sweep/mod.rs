@@ -17,7 +17,7 @@ use std::time::Duration;
 use clap::Args;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
 use detsim_reports::obligations::Counts;
-use detsim_reports::outline::{Outline, json_line};
+use detsim_reports::run_summary::{RunSummary, json_line};
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals, SeedResult, labels};
 
 pub use self::recorder::SweepRecorder;
@@ -33,7 +33,7 @@ use crate::seeds::Seeds;
 use crate::{Usage, pool, time};
 use detsim::check::Checker;
 use detsim::language::Script;
-use detsim::language::value::{Kind, Value, show_duration, show_percent};
+use detsim::language::value::{Value, ValueType, show_duration, show_percent};
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
 use detsim::swarm::{self, goals, requests};
@@ -117,22 +117,30 @@ impl Sweep {
     }
 }
 
-fn share(text: &str) -> Result<u32, String> {
-    match Kind::Percent.read(text) {
+fn share(text: &str) -> Result<u32, Usage> {
+    match ValueType::Percent.read(text) {
         Some(Value::Percent(rate)) => Ok(rate),
-        _ => Err(format!("expected a share like `1%`, found `{text}`")),
+        _ => Err(Usage(format!("expected a share like `1%`, found `{text}`"))),
     }
 }
 
 /// Parses the value of `--branches`.
-pub fn branch_share(text: &str) -> Result<u32, String> {
+///
+/// # Errors
+///
+/// If it is no percentage below 100.
+pub fn branch_share(text: &str) -> Result<u32, Usage> {
     match share(text)? {
         share @ ..10_000 => Ok(share),
-        _ => Err("fresh seeds need some of the time: expected less than 100%".to_owned()),
+        _ => Err(Usage("fresh seeds need some of the time: expected less than 100%".into())),
     }
 }
 
 /// Runs a sweep and reports the results.
+///
+/// # Errors
+///
+/// As [`Suite::new`] and [`execute`], and if real processes are to be checked for determinism.
 pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     if let Some(seed) = command.show {
@@ -151,6 +159,10 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
 }
 
 /// Runs the seeds and shrinks the failures.
+///
+/// # Errors
+///
+/// If the shard is empty, the folder cannot be used, or the sweep in it has other options.
 pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interrupt), Usage> {
     let options = &command.suite;
     let shard = options.shard.unwrap_or_default();
@@ -165,7 +177,7 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interru
     let interrupt = Interrupt::catch()?;
     run(command, suite, &mut recorder, &interrupt);
     let is_finished = !interrupt.is_requested();
-    let runs = recorder.runs.iter_mut().map(|run| &mut run.outline).collect();
+    let runs = recorder.runs.iter_mut().map(|run| &mut run.summary).collect();
     options.afterwards.shrink(runs, &recorder.folder, pool::threads(options.jobs), &interrupt);
     recorder.log_shrunk_runs();
     if is_finished {
@@ -191,7 +203,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
     let folder = shown(recorder.folder.path());
     eprintln!("seeds {seeds}{part}{time}, {threads} at a time; reports in {folder}");
 
-    let done = recorder.runs.iter().map(|run| (run.outline.scenario.clone(), run.outline.seed));
+    let done = recorder.runs.iter().map(|run| (run.summary.scenario.clone(), run.summary.seed));
     let done: BTreeSet<(String, u64)> = done.collect();
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
@@ -221,8 +233,8 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
             }
             Task::Given(_) => {}
         }
-        let wanted = swept.outline.has_failed() || command.report.json;
-        (swept, wanted.then(|| Box::new(record)))
+        let selected = swept.summary.has_failed() || command.report.json;
+        (swept, selected.then(|| Box::new(record)))
     };
     progress::follow(
         (threads, None),
@@ -231,7 +243,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
         tasks,
         work,
         &mut |(swept, record), progress| {
-            progress.done(swept.outline.has_failed());
+            progress.done(swept.summary.has_failed());
             let script = swept.script.clone();
             let again = recorder.add(swept, record.as_deref(), &suite.choice);
             match record {
@@ -279,21 +291,21 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     if repeated {
         compare(&mut record, job.scenario);
     }
-    let mut outline = Outline { branch, ..Outline::of(&record) };
-    outline.command = match branch {
+    let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
+    summary.command = match branch {
         0 => replay_command(job.scenario, &record, &suite.choice),
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };
     let (mut goals, mut requests, mut obligations) = (Vec::new(), Vec::new(), Counts::default());
     // Branches are many, and only those that fail count in any statistic.
-    if branch == 0 || outline.has_failed() {
+    if branch == 0 || summary.has_failed() {
         goals = goals::reached(&record).into_iter().map(|(name, _)| name).collect();
         requests = requests::reached(&record);
         obligations = Counts::of(&record);
     }
     let (goals, requests) = (labels(&goals), labels(&requests));
-    (SeedResult { outline, features, goals, requests, obligations, repeated, script }, record)
+    (SeedResult { summary, features, goals, requests, obligations, repeated, script }, record)
 }
 
 /// All that runs could reach.
@@ -302,7 +314,11 @@ pub fn coverage() -> CoverageGoals<'static> {
     let rules = Checker::ALL
         .iter()
         .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
-    CoverageGoals { goals: goals.collect(), asked: output::request_table(), rules: rules.collect() }
+    CoverageGoals {
+        goals: goals.collect(),
+        requested: output::request_table(),
+        rules: rules.collect(),
+    }
 }
 
 /// A drawn scenario.

@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sweep::swarm::{self as report, SeedResult};
 use detsim_reports::{command, summary};
 
-use super::state::{Head, State};
+use super::state::{Head, StateFile};
 use super::{LOOP, NAME, Report, coverage};
 use crate::Usage;
 use crate::folder::{Folder, write_junit};
@@ -25,7 +25,7 @@ const SAVED_MAX: u32 = 100;
 
 /// A sweep's results.
 pub struct SweepRecorder {
-    state: State,
+    state: StateFile,
     /// What is swept.
     pub head: Head,
     /// The output folder.
@@ -44,24 +44,28 @@ impl SweepRecorder {
     /// Begins a sweep in the named folder, or in a new one.
     pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
         let folder = Folder::open(out, "sweep")?;
-        Ok(SweepRecorder::new(State::begin(&folder, &head)?, head, folder, Vec::new()))
+        Ok(SweepRecorder::new(StateFile::begin(&folder, &head)?, head, folder, Vec::new()))
     }
 
     /// Continues the sweep in the named folder, or the newest.
     pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
         let folder = Folder::resume(out, "sweep")?;
-        let (state, mut runs) = State::resume(folder.path(), &head)?;
+        let (state, mut runs) = StateFile::resume(folder.path(), &head)?;
         runs.iter_mut().for_each(SeedResult::forget_details);
         Ok(SweepRecorder::new(state, head, folder, runs))
     }
 
     /// Merges compatible sweeps into `folder`, counting each run once.
+    ///
+    /// # Errors
+    ///
+    /// If a folder holds no sweep, or the sweeps have different options.
     pub fn merged(folders: &[PathBuf], folder: Folder) -> Result<SweepRecorder, Usage> {
-        let (state, head, runs, gaps) = State::merge(folders, &folder)?;
+        let (state, head, runs, gaps) = StateFile::merge(folders, &folder)?;
         Ok(SweepRecorder { gaps, ..SweepRecorder::new(state, head, folder, runs) })
     }
 
-    fn new(state: State, head: Head, folder: Folder, runs: Vec<SeedResult>) -> SweepRecorder {
+    fn new(state: StateFile, head: Head, folder: Folder, runs: Vec<SeedResult>) -> SweepRecorder {
         let (write_error, gaps, saved) = Default::default();
         SweepRecorder { state, head, folder, runs, write_error, gaps, saved }
     }
@@ -85,7 +89,7 @@ impl SweepRecorder {
         record: Option<&RunRecord>,
         choice: &Choice,
     ) -> &str {
-        if let Some(record) = record.filter(|_| swept.outline.has_failed()) {
+        if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
             let saved = self.save(&mut swept, record, choice);
             self.note(saved);
         }
@@ -93,7 +97,7 @@ impl SweepRecorder {
         self.note(logged);
         swept.forget_details();
         self.runs.push(swept);
-        &self.runs[self.runs.len() - 1].outline.command
+        &self.runs[self.runs.len() - 1].summary.command
     }
 
     /// Saves a failed run, and its scenario if that was generated.
@@ -103,7 +107,7 @@ impl SweepRecorder {
         record: &RunRecord,
         choice: &Choice,
     ) -> io::Result<()> {
-        let (run, is_generated) = (&mut swept.outline, record.scenario == NAME);
+        let (run, is_generated) = (&mut swept.summary, record.scenario == NAME);
         let alike = (run.scenario.clone(), run.failure().to_owned());
         let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
         if !is_generated && *count >= SAVED_MAX && run.operations >= *fewest {
@@ -130,7 +134,7 @@ impl SweepRecorder {
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
     pub(super) fn log_shrunk_runs(&mut self) {
-        let mut shrunk = self.runs.iter().filter(|run| run.outline.small.is_some());
+        let mut shrunk = self.runs.iter().filter(|run| run.summary.small.is_some());
         let logged = shrunk.try_for_each(|run| self.state.add(run));
         self.note(logged);
     }
@@ -153,16 +157,16 @@ impl SweepRecorder {
     /// Writes the reports and prints the summary. Returns the worst run's exit code, or a harness
     /// error instead of success if reports or shards are missing.
     pub fn conclude(mut self, command: &Report) -> u8 {
-        let outlines: Vec<Outline> = self.runs.iter().map(|run| run.outline.clone()).collect();
-        let (mut title, mut cases) = ("detsim sweep".to_owned(), outlines.clone());
+        let summaries: Vec<RunSummary> = self.runs.iter().map(|run| run.summary.clone()).collect();
+        let (mut title, mut cases) = ("detsim sweep".to_owned(), summaries.clone());
         let mut code = report::worst(&self.runs).exit_code();
         if !self.gaps.is_empty() {
             let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
             eprintln!("{explanation}");
             title = format!("{title}, {explanation}");
             code = if code == 0 { Verdict::Harness.exit_code() } else { code };
-            let merge = Outline::of(&RunRecord::of("merge", 0));
-            cases.push(Outline {
+            let merge = RunSummary::of(&RunRecord::of("merge", 0));
+            cases.push(RunSummary {
                 verdict: Verdict::Harness,
                 explanation,
                 command: String::new(),
@@ -176,15 +180,15 @@ impl SweepRecorder {
             println!("{json}");
             return code;
         }
-        print!("{}", summary::table(&outlines, command.look.colours()));
+        print!("{}", summary::table(&summaries, command.look.colours()));
         // The goals are those of generated scenarios. For others they are only on the page.
-        if outlines.iter().any(|run| run.scenario == NAME) {
+        if summaries.iter().any(|run| run.scenario == NAME) {
             print!("{}", report::summary(&self.runs, &coverage()));
         }
-        let failures = summary::failures(&outlines, &shown(self.folder.path()));
+        let failures = summary::failures(&summaries, &shown(self.folder.path()));
         let gap = if failures.is_empty() { "" } else { "\n" };
         println!("{gap}{failures}\n{}", shown(&self.folder.path().join("index.html")));
-        let groups = summary::groups(&outlines);
+        let groups = summary::groups(&summaries);
         if let Some(first) = groups.first().and_then(|group| group.runs.first()) {
             println!("{}", first.command);
         }

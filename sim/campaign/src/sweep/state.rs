@@ -48,7 +48,7 @@ pub struct Head {
 
 /// What identifies a run, and orders runs by seed.
 pub fn key(run: &SeedResult) -> ((u64, u64), String) {
-    (run.key(), run.outline.scenario.clone())
+    (run.key(), run.summary.scenario.clone())
 }
 
 impl Head {
@@ -95,25 +95,28 @@ impl Head {
 
 /// The state file, open for appending.
 #[derive(Debug)]
-pub struct State {
+pub struct StateFile {
     file: File,
     path: PathBuf,
 }
 
-impl State {
+impl StateFile {
     /// Creates a new state file.
-    pub fn begin(folder: &Folder, head: &Head) -> Result<State, Usage> {
+    pub(crate) fn begin(folder: &Folder, head: &Head) -> Result<StateFile, Usage> {
         let path = folder.path().join(NAME);
         let begin = || {
             folder.put(NAME, line(head)?)?;
             OpenOptions::new().append(true).open(&path)
         };
         let file = begin().map_err(|error: io::Error| broken(&path, &error))?;
-        Ok(State { file, path })
+        Ok(StateFile { file, path })
     }
 
     /// Reopens a compatible sweep's file and returns its finished seeds.
-    pub fn resume(folder: &Path, head: &Head) -> Result<(State, Vec<SeedResult>), Usage> {
+    pub(crate) fn resume(
+        folder: &Path,
+        head: &Head,
+    ) -> Result<(StateFile, Vec<SeedResult>), Usage> {
         let path = folder.join(NAME);
         let Done { head: then, runs: done, end, .. } =
             read(&path).map_err(|Usage(what)| Usage(format!("--resume: {what}")))?;
@@ -129,15 +132,15 @@ impl State {
             Ok(file)
         };
         let file = open().map_err(|error: io::Error| broken(&path, &error))?;
-        Ok((State { file, path }, done))
+        Ok((StateFile { file, path }, done))
     }
 
     /// Creates a state file from several compatible sweeps. Also returns their results, and
     /// descriptions of missing or unfinished shards.
-    pub fn merge(
+    pub(crate) fn merge(
         folders: &[PathBuf],
         into: &Folder,
-    ) -> Result<(State, Head, Vec<SeedResult>, Vec<String>), Usage> {
+    ) -> Result<(StateFile, Head, Vec<SeedResult>, Vec<String>), Usage> {
         let (mut parts, mut gaps) = (Vec::new(), Vec::new());
         let mut head: Option<Head> = None;
         let (mut runs, mut branched) = (BTreeMap::new(), BTreeSet::new());
@@ -166,7 +169,7 @@ impl State {
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
-        let mut state = State::begin(into, &head)?;
+        let mut state = StateFile::begin(into, &head)?;
         let runs: Vec<SeedResult> = runs.into_values().collect();
         for run in &runs {
             state.add(run).map_err(|error| broken(&state.path, &error))?;
@@ -179,12 +182,12 @@ impl State {
     }
 
     /// Marks the sweep as complete: all seeds are done, or the budget is spent.
-    pub fn finish(&mut self) -> io::Result<()> {
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
         self.file.write_all(FINISHED.as_bytes())
     }
 
     /// Appends a finished seed.
-    pub fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
+    pub(crate) fn add(&mut self, swept: &SeedResult) -> io::Result<()> {
         self.file.write_all(line(swept)?.as_bytes())
     }
 }
@@ -244,9 +247,9 @@ mod tests {
         folder
     }
 
-    fn begin(folder: &Path) -> State {
+    fn begin(folder: &Path) -> StateFile {
         let folder = Folder::open(Some(folder), "sweep").unwrap();
-        State::begin(&folder, &head()).unwrap()
+        StateFile::begin(&folder, &head()).unwrap()
     }
 
     #[test]
@@ -262,12 +265,12 @@ mod tests {
         let mut torn = whole.clone();
         torn.extend_from_slice(b"{\"seed\":3,\"scen");
         std::fs::write(&path, torn).unwrap();
-        let (mut state, found) = State::resume(&folder, &head()).unwrap();
+        let (mut state, found) = StateFile::resume(&folder, &head()).unwrap();
         assert_eq!(found, done);
         assert_eq!(std::fs::read(&path).unwrap(), whole);
         let third = swept(3);
         state.add(&third).unwrap();
-        let (_, found) = State::resume(&folder, &head()).unwrap();
+        let (_, found) = StateFile::resume(&folder, &head()).unwrap();
         assert_eq!(found.last(), Some(&third));
         std::fs::remove_dir_all(&folder).unwrap();
     }
@@ -282,13 +285,14 @@ mod tests {
             state.finish().unwrap();
         }
         let into = Folder::open(Some(&all), "sweep").unwrap();
-        let (_, _, merged, missing) = State::merge(&[one.clone(), other.clone()], &into).unwrap();
+        let (_, _, merged, missing) =
+            StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
         assert_eq!((merged, missing), (done.to_vec(), Vec::new()));
         assert_eq!(read(&all.join(NAME)).unwrap().runs, done);
         let strange = folder("strange");
         let head = Head { faults: "1s".to_owned(), ..head() };
-        State::begin(&Folder::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
-        let refusal = State::merge(&[one.clone(), strange.clone()], &into).unwrap_err().0;
+        StateFile::begin(&Folder::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
+        let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).unwrap_err().0;
         assert!(refusal.ends_with("it was started with --faults 1s, not 60s"), "{refusal}");
         for folder in [one, other, all, strange] {
             std::fs::remove_dir_all(&folder).unwrap();
@@ -299,10 +303,10 @@ mod tests {
     fn sweeps_that_branch_from_the_same_seed_are_not_merged() {
         let (one, all) = (folder("branched"), folder("branched-twice"));
         let mut run = swept(1);
-        run.outline.branch = 4;
+        run.summary.branch = 4;
         begin(&one).add(&run).unwrap();
         let into = Folder::open(Some(&all), "sweep").unwrap();
-        let refusal = State::merge(&[one.clone(), one.clone()], &into).unwrap_err().0;
+        let refusal = StateFile::merge(&[one.clone(), one.clone()], &into).unwrap_err().0;
         assert!(refusal.ends_with("also has branches of seed 1"), "{refusal}");
         std::fs::remove_dir_all(one).unwrap();
     }
@@ -313,8 +317,8 @@ mod tests {
         let (mut state, mut run) = (begin(&folder), swept(1));
         state.add(&run).and_then(|()| state.finish()).unwrap();
         assert!(read(&state.path).unwrap().is_finished);
-        run.outline.explanation = "later".to_owned();
-        State::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
+        run.summary.explanation = "later".to_owned();
+        StateFile::resume(&folder, &head()).unwrap().0.add(&run).unwrap();
         let done = read(&state.path).unwrap();
         assert_eq!((done.runs, done.is_finished), (vec![run], false));
         std::fs::remove_dir_all(&folder).unwrap();
@@ -323,7 +327,7 @@ mod tests {
     #[test]
     fn another_build_or_other_options_are_refused() {
         let folder = folder("refused");
-        let refusal = |head: &Head| State::resume(&folder, head).unwrap_err().0;
+        let refusal = |head: &Head| StateFile::resume(&folder, head).unwrap_err().0;
         assert!(refusal(&head()).contains("sweep.jsonl"));
         begin(&folder);
         let other = Head { binary: "0".to_owned(), ..head() };

@@ -36,7 +36,7 @@ pub struct SuiteArgs {
     /// Number of parallel runs. Default: all cores.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Time with faults in each generated scenario, unless its subject overrides it.
+    /// Time with faults in each generated scenario, unless its profile overrides it.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "60s")]
     pub faults: Duration,
     /// Spend this share of the CPU time on branches: short reruns of generated scenarios in which a
@@ -63,6 +63,10 @@ pub struct Suite {
 
 impl Suite {
     /// Loads what the options name.
+    ///
+    /// # Errors
+    ///
+    /// If a scenario cannot be read, or the options do not fit the world.
     pub fn new(options: &SuiteArgs) -> Result<Suite, Usage> {
         let named: Vec<String> =
             options.scenarios.iter().filter(|it| *it != NAME).cloned().collect();

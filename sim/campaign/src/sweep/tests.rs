@@ -47,16 +47,16 @@ fn a_branch_replays_from_its_scenario_and_survives_a_resume() {
     let words = ["--seeds", "55..63", "--faults", "3s", "--branches", "30%", "-j1", "--out", &out];
     let runs = runs_of(&words);
     // Only the first branch does not depend on CPU times.
-    let branches = runs.iter().filter(|run| run.outline.branch > 0);
-    let branch = branches.min_by_key(|run| run.outline.branch).expect("some disk changes its job");
-    let parent = runs.iter().find(|run| run.key() == (branch.outline.seed, 0)).unwrap();
-    assert_ne!(branch.outline.trace_hash, parent.outline.trace_hash);
+    let branches = runs.iter().filter(|run| run.summary.branch > 0);
+    let branch = branches.min_by_key(|run| run.summary.branch).expect("some disk changes its job");
+    let parent = runs.iter().find(|run| run.key() == (branch.summary.seed, 0)).unwrap();
+    assert_ne!(branch.summary.trace_hash, parent.summary.trace_hash);
     let log = std::fs::read_to_string(format!("{out}/sweep.jsonl")).unwrap();
     let mut logged = log.lines().filter_map(|line| serde_json::from_str::<SeedResult>(line).ok());
     let script = logged.find(|run| run.key() == branch.key()).unwrap().script;
     let script = crate::library::read(NAME, &script).unwrap();
-    let again = simulate(&loaded(script), branch.outline.seed);
-    assert_eq!(again.trace_hash, branch.outline.trace_hash);
+    let again = simulate(&loaded(script), branch.summary.seed);
+    assert_eq!(again.trace_hash, branch.summary.trace_hash);
     assert_eq!(runs_of(&[&words[..], &["--resume"]].concat()), runs);
     std::fs::remove_dir_all(out).unwrap();
 }
@@ -74,7 +74,7 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
         let text = text.strip_suffix("{\"finished\":true}\n").expect("it came to its end");
         let lines = text.lines().skip(1).map(|line| {
             let mut swept: SeedResult = serde_json::from_str(line).expect("a whole line");
-            swept.outline.cpu_ns = 0;
+            swept.summary.cpu_ns = 0;
             swept
         });
         lines.collect::<Vec<SeedResult>>()
@@ -87,13 +87,13 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
     assert_eq!(resumed[..2], kept);
     assert_eq!(sweep_into(&whole, "1..4", &[]).unwrap(), both);
     assert!(first == 0 || both > 0);
-    let page = |swept: &SeedResult| Outline {
+    let page = |swept: &SeedResult| RunSummary {
         page: None,
         command: String::new(),
-        ..swept.outline.clone()
+        ..swept.summary.clone()
     };
-    let at_once: Vec<Outline> = lines(&whole).iter().map(page).collect();
-    assert_eq!(resumed.iter().map(page).collect::<Vec<Outline>>(), at_once);
+    let at_once: Vec<RunSummary> = lines(&whole).iter().map(page).collect();
+    assert_eq!(resumed.iter().map(page).collect::<Vec<RunSummary>>(), at_once);
     let refused = sweep_into(&parts, "1..4", &["--resume", "--check-determinism"]).unwrap_err();
     assert!(refused.ends_with("--check-determinism 0%, not 1%"), "{refused}");
     for folder in [parts, whole] {
@@ -105,10 +105,10 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
 fn runs_are_grouped_by_signature_with_the_shortest_first() {
     let swept = |seed, operations, signature: &str| {
         let mut swept = swept(seed);
-        swept.outline.verdict = Verdict::Safety;
-        signature.clone_into(&mut swept.outline.signature);
-        swept.outline.operations = operations;
-        swept.outline
+        swept.summary.verdict = Verdict::Safety;
+        signature.clone_into(&mut swept.summary.signature);
+        swept.summary.operations = operations;
+        swept.summary
     };
     let runs = [swept(1, 900, "watch/lost"), swept(2, 90, "watch/lost"), swept(3, 9, "raft/two")];
     let groups = summary::groups(&runs);

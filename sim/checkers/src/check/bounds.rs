@@ -146,7 +146,7 @@ impl Bounds {
     fn work(&self, call: &Call) -> Option<Duration> {
         Some(match call {
             Call::Watch(_) | Call::Foreign { .. } => return None,
-            Call::Concurrency(asked) => match **asked {
+            Call::Concurrency(requested) => match **requested {
                 // A contender waits for as long as another holds the lock or leads.
                 ConcurrencyCall::Lock(_) | ConcurrencyCall::Campaign { .. } => return None,
                 _ => Duration::ZERO,

@@ -29,15 +29,15 @@ use std::collections::BTreeMap;
 
 use detsim_record::{CheckReport, History, Internals};
 
-use self::liveness::{answers, recovery};
+use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::{
-    anomalies, contests, headers, informers, leases, linearizability, reads, restores, rights,
-    set_full, watch,
+    anomalies, authorization, headers, informers, leases, linearizability, mutual_exclusion, reads,
+    restores, set_full, watch,
 };
 use self::support::concurrency::Expanded;
-use self::support::eras;
-use self::support::eras::Era;
+use self::support::generations;
+use self::support::generations::Generation;
 use self::white_box::{membership, raft, replicas, resources};
 
 pub use exemptions::{Definition, Exemption};
@@ -47,7 +47,7 @@ pub use liveness::exits;
 pub use safety::linearizability::longest_order;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
-pub use support::fate::is_no_space_error;
+pub use support::completion::is_no_space_error;
 pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
 /// Runs the selected checkers, each once, in the order of `Checker::ALL`.
@@ -72,7 +72,8 @@ pub fn all(
         return of_each_cluster(history, internals, selection);
     };
     // Whether a member answers, and how, is about the requests of clients alone.
-    let is_of_clients = |it| matches!(it, Checker::Headers | Checker::Recovery | Checker::Answers);
+    let is_of_clients =
+        |it| matches!(it, Checker::Headers | Checker::Recovery | Checker::Responsiveness);
     let of_clients = of_each_cluster(history, internals, &selection.only(is_of_clients));
     let of_keys = selection.only(|checker| !is_of_clients(checker));
     let mut reports = of_each_cluster(&expanded.history, expanded.internals.as_ref(), &of_keys);
@@ -87,26 +88,31 @@ fn of_each_cluster(
     internals: Option<&Internals>,
     selection: &Selection,
 ) -> Vec<CheckReport> {
-    let eras =
-        if history.restored.is_empty() { Vec::new() } else { eras::eras(history, internals) };
-    let check = |era: &Era| {
-        let (own, whole) =
-            ((&era.own, era.own_internals.as_ref()), (era.whole(), era.whole_internals()));
-        Cluster::check(own, whole, selection, era.unknown.as_deref())
+    let generations = if history.restored.is_empty() {
+        Vec::new()
+    } else {
+        generations::generations(history, internals)
     };
-    let mut clusters: Vec<Cluster> = eras.iter().map(check).collect();
+    let check = |generation: &Generation| {
+        let (own, whole) = (
+            (&generation.own, generation.own_internals.as_ref()),
+            (generation.whole(), generation.whole_internals()),
+        );
+        Cluster::check(own, whole, selection, generation.unknown.as_deref())
+    };
+    let mut clusters: Vec<Cluster> = generations.iter().map(check).collect();
     if clusters.is_empty() {
         clusters.push(Cluster::check((history, internals), (history, internals), selection, None));
     }
     let of_all = |checker: Checker| {
         let mut report = match checker {
-            Checker::Restores => restores::check(history, internals, &eras),
+            Checker::Restores => restores::check(history, internals, &generations),
             Checker::Process => exits::check(history, selection.withheld()),
-            _ => eras::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
+            _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
-        if checker == Checker::Informers && !eras.is_empty() {
+        if checker == Checker::Informers && !generations.is_empty() {
             let timelines: Vec<_> = clusters.iter().map(Cluster::timeline).collect();
-            let owners = eras::Owners::of(history, internals);
+            let owners = generations::Owners::of(history, internals);
             report.append(informers::carried(history, &owners, &timelines));
         }
         report
@@ -179,13 +185,15 @@ impl Cluster {
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
-            Checker::Rights => rights::check(history, health),
-            Checker::Locks => contests::check(history, contests::Kind::Lock),
-            Checker::Elections => contests::check(history, contests::Kind::Election),
+            Checker::Authorization => authorization::check(history, health),
+            Checker::Locks => mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock),
+            Checker::Elections => {
+                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election)
+            }
             Checker::Informers => informers::check(history, timeline(), health),
             Checker::Replicas => replicas::check(history, internals, health),
             Checker::Recovery => recovery::check(own, own_internals, health),
-            Checker::Answers => answers::check(own, own_internals, health),
+            Checker::Responsiveness => responsiveness::check(own, own_internals, health),
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
             Checker::Resources => resources::check(own, own_internals),

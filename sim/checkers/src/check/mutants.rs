@@ -7,7 +7,7 @@ use detsim_record::{
 };
 
 use super::safety::{anomalies, headers, set_full};
-use super::support::fate::{Fate, fate, is_linearizable_read};
+use super::support::completion::{Completion, completion, is_linearizable_read};
 use super::support::steps::{Step, list, taken};
 use detsim::seed::{Draw, Stream, Streams};
 use detsim::workload::stage::play;
@@ -48,17 +48,22 @@ fn shown(operation: &mut Operation) -> Option<&mut KeyValue> {
     }
 }
 
-/// Injects a defect at ten places of a healthy history, one at a time. Whenever `spoil` returns
+/// Injects a defect at ten places of a healthy history, one at a time. Whenever `corrupt` returns
 /// true, the checker must report one of `rules`.
-fn check(kind: &str, checker: Check, rules: &[&str], spoil: impl Fn(&mut History, usize) -> bool) {
+fn check(
+    kind: &str,
+    checker: Check,
+    rules: &[&str],
+    corrupt: impl Fn(&mut History, usize) -> bool,
+) {
     let healthy = healthy(kind);
     let mut draw: Stream = Streams::new(1).stream(kind);
     let mut indices: Vec<usize> = (0..healthy.operations.len()).collect();
     draw.shuffle(&mut indices);
-    let mut spoiled = 0;
+    let mut corrupted = 0;
     for index in indices {
         let mut history = healthy.clone();
-        if !spoil(&mut history, index) {
+        if !corrupt(&mut history, index) {
             continue;
         }
         let report = checker(&history);
@@ -67,12 +72,12 @@ fn check(kind: &str, checker: Check, rules: &[&str], spoil: impl Fn(&mut History
             "{kind}: none of {rules:?} but {:?}",
             report.findings
         );
-        spoiled += 1;
-        if spoiled == 10 {
+        corrupted += 1;
+        if corrupted == 10 {
             return;
         }
     }
-    panic!("{kind}: {rules:?} could be put into {spoiled} places only");
+    panic!("{kind}: {rules:?} could be put into {corrupted} places only");
 }
 
 #[test]
@@ -91,8 +96,8 @@ fn healthy_histories_have_no_findings() {
 
 /// The previous version of the key, if any reply returned it.
 fn previous(history: &History, kv: &KeyValue) -> Option<KeyValue> {
-    let older = history.operations.iter().filter_map(|operation| match fate(operation) {
-        Fate::Answered(reply) => Some(taken(&operation.call, reply).steps),
+    let older = history.operations.iter().filter_map(|operation| match completion(operation) {
+        Completion::Answered(reply) => Some(taken(&operation.call, reply).steps),
         _ => None,
     });
     let pairs = older.flatten().flat_map(|step| step.kvs().0.iter());
@@ -110,7 +115,8 @@ fn is_settled(history: &History, kv: &KeyValue, reader: usize) -> bool {
                     if put.key == kv.key && *revision == kv.mod_revision)
             })
         };
-        operation.completed < invoked && matches!(fate(operation), Fate::Answered(r) if wrote(r))
+        operation.completed < invoked
+            && matches!(completion(operation), Completion::Answered(r) if wrote(r))
     })
 }
 
@@ -162,8 +168,8 @@ fn swapped_replies_are_found() {
 fn a_read_of_a_failed_write_is_found() {
     for kind in ["append", "wr", "register"] {
         check(kind, anomalies::check, &["G1a"], |history, at| {
-            let (key, revision) = match fate(&history.operations[at]) {
-                Fate::Answered(reply) => {
+            let (key, revision) = match completion(&history.operations[at]) {
+                Completion::Answered(reply) => {
                     let steps = taken(&history.operations[at].call, reply).steps;
                     match steps.iter().find(|step| matches!(step, Step::Put { .. })) {
                         Some(&Step::Put { put, revision, .. }) => (put.key.clone(), revision),
@@ -172,8 +178,8 @@ fn a_read_of_a_failed_write_is_found() {
                 }
                 _ => return false,
             };
-            let is_read = history.operations.iter().any(|operation| match fate(operation) {
-                Fate::Answered(reply) if operation.id.0 as usize != at => {
+            let is_read = history.operations.iter().any(|operation| match completion(operation) {
+                Completion::Answered(reply) if operation.id.0 as usize != at => {
                     let steps = taken(&operation.call, reply).steps;
                     let mut kvs = steps.iter().flat_map(|step| step.kvs().0);
                     kvs.any(|kv| kv.key == key && kv.mod_revision == revision)
@@ -199,7 +205,7 @@ fn a_value_that_nobody_wrote_is_found() {
 /// A guarded transaction's put, with the guard's mod revision and the revision written.
 fn append(operation: &Operation) -> Option<(Put, i64, i64)> {
     let Call::Txn(txn) = &operation.call else { return None };
-    let Fate::Answered(reply) = fate(operation) else { return None };
+    let Completion::Answered(reply) = completion(operation) else { return None };
     let steps = taken(&operation.call, reply).steps;
     let put = steps.iter().find_map(|step| match step {
         Step::Put { put, revision, .. } => Some(((*put).clone(), *revision)),
@@ -335,7 +341,7 @@ fn an_element_that_vanishes_is_found() {
     check("set", set_full::check, &["lost-element"], |history, at| {
         let Call::Put(put) = &history.operations[at].call else { return false };
         let (key, since) = (put.key.clone(), history.operations[at].completed);
-        if !matches!(fate(&history.operations[at]), Fate::Answered(_)) {
+        if !matches!(completion(&history.operations[at]), Completion::Answered(_)) {
             return false;
         }
         let mut missing = 0;
@@ -364,17 +370,17 @@ fn a_duplicated_element_is_found() {
 
 #[test]
 fn inconsistent_headers_and_counters_are_found() {
-    let spoil_reply = |spoil: fn(&mut Reply) -> bool| {
+    let corrupt_reply = |corrupt: fn(&mut Reply) -> bool| {
         move |history: &mut History, at: usize| {
             let is_write = matches!(history.operations[at].call, Call::Put(_));
-            is_write && reply(&mut history.operations[at]).is_some_and(spoil)
+            is_write && reply(&mut history.operations[at]).is_some_and(corrupt)
         }
     };
     check(
         "wr",
         headers::check,
         &["shared-revision"],
-        spoil_reply(|reply| {
+        corrupt_reply(|reply| {
             reply.header.revision -= 1;
             reply.header.revision > 2
         }),
@@ -383,7 +389,7 @@ fn inconsistent_headers_and_counters_are_found() {
         "wr",
         headers::check,
         &["revision-behind", "revision-went-back"],
-        spoil_reply(|reply| {
+        corrupt_reply(|reply| {
             reply.header.revision += 1_000;
             true
         }),
@@ -392,7 +398,7 @@ fn inconsistent_headers_and_counters_are_found() {
         "wr",
         headers::check,
         &["header-identity"],
-        spoil_reply(|reply| {
+        corrupt_reply(|reply| {
             reply.header.member_id = 9;
             true
         }),
@@ -401,18 +407,18 @@ fn inconsistent_headers_and_counters_are_found() {
         "wr",
         headers::check,
         &["term-went-back"],
-        spoil_reply(|reply| {
+        corrupt_reply(|reply| {
             reply.header.raft_term = 9;
             true
         }),
     );
-    let spoil_pair = |spoil: fn(&mut KeyValue)| {
+    let corrupt_pair = |corrupt: fn(&mut KeyValue)| {
         move |history: &mut History, at: usize| {
-            shown(&mut history.operations[at]).map(spoil).is_some()
+            shown(&mut history.operations[at]).map(corrupt).is_some()
         }
     };
     let rules = ["pair-changed", "version-order", "impossible-pair"];
-    check("wr", headers::check, &rules, spoil_pair(|kv| kv.version += 1));
-    check("wr", headers::check, &rules, spoil_pair(|kv| kv.create_revision += 1));
-    check("wr", headers::check, &["impossible-pair"], spoil_pair(|kv| kv.mod_revision += 1_000));
+    check("wr", headers::check, &rules, corrupt_pair(|kv| kv.version += 1));
+    check("wr", headers::check, &rules, corrupt_pair(|kv| kv.create_revision += 1));
+    check("wr", headers::check, &["impossible-pair"], corrupt_pair(|kv| kv.mod_revision += 1_000));
 }

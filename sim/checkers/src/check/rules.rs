@@ -111,7 +111,7 @@ impl Checker {
             Checker::Anomalies => &[DEPENDENCIES],
             Checker::SetFull => &[SET_READS],
             Checker::Headers => &[HEADERS, REVISIONS, KEY_VALUES],
-            Checker::Rights => &[&["not-allowed", "logged-out", "denied", "outdated"]],
+            Checker::Authorization => &[&["not-allowed", "logged-out", "denied", "outdated"]],
             Checker::Locks => &[TOKENS, &["two-holders", "stale-fenced-write"]],
             Checker::Elections => &[TOKENS, &["two-leaders", "stale-proclaim"]],
             Checker::Informers => &[
@@ -127,7 +127,7 @@ impl Checker {
             Checker::Recovery => {
                 &[&["not-serving", "unanswered", "no-leader", "election-storm", "lagging"]]
             }
-            Checker::Answers => {
+            Checker::Responsiveness => {
                 &[&["hangs", "cannot-grow", "no-successor", "needs-no-space", "not-too-large"]]
             }
             Checker::Raft => &[

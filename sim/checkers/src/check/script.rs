@@ -1,8 +1,8 @@
 //! A builder of handwritten histories for tests. Times are in microseconds.
 
 use detsim_record::{
-    Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultKind, Header, History,
-    Incident, Internals, KeyValue, Mark, MemberIndex, MemberName, MembershipChange, OpId,
+    Blob, Body, Call, ClientId, Command, Committed, Effect, Fault, FaultEvent, FaultKind, Header,
+    History, Internals, KeyValue, MemberIndex, MemberName, MembershipChange, NemesisEvent, OpId,
     Operation, Outcome, PerMember, Put, Range, RangeReply, Reply, Restored, Time, WatchMessage,
     Watched,
 };
@@ -101,7 +101,8 @@ impl Script {
     /// The next log entry.
     pub fn entry(&mut self, at: u64, command: Command, op: Option<OpId>) {
         let index = self.internals.committed.len() as u64 + 1;
-        let entry = Committed { at: us(at), cluster: 1, era: 0, index, term: 2, command, op };
+        let entry =
+            Committed { at: us(at), cluster: 1, generation: 0, index, term: 2, command, op };
         self.internals.committed.push(entry);
     }
 
@@ -128,8 +129,16 @@ impl Script {
     /// The next entry of the restored cluster's log.
     pub fn restored_entry(&mut self, at: u64, command: Command, op: Option<OpId>) {
         let committed = &mut self.internals.committed;
-        let index = committed.iter().filter(|entry| entry.era == 1).count() as u64 + 1;
-        committed.push(Committed { at: us(at), cluster: 1, era: 1, index, term: 1, command, op });
+        let index = committed.iter().filter(|entry| entry.generation == 1).count() as u64 + 1;
+        committed.push(Committed {
+            at: us(at),
+            cluster: 1,
+            generation: 1,
+            index,
+            term: 1,
+            command,
+            op,
+        });
     }
 
     /// The first entry of the restored cluster's log, which adds its only initial member.
@@ -145,28 +154,30 @@ impl Script {
         self.history.ended = self.history.ended.max(us(at));
     }
 
-    /// Records an incident on a member.
-    pub fn incident(&mut self, at: u64, member: usize, marks: &[Mark]) {
-        let incident = Incident::plain(us(at), vec![MemberIndex(member)], "for a reader");
-        self.history.incidents.push(Incident { marks: marks.to_vec(), ..incident });
+    /// Records a nemesis event on a member.
+    pub fn nemesis_event(&mut self, at: u64, member: usize, fault_events: &[FaultEvent]) {
+        let event = NemesisEvent::plain(us(at), vec![MemberIndex(member)], "for a reader");
+        self.history
+            .nemesis_events
+            .push(NemesisEvent { fault_events: fault_events.to_vec(), ..event });
     }
 }
 
 /// The start of a fault on a member.
-pub(super) fn begins(id: u32, kind: FaultKind, member: usize) -> Mark {
+pub(super) fn begins(id: u32, kind: FaultKind, member: usize) -> FaultEvent {
     let (members, links, rate_ppm) = (vec![MemberIndex(member)], Vec::new(), None);
-    Mark::Begins(Fault { id, kind, members, links, rate_ppm })
+    FaultEvent::Begins(Fault { id, kind, members, links, rate_ppm })
 }
 
 /// The start of a fault that makes a member's clocks run fast by `ppm`.
-pub(super) fn drifts(id: u32, member: usize, ppm: i32) -> Mark {
+pub(super) fn drifts(id: u32, member: usize, ppm: i32) -> FaultEvent {
     let (kind, members, links) = (FaultKind::Clock, vec![MemberIndex(member)], Vec::new());
-    Mark::Begins(Fault { id, kind, members, links, rate_ppm: Some(ppm) })
+    FaultEvent::Begins(Fault { id, kind, members, links, rate_ppm: Some(ppm) })
 }
 
 /// The end of a fault.
-pub(super) fn ends(fault: u32) -> Mark {
-    Mark::ends(fault, Effect::new())
+pub(super) fn ends(fault: u32) -> FaultEvent {
+    FaultEvent::ends(fault, Effect::new())
 }
 
 /// A put.

@@ -50,7 +50,7 @@ checkers! {
     /// Headers, revisions and versions are consistent, and never go backwards in a process.
     Headers "headers";
     /// Requests are served or denied according to their users' permissions.
-    Rights "rights";
+    Authorization "authorization";
     /// Locks by etcd's recipe have one holder at each revision, and fences hold.
     Locks "locks";
     /// Elections by etcd's recipe have one leader at each revision, in order.
@@ -62,7 +62,7 @@ checkers! {
     /// The cluster serves again once faults are over.
     Recovery "recovery";
     /// White box: members that have a working leader answer, even during unrelated faults.
-    Answers "answers";
+    Responsiveness "responsiveness";
     /// White box: raft's invariants.
     Raft "raft";
     /// White box: membership matches the log's configuration changes.
@@ -82,7 +82,7 @@ impl Checker {
             self,
             Checker::Headers
                 | Checker::Recovery
-                | Checker::Answers
+                | Checker::Responsiveness
                 | Checker::Raft
                 | Checker::Membership
                 | Checker::Resources
@@ -131,6 +131,10 @@ impl Selection {
     }
 
     /// The checkers with these names; `all` selects every one.
+    ///
+    /// # Errors
+    ///
+    /// With the first name that is no checker's.
     pub fn named<'a>(
         names: impl IntoIterator<Item = &'a str>,
     ) -> Result<Selection, UnknownChecker> {
@@ -162,8 +166,8 @@ impl Selection {
     }
 
     /// Those of the selected checkers that pass a test.
-    pub(super) fn only(&self, is_wanted: impl Fn(Checker) -> bool) -> Selection {
-        let checkers = self.checkers.iter().copied().filter(|it| is_wanted(*it)).collect();
+    pub(super) fn only(&self, is_selected: impl Fn(Checker) -> bool) -> Selection {
+        let checkers = self.checkers.iter().copied().filter(|it| is_selected(*it)).collect();
         Selection { checkers, ..self.clone() }
     }
 

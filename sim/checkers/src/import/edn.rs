@@ -32,8 +32,8 @@ impl Edn {
     /// The value of a keyword in a map.
     pub fn get(&self, keyword: &str) -> Option<&Edn> {
         let Edn::Map(entries) = self else { return None };
-        let is_it = |key: &Edn| matches!(key, Edn::Keyword(name) if name == keyword);
-        entries.iter().find(|(key, _)| is_it(key)).map(|(_, value)| value)
+        let predicate = |key: &Edn| matches!(key, Edn::Keyword(name) if name == keyword);
+        entries.iter().find(|(key, _)| predicate(key)).map(|(_, value)| value)
     }
 
     /// The name of a keyword, or the string that stands for it in JSON.
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
 
     /// The next item and its first line; `None` at the end. Items may be at the top level or in one
     /// enclosing list.
-    pub fn item(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
+    pub(crate) fn item(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
         loop {
             self.skip(0)?;
             self.closing = match (self.peek(), self.closing) {
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next value and the line on which it begins; `None` at the end.
-    pub fn next(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
+    pub(crate) fn next(&mut self) -> Result<Option<(usize, Edn)>, EdnError> {
         self.skip(0)?;
         let line = self.line;
         match self.peek() {

@@ -35,7 +35,7 @@ pub(super) struct Envelope<'a> {
 
 impl<'a> Envelope<'a> {
     /// Reads a record at `location`.
-    pub fn of(
+    pub(crate) fn of(
         record: &'a Value,
         location: &str,
         unsupported: &mut Unsupported<'_>,
@@ -77,7 +77,7 @@ pub(super) fn import(
         }
     }
     // Go writes `"Ok":false` for every operation that does not use the field.
-    for kind in [Kind::Get, Kind::Put, Kind::Append, Kind::Delete] {
+    for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
         let with = |ok| requests.iter().find(|it| it.kind == kind && it.is_ok() == Some(ok));
         if let (Some(_), Some(request)) = (with(true), with(false)) {
             let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
@@ -120,11 +120,11 @@ fn zero_value(requests: &[Request<'_>]) -> &'static str {
 struct Request<'a> {
     envelope: Envelope<'a>,
     location: String,
-    kind: Kind,
+    kind: InputKind,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum InputKind {
     Get,
     Put,
     Append,
@@ -132,14 +132,14 @@ enum Kind {
     Delete,
 }
 
-impl Kind {
-    fn of(op: &Value) -> Option<Kind> {
+impl InputKind {
+    fn of(op: &Value) -> Option<InputKind> {
         Some(match text(op).to_lowercase().as_str() {
-            "get" | "read" | "0" | "true" => Kind::Get,
-            "put" | "write" | "set" | "1" | "false" => Kind::Put,
-            "append" | "2" => Kind::Append,
-            "cas" => Kind::Cas,
-            "delete" => Kind::Delete,
+            "get" | "read" | "0" | "true" => InputKind::Get,
+            "put" | "write" | "set" | "1" | "false" => InputKind::Put,
+            "append" | "2" => InputKind::Append,
+            "cas" => InputKind::Cas,
+            "delete" => InputKind::Delete,
             _ => return None,
         })
     }
@@ -162,12 +162,12 @@ impl<'a> Request<'a> {
         unsupported: &mut Unsupported<'_>,
     ) -> Result<Request<'a>, String> {
         let op = field(envelope.input, "Op").ok_or("an `Input` with neither `Op` nor `Type`")?;
-        let kind = Kind::of(op).ok_or_else(|| {
+        let kind = InputKind::of(op).ok_or_else(|| {
             format!("the `Op` {op}; supported are get (0), put (1), append (2), cas and delete")
         })?;
         let known: &[&str] = match kind {
-            Kind::Cas => &["Op", "Key", "From", "To"],
-            Kind::Delete => &["Op", "Key"],
+            InputKind::Cas => &["Op", "Key", "From", "To"],
+            InputKind::Delete => &["Op", "Key"],
             _ => &["Op", "Key", "Value"],
         };
         let request = Request { envelope, location: location.to_owned(), kind };
@@ -180,14 +180,14 @@ impl<'a> Request<'a> {
             is_default(result) || result == true || text(result).eq_ignore_ascii_case("ok")
         };
         match (kind, result) {
-            (Kind::Append, _) if !written.is_string() => {
+            (InputKind::Append, _) if !written.is_string() => {
                 Err("an append of something else than a string; `Op` 2 is an append".to_owned())
             }
             (_, None) => Ok(request),
-            (Kind::Cas, _) if request.is_ok().is_none() => {
+            (InputKind::Cas, _) if request.is_ok().is_none() => {
                 Err("a compare-and-set whose `Output` is neither true nor false".to_owned())
             }
-            (Kind::Get | Kind::Cas, _) => Ok(request),
+            (InputKind::Get | InputKind::Cas, _) => Ok(request),
             (_, Some(result)) if result == written || is_acknowledgement(result) => Ok(request),
             _ => Err("a write that returns a value".to_owned()),
         }
@@ -215,15 +215,15 @@ impl<'a> Request<'a> {
     /// Whether the call reports success, if it says.
     fn is_ok(&self) -> Option<bool> {
         let output = self.envelope.returned.map(|_| self.envelope.output)?;
-        let bare = (self.kind != Kind::Get).then_some(output);
+        let bare = (self.kind != InputKind::Get).then_some(output);
         field(output, "Ok").or(bare)?.as_bool()
     }
 
     /// The value that the object is known to have held.
     fn seen(&self) -> Option<&'a Value> {
         match self.kind {
-            Kind::Get => self.result(),
-            Kind::Cas if self.is_ok() != Some(false) => Some(self.value("From")),
+            InputKind::Get => self.result(),
+            InputKind::Cas if self.is_ok() != Some(false) => Some(self.value("From")),
             _ => None,
         }
     }
@@ -232,15 +232,15 @@ impl<'a> Request<'a> {
     fn access(&self, initial: &str) -> (Access, String) {
         let [value, from, to] = ["Value", "From", "To"].map(|name| self.value(name));
         match (self.kind, self.result()) {
-            (Kind::Get, None) => (Access::Read(String::new()), "read".to_owned()),
-            (Kind::Get, Some(read)) => (Access::Read(text(read)), format!("read {read}")),
-            (Kind::Put, _) => (Access::Write(text(value)), format!("write {value}")),
-            (Kind::Append, _) => (Access::Append(text(value)), format!("append {value}")),
-            (Kind::Delete, _) => (Access::Write(initial.to_owned()), "delete".to_owned()),
-            (Kind::Cas, _) if self.is_ok() == Some(false) => {
+            (InputKind::Get, None) => (Access::Read(String::new()), "read".to_owned()),
+            (InputKind::Get, Some(read)) => (Access::Read(text(read)), format!("read {read}")),
+            (InputKind::Put, _) => (Access::Write(text(value)), format!("write {value}")),
+            (InputKind::Append, _) => (Access::Append(text(value)), format!("append {value}")),
+            (InputKind::Delete, _) => (Access::Write(initial.to_owned()), "delete".to_owned()),
+            (InputKind::Cas, _) if self.is_ok() == Some(false) => {
                 (Access::FailedCas(text(from)), format!("cas {from} {to}: false"))
             }
-            (Kind::Cas, _) => (Access::Swap(text(from), text(to)), format!("cas {from} {to}")),
+            (InputKind::Cas, _) => (Access::Swap(text(from), text(to)), format!("cas {from} {to}")),
         }
     }
 

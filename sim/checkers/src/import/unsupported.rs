@@ -24,8 +24,9 @@ impl<'a> Unsupported<'a> {
 
     /// Notes an unknown field that is set, unless the user vouches for it.
     pub fn field(&mut self, name: &str, location: &str) {
-        let is_it = |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
-        if !self.assumptions.ignored_fields.iter().any(is_it) {
+        let predicate =
+            |ignored: &String| ignored.trim_start_matches(':').eq_ignore_ascii_case(name);
+        if !self.assumptions.ignored_fields.iter().any(predicate) {
             let remedy =
                 format!("if it changes no operation's meaning, pass --ignore-field {name}");
             self.note(format!("the field `{name}`; {remedy}"), location);

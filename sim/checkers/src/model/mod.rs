@@ -171,6 +171,10 @@ impl Model {
 
     /// Executes a request. A refused one changes nothing.
     ///
+    /// # Errors
+    ///
+    /// With the error that etcd would return.
+    ///
     /// # Panics
     ///
     /// When the model does not cover the request.

@@ -5,7 +5,7 @@ const END: usize = 0;
 
 /// A call or a return.
 #[derive(Clone, Copy)]
-struct Node {
+struct ListEntry {
     previous: u32,
     next: u32,
     item: u32,
@@ -15,7 +15,7 @@ struct Node {
 
 /// The calls and returns of operations that are not placed yet.
 pub struct Calls {
-    nodes: Vec<Node>,
+    nodes: Vec<ListEntry>,
     /// The nodes of each operation's call and return.
     ends: Vec<(u32, u32)>,
 }
@@ -33,11 +33,11 @@ impl Calls {
         let count = events.len() as u32 + 1;
         let mut nodes = Vec::with_capacity(count as usize);
         let (previous, next) = (count - 1, 1 % count);
-        nodes.push(Node { previous, next, item: u32::MAX, is_return: true, at: u64::MAX });
+        nodes.push(ListEntry { previous, next, item: u32::MAX, is_return: true, at: u64::MAX });
         let mut ends = vec![(0, 0); events.len() / 2];
         for (index, &(at, is_return, item)) in (0..).zip(&events) {
             let next = (index + 2) % count;
-            nodes.push(Node { previous: index, next, item, is_return, at });
+            nodes.push(ListEntry { previous: index, next, item, is_return, at });
             let (call, return_) = &mut ends[item as usize];
             *(if is_return { return_ } else { call }) = index + 1;
         }
@@ -67,7 +67,7 @@ impl Calls {
     pub fn lift(&mut self, item: u32) {
         let (call, return_) = self.ends[item as usize];
         for at in [call, return_] {
-            let Node { previous, next, .. } = self.nodes[at as usize];
+            let ListEntry { previous, next, .. } = self.nodes[at as usize];
             self.nodes[previous as usize].next = next;
             self.nodes[next as usize].previous = previous;
         }
@@ -77,7 +77,7 @@ impl Calls {
     pub fn put_back(&mut self, item: u32) {
         let (call, return_) = self.ends[item as usize];
         for at in [return_, call] {
-            let Node { previous, next, .. } = self.nodes[at as usize];
+            let ListEntry { previous, next, .. } = self.nodes[at as usize];
             self.nodes[previous as usize].next = at;
             self.nodes[next as usize].previous = at;
         }

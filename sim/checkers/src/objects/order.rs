@@ -10,7 +10,7 @@ use super::{Operation, Violation};
 
 /// An operation, or a barrier between groups of operations on one object.
 #[derive(Clone, Copy, Debug)]
-enum Node {
+enum Vertex {
     Operation(usize),
     /// Follows all writers of a version and precedes all its readers.
     Made(u32),
@@ -20,7 +20,7 @@ enum Node {
 
 /// The dependency graph.
 pub(super) struct Order {
-    nodes: Vec<Node>,
+    nodes: Vec<Vertex>,
     /// The earliest and latest time of each node.
     intervals: Vec<(u64, u64)>,
     after: Vec<Vec<u32>>,
@@ -40,14 +40,14 @@ impl Order {
     /// A graph of operations with these intervals, and no edges.
     pub fn new(intervals: Vec<(u64, u64)>) -> Order {
         Order {
-            nodes: (0..intervals.len()).map(Node::Operation).collect(),
+            nodes: (0..intervals.len()).map(Vertex::Operation).collect(),
             after: vec![Vec::new(); intervals.len()],
             intervals,
             objects: 0,
         }
     }
 
-    fn mark(&mut self, node: Node) -> u32 {
+    fn mark(&mut self, node: Vertex) -> u32 {
         self.nodes.push(node);
         self.intervals.push((0, u64::MAX));
         self.after.push(Vec::new());
@@ -60,14 +60,14 @@ impl Order {
         self.objects += 1;
         let mut last: Option<u32> = None;
         for (index, version) in versions.iter().enumerate() {
-            let made = self.mark(Node::Made(object));
+            let made = self.mark(Vertex::Made(object));
             for &maker in &version.writers {
                 self.after[maker].push(made);
                 if let Some(last) = last {
                     self.after[last as usize].push(maker as u32);
                 }
             }
-            let found = self.mark(Node::Found(object));
+            let found = self.mark(Vertex::Found(object));
             self.after[made as usize].push(found);
             let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
             for &finder in &version.readers {
@@ -122,7 +122,8 @@ impl Order {
         const STARTS_MAX: usize = 64;
         let is_knotted = |node: &u32| waits[*node as usize] > 0;
         let starts = (0..self.nodes.len() as u32).filter(is_knotted);
-        let starts = starts.filter(|&node| matches!(self.nodes[node as usize], Node::Operation(_)));
+        let starts =
+            starts.filter(|&node| matches!(self.nodes[node as usize], Vertex::Operation(_)));
         let mut best: Option<Vec<u32>> = None;
         let mut tried = 0;
         for start in starts {
@@ -168,25 +169,31 @@ impl Order {
 
     /// The operations along a path, merging consecutive edges on the same object, and the kinds of
     /// the edges between them.
-    fn steps(&self, path: &[u32]) -> (Vec<usize>, Vec<Kind>) {
-        let (mut operations, mut kinds): (Vec<usize>, Vec<Kind>) = (Vec::new(), Vec::new());
+    fn steps(&self, path: &[u32]) -> (Vec<usize>, Vec<DependencyKind>) {
+        let (mut operations, mut kinds): (Vec<usize>, Vec<DependencyKind>) =
+            (Vec::new(), Vec::new());
         let mut object = None;
         for pair in path.windows(2) {
             let (from, to) = (self.nodes[pair[0] as usize], self.nodes[pair[1] as usize]);
             match (from, to) {
-                (Node::Operation(from), Node::Made(of) | Node::Found(of)) if object != Some(of) => {
+                (Vertex::Operation(from), Vertex::Made(of) | Vertex::Found(of))
+                    if object != Some(of) =>
+                {
                     object = Some(of);
                     operations.push(from);
-                    kinds.push(Kind { misses: matches!(to, Node::Found(_)), finds: false });
+                    kinds.push(DependencyKind {
+                        misses: matches!(to, Vertex::Found(_)),
+                        finds: false,
+                    });
                 }
-                (Node::Made(_) | Node::Found(_), Node::Operation(_)) => {
+                (Vertex::Made(_) | Vertex::Found(_), Vertex::Operation(_)) => {
                     let last = kinds.last_mut().expect("an operation came before");
-                    last.finds = matches!(from, Node::Made(_));
+                    last.finds = matches!(from, Vertex::Made(_));
                 }
                 _ => {}
             }
         }
-        if let Some(Node::Operation(last)) = path.last().map(|last| self.nodes[*last as usize]) {
+        if let Some(Vertex::Operation(last)) = path.last().map(|last| self.nodes[*last as usize]) {
             operations.push(last);
         }
         (operations, kinds)
@@ -228,7 +235,7 @@ impl Order {
 }
 
 /// The kind of dependency between two operations.
-struct Kind {
+struct DependencyKind {
     /// The first did not see the second's write (rw).
     misses: bool,
     /// The second saw the first's write (wr).

@@ -46,7 +46,7 @@ pub(super) struct Position<'a> {
     /// A hash sum over the placed required operations and the cell values.
     pub sum: u128,
     /// For each observed value, how many unplaced required operations read it.
-    pub wanted: Vec<u32>,
+    pub expected: Vec<u32>,
     /// For each observed value, how many unplaced operations write it or a prefix of it.
     given: Vec<u32>,
     /// How many optional operations of each class are placed.
@@ -59,7 +59,7 @@ impl<'a> Position<'a> {
     /// The initial state.
     pub fn new(machine: &'a mut Machine, supply: Supply) -> Position<'a> {
         let count = machine.values.count();
-        let (mut wanted, mut given) = (vec![0; count], vec![0; count]);
+        let (mut expected, mut given) = (vec![0; count], vec![0; count]);
         let mut give = |steps: &[Step<Value>], times: u32| {
             for step in steps {
                 if let CellEffect::Set(value) = step.does {
@@ -71,7 +71,7 @@ impl<'a> Position<'a> {
         machine.optional.iter().for_each(|alike| give(&alike.steps, alike.members.len() as u32));
         for step in machine.required.iter().flat_map(|item| &item.steps) {
             if let Precondition::Is(value) = step.meets {
-                wanted[value.0 as usize] += 1;
+                expected[value.0 as usize] += 1;
             }
         }
         let cells = machine.initial.clone();
@@ -86,7 +86,7 @@ impl<'a> Position<'a> {
             changes: Vec::new(),
             path: Vec::with_capacity(machine.required.len()),
             sum,
-            wanted,
+            expected,
             given,
             used: vec![0; machine.optional.len()],
             in_use: Vec::new(),
@@ -180,7 +180,7 @@ impl<'a> Position<'a> {
     fn missed(&self, held: Value, after: Value) -> Option<Value> {
         let kept = self.machine.values.reach(after);
         let mut past = self.machine.values.reach(held).filter(|value| !kept.contains(value));
-        past.find(|&it| self.wanted[it as usize] > 0 && self.given[it as usize] == 0).map(Value)
+        past.find(|&it| self.expected[it as usize] > 0 && self.given[it as usize] == 0).map(Value)
     }
 
     /// Undoes the last placement.
@@ -198,7 +198,7 @@ impl<'a> Position<'a> {
         }
     }
 
-    /// Updates `wanted`, `given` and `used`; `change` is -1 for a placement and 1 for its undo.
+    /// Updates `expected`, `given` and `used`; `change` is -1 for a placement and 1 for its undo.
     fn count(&mut self, what: Candidate, change: i32) {
         let steps = match what {
             Candidate::Required(item) => &self.machine.required[item as usize].steps,
@@ -216,8 +216,8 @@ impl<'a> Position<'a> {
         };
         for step in steps {
             if let (Precondition::Is(value), Candidate::Required(_)) = (step.meets, what) {
-                let wanted = &mut self.wanted[value.0 as usize];
-                *wanted = wanted.wrapping_add_signed(change);
+                let expected = &mut self.expected[value.0 as usize];
+                *expected = expected.wrapping_add_signed(change);
             }
             if let CellEffect::Set(value) = step.does {
                 for value in self.machine.values.reach(value) {

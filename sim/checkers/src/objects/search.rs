@@ -350,11 +350,11 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether the multiset `few` is contained in `many`. Both are sorted.
-fn is_within(few: &[(u32, u32)], many: &[(u32, u32)]) -> bool {
-    let mut many = many.iter();
+/// Whether the multiset `few` is contained in `count`. Both are sorted.
+fn is_within(few: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
+    let mut total = total.iter();
     few.iter().all(|(alike, count)| {
-        let found = many.find(|(other, _)| other >= alike);
+        let found = total.find(|(other, _)| other >= alike);
         found.is_some_and(|(other, has)| other == alike && has >= count)
     })
 }

@@ -143,14 +143,14 @@ struct Draft<'a> {
     initial: &'a str,
     /// Steps of each operation that may have had an effect.
     steps: Vec<(usize, Vec<Step<Content>>)>,
-    cells: BTreeMap<(&'a str, Kind), usize>,
+    cells: BTreeMap<(&'a str, CellKind), usize>,
     texts: Vec<String>,
     flaws: Vec<Violation>,
 }
 
 /// Which part of a register a cell holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum CellKind {
     Value,
     Version,
 }
@@ -195,7 +195,7 @@ impl<'a> Draft<'a> {
         draft
     }
 
-    fn cell(&mut self, key: &'a str, kind: Kind) -> usize {
+    fn cell(&mut self, key: &'a str, kind: CellKind) -> usize {
         let next = self.cells.len();
         *self.cells.entry((key, kind)).or_insert(next)
     }
@@ -208,7 +208,7 @@ impl<'a> Draft<'a> {
         touch: &'a CellAccess,
         end: End,
     ) -> Result<(), String> {
-        let cell = self.cell(&touch.key, Kind::Value);
+        let cell = self.cell(&touch.key, CellKind::Value);
         let index = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
             steps.push(Step { cell, meets: Precondition::Any, does: CellEffect::Nothing });
             steps.len() - 1
@@ -249,7 +249,7 @@ impl<'a> Draft<'a> {
     /// Adds the step for the version cell: a write increments it, and a recorded version must
     /// match.
     fn count(&mut self, steps: &mut Vec<Step<Content>>, touch: &'a CellAccess) {
-        let cell = self.cell(&touch.key, Kind::Version);
+        let cell = self.cell(&touch.key, CellKind::Version);
         let is_read = matches!(touch.access, Access::Read(_) | Access::FailedCas(_));
         let met = match (touch.version, is_read) {
             (Some(version), true) => Precondition::Is(Content::Version(version)),
@@ -272,8 +272,8 @@ impl<'a> Draft<'a> {
         let mut initial = vec![UNOBSERVED; self.cells.len()];
         for (&(_, kind), &cell) in &self.cells {
             initial[cell] = match kind {
-                Kind::Value => values.of(cell, &Content::Text(self.initial.to_owned())),
-                Kind::Version => values.of(cell, &Content::Version(0)),
+                CellKind::Value => values.of(cell, &Content::Text(self.initial.to_owned())),
+                CellKind::Version => values.of(cell, &Content::Version(0)),
             };
         }
         let mut required = Vec::with_capacity(self.steps.len());

@@ -64,12 +64,12 @@ impl Unknown {
         let all = 0..at.used.len() as u32;
         let open: Vec<u32> = all.filter(|alike| is_open(at, *alike, until)).collect();
         let open = open.into_iter().map(Candidate::Optional);
-        open.filter(|what| at.fits(*what) && self.is_wanted(at, *what)).collect()
+        open.filter(|what| at.fits(*what) && self.is_selected(at, *what)).collect()
     }
 
     /// Whether the operation's result still has to be read. An observed version is needed if no
     /// required operation created it.
-    fn is_wanted(&self, at: &mut Position<'_>, what: Candidate) -> bool {
+    fn is_selected(&self, at: &mut Position<'_>, what: Candidate) -> bool {
         let steps = at.steps(what).to_vec();
         let version = steps.iter().find(|step| step.does == CellEffect::Next);
         match version.map(|step| at.after(step)) {
@@ -92,7 +92,7 @@ impl Unknown {
 
     /// Whether a value, or an extension of it, still has to be read.
     fn is_sought(&self, at: &Position<'_>, value: Value) -> bool {
-        let is_sought = |it: u32| at.wanted[it as usize] > 0 || self.is_passed[it as usize];
+        let is_sought = |it: u32| at.expected[it as usize] > 0 || self.is_passed[it as usize];
         self.has_unequal || at.machine.values.reach(value).any(is_sought)
     }
 
@@ -101,10 +101,10 @@ impl Unknown {
     /// write, since the unused write can stand in for a swap later.
     fn plain_helpers(&self, at: &Position<'_>, callable: &[u32], until: u64) -> Vec<Candidate> {
         let wanting = callable.iter().map(|item| at.steps(Candidate::Required(*item))[0]);
-        let mut wanted: Vec<Step<Value>> = wanting.filter(|step| !at.meets(step)).collect();
+        let mut expected: Vec<Step<Value>> = wanting.filter(|step| !at.meets(step)).collect();
         let mut helpers: Vec<(Value, bool, u32)> = Vec::new();
         let mut done = 0;
-        while let Some(&Step { cell, meets, .. }) = wanted.get(done) {
+        while let Some(&Step { cell, meets, .. }) = expected.get(done) {
             done += 1;
             let values = match meets {
                 Precondition::Is(value) => value.0..value.0 + 1,
@@ -122,8 +122,8 @@ impl Unknown {
                     }
                     if at.meets(&step) {
                         helpers.push((value, step.meets == Precondition::Any, alike));
-                    } else if !wanted.contains(&step) {
-                        wanted.push(step);
+                    } else if !expected.contains(&step) {
+                        expected.push(step);
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::table::{Column, Table};
 use detsim_reports::{cells, summary};
 
@@ -64,7 +64,7 @@ enum Other {
 
 /// What the clients of one scenario saw in all its runs.
 #[derive(Default)]
-struct Figures {
+struct Measurements {
     /// In the order of `RequestClass::WORDS`.
     requests: [Requests; RequestClass::WORDS.len()],
     /// The longest outage of each run.
@@ -74,7 +74,7 @@ struct Figures {
 }
 
 /// Runs a benchmark and prints its results.
-pub fn bench(command: &Bench) -> Result<u8, Usage> {
+pub(crate) fn bench(command: &Bench) -> Result<u8, Usage> {
     match &command.other {
         None => scenarios(command),
         Some(Other::Process(command)) => bench_process::servers(command),
@@ -102,33 +102,33 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     let series = scenarios.iter().map(|scenario| Series { scenario, seeds: command.seeds });
     let campaign = Campaign { series: series.collect(), budget: None, threads, choice };
     let mut folder = Folder::open(command.out.as_deref(), "bench")?;
-    let mut figures: BTreeMap<String, Figures> = BTreeMap::new();
+    let mut measurements: BTreeMap<String, Measurements> = BTreeMap::new();
     let (mut runs, mut write_error) = (Vec::new(), None);
     let interrupt = campaign.run(&mut |job, record, progress| {
         let again = replay_command(job.scenario, &record, &campaign.choice);
-        let figures = figures.entry(job.scenario.name.clone()).or_default();
-        figures.add(&record);
-        let mut outline = Outline { command: again, ..Outline::of(&record) };
+        let measurements = measurements.entry(job.scenario.name.clone()).or_default();
+        measurements.add(&record);
+        let mut run_summary = RunSummary { command: again, ..RunSummary::of(&record) };
         if record.verdict == Verdict::Skipped {
-            figures.footnote = format!("skipped: {}", record.reason);
-        } else if outline.has_failed() {
+            measurements.footnote = format!("skipped: {}", record.reason);
+        } else if run_summary.has_failed() {
             let name = folder.name(&record);
-            if let Err(error) = folder.keep(&name, &record, &mut outline) {
+            if let Err(error) = folder.keep(&name, &record, &mut run_summary) {
                 write_error = Some(format!("{name}: {error}"));
             }
         } else if job.seed == command.seeds.first {
             let file = format!("{}.html", folder.name(&record));
-            match folder.put_run(&file, &record, &outline.command) {
-                Ok(path) => figures.footnote = shown(&path),
+            match folder.put_run(&file, &record, &run_summary.command) {
+                Ok(path) => measurements.footnote = shown(&path),
                 Err(error) => write_error = Some(format!("{file}: {error}")),
             }
         }
         progress.done(record.verdict > Verdict::Passed);
-        runs.push(outline);
+        runs.push(run_summary);
     })?;
     println!("What clients saw with seeds {}, in {clock} time.", command.seeds);
-    for (name, figures) in &figures {
-        println!("\n{name}\n{}{}", figures.table(), figures.footnote);
+    for (name, measurements) in &measurements {
+        println!("\n{name}\n{}{}", measurements.table(), measurements.footnote);
     }
     let failures = summary::failures(&runs, &shown(folder.path()));
     if !failures.is_empty() {
@@ -138,7 +138,7 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
     Ok(interrupt.code(with_write_error(worst, write_error.as_deref())))
 }
 
-impl Figures {
+impl Measurements {
     fn add(&mut self, record: &RunRecord) {
         let history = &record.history;
         let period = period(history, history.ended);

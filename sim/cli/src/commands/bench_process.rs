@@ -164,9 +164,9 @@ impl Cluster {
 }
 
 /// Runs the benchmark and reports the results.
-pub fn servers(command: &Servers) -> Result<u8, Usage> {
+pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
     let mut servers =
-        command.servers.iter().map(|said| named(said)).collect::<Result<Vec<_>, _>>()?;
+        command.servers.iter().map(|given| named(given)).collect::<Result<Vec<_>, _>>()?;
     for (name, program) in &mut servers {
         *name = version(program).map_err(|error| Usage(format!("--server: {error}")))?;
     }

@@ -20,7 +20,7 @@ use detsim_campaign::progress::{Goal, Progress};
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Finds when the primary finding became certain, as precisely as the budget allows.
-pub fn find(
+pub(crate) fn find(
     loaded: &Loaded,
     record: &RunRecord,
     budget: Duration,
@@ -41,8 +41,8 @@ pub fn find(
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let fails = |script: Script| {
         let record = simulate(&Loaded::new(&loaded.name, script), record.seed);
-        let is_it = |found: &Finding| found.at <= until && found.signature() == signature;
-        record.findings.iter().any(is_it)
+        let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
+        record.findings.iter().any(predicate)
     };
     let ended = loaded.script.before_cluster(Statement::Option(until_option(until)));
     let script = if fails(ended.clone()) { &ended } else { &loaded.script };
@@ -74,7 +74,7 @@ fn until_option(until: Time) -> Settings {
 
 /// The sources of randomness that a script uses. A plan's faults are explicit, not random.
 fn kinds(script: &Script) -> Vec<RandomSource> {
-    let has = |is_it: fn(&Statement) -> bool| script.statements().any(|(_, it)| is_it(it));
+    let has = |predicate: fn(&Statement) -> bool| script.statements().any(|(_, it)| predicate(it));
     let is_drawn = |kind: &RandomSource| match kind {
         RandomSource::Faults => has(|it| matches!(it, Statement::Nemesis(_))),
         RandomSource::Workload => has(|it| matches!(it, Statement::Workload(_))),

@@ -38,7 +38,7 @@ struct Run {
 }
 
 /// Prints the comparison. A difference is not a failure.
-pub fn diff(command: &Diff) -> Result<u8, Usage> {
+pub(crate) fn diff(command: &Diff) -> Result<u8, Usage> {
     let one = find(&command.one, command.seed, &[])?;
     if command.other.is_none() && command.without.is_empty() {
         let what = "name another run, or part of a line to leave out: `--without \"kill n2\"`";

@@ -14,7 +14,7 @@ use detsim_campaign::worlds::Choice;
 use detsim_campaign::{Usage, evidence, output, pool};
 
 /// Writes the page and prints its path.
-pub fn explain(command: &Explain) -> Result<u8, Usage> {
+pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
     let path = Path::new(&command.run);
     let (record, again) = if is_record(path) && command.certainty.is_none() {
         let mut record = read_record(path)?;
@@ -43,7 +43,7 @@ pub fn is_record(path: &Path) -> bool {
 }
 
 /// The record in a file.
-pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
+pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
     let fail = |what: String| Usage(format!("{}: {what}", shown(path)));
     let text = std::fs::read_to_string(path).map_err(|error| fail(error.to_string()))?;
     RunRecord::from_json(&text).map_err(|error| fail(format!("not a run record: {error}")))

@@ -9,7 +9,7 @@ use serde_json::json;
 use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
 use detsim::language::statements::STATEMENTS;
-use detsim::language::value::{Entry, Kind, Parameter};
+use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
 use detsim_campaign::library::registry;
 use detsim_campaign::library::{Library, read, shown};
@@ -38,7 +38,7 @@ pub enum ListTopic {
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
-pub fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
+pub(crate) fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
     match what {
         ListTopic::Scenarios => list_scenarios(is_json)?,
         ListTopic::Statements => {
@@ -100,7 +100,7 @@ fn list_scenarios(is_json: bool) -> Result<(), Usage> {
 }
 
 /// Prints a scenario, or the plan of a run.
-pub fn show(named: &str) -> Result<u8, Usage> {
+pub(crate) fn show(named: &str) -> Result<u8, Usage> {
     print!("{}", Library::find().one(named)?.script);
     Ok(0)
 }
@@ -139,7 +139,7 @@ fn list_parameters(indent: &str, parameters: &[Parameter], is_json: bool) {
             true => println!("{}", parameter_json(parameter)),
             false => {
                 let kind = match parameter.kind {
-                    Kind::Words(words) => format!(" ({})", words.join(", ")),
+                    ValueType::Words(words) => format!(" ({})", words.join(", ")),
                     _ => String::new(),
                 };
                 let (name, default) = (parameter.name, parameter.default);
@@ -159,7 +159,7 @@ fn parameter_json(parameter: &Parameter) -> serde_json::Value {
 }
 
 /// Formats files, or with `is_check` only lists those not in canonical form.
-pub fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
+pub(crate) fn format(files: &[PathBuf], is_check: bool) -> Result<u8, Usage> {
     if files == [PathBuf::from("-")] {
         let mut text = String::new();
         std::io::stdin()

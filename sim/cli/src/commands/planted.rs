@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Verdict};
-use detsim_reports::outline;
+use detsim_reports::run_summary;
 
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;
@@ -49,7 +49,7 @@ struct Search {
 pub const COMMAND: &str = "cargo run --release --bin detsim --features planted -- planted";
 
 /// Fails in a build without planted defects.
-pub fn require_defects() -> Result<(), Usage> {
+pub(crate) fn require_defects() -> Result<(), Usage> {
     match HAS_PLANTED_DEFECTS {
         true => Ok(()),
         false => Err(Usage(format!("this build has no planted defects; run `{COMMAND}`"))),
@@ -57,9 +57,9 @@ pub fn require_defects() -> Result<(), Usage> {
 }
 
 /// Searches for every defect. Succeeds if all are found and all control runs pass.
-pub fn test(wanted: &[String], budget: Duration) -> Result<u8, Usage> {
+pub(crate) fn test(selected: &[String], budget: Duration) -> Result<u8, Usage> {
     require_defects()?;
-    let scenarios = chosen(wanted)?;
+    let scenarios = chosen(selected)?;
     let (mut found, mut silent) = (0, 0);
     let mut shares = MARKS.map(|mark| (mark, 0, 0));
     for scenario in &scenarios {
@@ -88,10 +88,10 @@ pub fn test(wanted: &[String], budget: Duration) -> Result<u8, Usage> {
 
 /// Finds every defect, shrinks the failing run within the budget `each`, and reports size and time.
 /// The shrunk scenario must pass without the defect.
-pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
+pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> Result<u8, Usage> {
     require_defects()?;
     let interrupt = Interrupt::catch()?;
-    let scenarios = chosen(wanted)?;
+    let scenarios = chosen(selected)?;
     let (mut lines, mut seconds, mut strays) = (Vec::new(), Vec::new(), 0);
     for scenario in &scenarios {
         let claim = claim_of(scenario)?;
@@ -130,9 +130,9 @@ pub fn shrink(wanted: &[String], budget: Duration, each: Duration) -> Result<u8,
 
 /// Reports the signatures of each defect's first `seeds` failing runs, or of those within the
 /// budget. Ideally a defect has one signature, and few defects share it.
-pub fn signatures(wanted: &[String], budget: Duration, seeds: usize) -> Result<u8, Usage> {
+pub(crate) fn signatures(selected: &[String], budget: Duration, seeds: usize) -> Result<u8, Usage> {
     require_defects()?;
-    let scenarios = chosen(wanted)?;
+    let scenarios = chosen(selected)?;
     let (mut all, mut split, mut short) = (BTreeSet::new(), 0, 0);
     for scenario in &scenarios {
         defect_of(scenario)?;
@@ -140,7 +140,7 @@ pub fn signatures(wanted: &[String], budget: Duration, seeds: usize) -> Result<u
         let runs = (1..).take_while(|_| began.elapsed() < budget).map(|it| simulate(scenario, it));
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
-            *counts.entry(outline::signature(&record)).or_default() += 1;
+            *counts.entry(run_summary::signature(&record)).or_default() += 1;
         }
         let failed: usize = counts.values().sum();
         let shown: Vec<String> = counts.iter().map(|(it, runs)| format!("{runs} {it}")).collect();
@@ -155,33 +155,33 @@ pub fn signatures(wanted: &[String], budget: Duration, seeds: usize) -> Result<u
     Ok(0)
 }
 
-fn median(figures: &mut [u64]) -> u64 {
-    figures.sort_unstable();
-    figures.get(figures.len() / 2).copied().unwrap_or(0)
+fn median(measurements: &mut [u64]) -> u64 {
+    measurements.sort_unstable();
+    measurements.get(measurements.len() / 2).copied().unwrap_or(0)
 }
 
 /// The scenarios that are named, or all that plant defects.
-fn chosen(wanted: &[String]) -> Result<Vec<Loaded>, Usage> {
+fn chosen(selected: &[String]) -> Result<Vec<Loaded>, Usage> {
     let all = ["planted".to_owned()];
-    Library::find().select(if wanted.is_empty() { &all } else { wanted })
+    Library::find().select(if selected.is_empty() { &all } else { selected })
 }
 
 /// The defects that a scenario plants.
-pub fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
+pub(crate) fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
     let planted = Options::of(&scenario.script, 1).planted().map(str::to_owned);
     planted.ok_or_else(|| Usage(format!("{} plants no defect", scenario.name)))
 }
 
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
     let story = scenario.story.join(" ");
-    let said = |what: &str| {
+    let given = |what: &str| {
         let (_, rest) = story.split_once(what)?;
-        rest.split_once('.').map(|(said, _)| said.trim().to_owned())
+        rest.split_once('.').map(|(given, _)| given.trim().to_owned())
     };
-    let seeds = said("Within:").and_then(|said| said.split_once(" seed")?.0.parse().ok());
-    let mechanism = said("Mechanism:").unwrap_or_default();
+    let seeds = given("Within:").and_then(|given| given.split_once(" seed")?.0.parse().ok());
+    let mechanism = given("Mechanism:").unwrap_or_default();
     let mark = MARKS.into_iter().find(|mark| mechanism.split(',').next() == Some(mark));
-    match (said("Seen by:"), seeds, mark) {
+    match (given("Seen by:"), seeds, mark) {
         (Some(checkers), Some(seeds), Some(mark)) => {
             let of_one = |checkers: &str| checkers.split(", ").map(str::to_owned).collect();
             Ok(Claim { mark, seen_by: checkers.split(" and ").map(of_one).collect(), seeds })

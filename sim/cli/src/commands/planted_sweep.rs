@@ -76,11 +76,11 @@ impl Search {
     }
 }
 
-/// Sweeps with each defect (or those of the `wanted` scenarios) within one total budget, and
+/// Sweeps with each defect (or those of the `selected` scenarios) within one total budget, and
 /// reports which were found.
-pub fn test(wanted: &[String], budget: Duration, how: &SearchArgs) -> Result<u8, Usage> {
+pub(crate) fn test(selected: &[String], budget: Duration, how: &SearchArgs) -> Result<u8, Usage> {
     planted::require_defects()?;
-    let defects = defects(wanted)?;
+    let defects = defects(selected)?;
     let searches: Vec<_> = defects.iter().map(|_| Mutex::new(Search::new(how))).collect();
     let mut turns = (0..defects.len()).cycle();
     let all = std::iter::from_fn(|| {
@@ -103,11 +103,11 @@ pub fn test(wanted: &[String], budget: Duration, how: &SearchArgs) -> Result<u8,
 }
 
 /// The defects of the named scenarios, or all defects if none is named.
-fn defects(wanted: &[String]) -> Result<Vec<String>, Usage> {
-    if wanted.is_empty() {
+fn defects(selected: &[String]) -> Result<Vec<String>, Usage> {
+    if selected.is_empty() {
         return Ok(Defect::ALL.iter().map(|defect| defect.name().to_owned()).collect());
     }
-    Library::find().select(wanted)?.iter().map(planted::defect_of).collect()
+    Library::find().select(selected)?.iter().map(planted::defect_of).collect()
 }
 
 /// Whether a run passes without any defect. `known` has the earlier answers, by scenario.

@@ -38,13 +38,13 @@ struct Answer {
 }
 
 /// Runs the query and prints the results.
-pub fn query(command: &Query) -> Result<u8, Usage> {
+pub(crate) fn query(command: &Query) -> Result<u8, Usage> {
     let mut answers: BTreeMap<String, Answer> = BTreeMap::new();
     for found in records(&command.runs)? {
         let (path, run) = found?;
         let Some(finding) = run.primary() else { continue };
-        let signature = detsim_reports::outline::signature(&run);
-        if command.failure.as_ref().is_some_and(|wanted| !signature.contains(wanted)) {
+        let signature = detsim_reports::run_summary::signature(&run);
+        if command.failure.as_ref().is_some_and(|selected| !signature.contains(selected)) {
             continue;
         }
         let answer = answers.entry(signature).or_default();

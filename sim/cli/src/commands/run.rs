@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detsim_reports::outline::json_line;
+use detsim_reports::run_summary::json_line;
 
 use super::planted;
 use detsim_campaign::campaign::{self, Campaign, Keep, Series};
@@ -76,12 +76,12 @@ pub struct RunArgs {
 }
 
 /// Runs the selected scenarios.
-pub fn run(command: Run) -> Result<u8, Usage> {
-    let Run { scenarios: wanted, how } = command;
+pub(crate) fn run(command: Run) -> Result<u8, Usage> {
+    let Run { scenarios: selected, how } = command;
     let choice = Choice::new(&how.world)?;
-    let mut scenarios = Library::find().select(&wanted)?;
+    let mut scenarios = Library::find().select(&selected)?;
     let named = scenarios.len();
-    if wanted.is_empty() {
+    if selected.is_empty() {
         // These are meant to fail; `detsim planted` runs them.
         scenarios.retain(|scenario| !scenario.name.starts_with("planted/"));
     }
@@ -90,7 +90,7 @@ pub fn run(command: Run) -> Result<u8, Usage> {
     let series = scenarios.iter().map(|scenario| {
         // A plan reproduces its run only with its own seed. Override that only if the user named
         // both the plan and the seeds.
-        let is_explicit = how.names_seeds() && wanted.contains(&scenario.name);
+        let is_explicit = how.names_seeds() && selected.contains(&scenario.name);
         let planned = detsim::run::planned_seed(&scenario.script).filter(|_| !is_explicit);
         Series { scenario, seeds: planned.map_or(seeds, Seeds::one) }
     });
@@ -167,8 +167,8 @@ impl RunArgs {
 
 /// The line printed before the runs start.
 fn announcement(campaign: &Campaign<'_>, seeds: Seeds, folder: &Path) -> String {
-    let (many, jobs) = (campaign.series.len(), campaign.threads);
-    let scenarios = if many == 1 { "1 scenario".to_owned() } else { format!("{many} scenarios") };
+    let (count, jobs) = (campaign.series.len(), campaign.threads);
+    let scenarios = if count == 1 { "1 scenario".to_owned() } else { format!("{count} scenarios") };
     let budget = campaign.budget.map_or_else(String::new, |budget| {
         format!(" for up to {}, at least one seed each", rough_duration(budget))
     });
@@ -192,7 +192,7 @@ fn trace_only(campaign: &Campaign<'_>, file: &Path, is_json: bool) -> Result<u8,
 }
 
 /// Writes the events of a run, a line for each.
-pub fn write_trace(file: &Path, trace: &[String]) -> Result<(), Usage> {
+pub(crate) fn write_trace(file: &Path, trace: &[String]) -> Result<(), Usage> {
     folder::write(file, trace.join("\n") + "\n")
         .map_err(|error| Usage(format!("{}: {error}", file.display())))
 }

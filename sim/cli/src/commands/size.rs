@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim_record::Verdict;
-use detsim_reports::outline::Outline;
+use detsim_reports::run_summary::RunSummary;
 use detsim_reports::sizing::Measurements;
 use detsim_reports::sizing::report::{Fault, FaultKind, Report, Run, Setting};
 
-use detsim::language::value::{Kind, Value, show_duration};
+use detsim::language::value::{Value, ValueType, show_duration};
 use detsim_campaign::campaign::{Job, Keep, run_one};
 use detsim_campaign::folder::{Folder, write_with};
 use detsim_campaign::interrupt::Interrupt;
@@ -80,21 +80,21 @@ pub struct Size {
 }
 
 fn span(text: &str) -> Result<Value, String> {
-    Kind::Span
+    ValueType::Span
         .read(text)
-        .ok_or_else(|| format!("expected {}, found `{text}`", Kind::Span.describe()))
+        .ok_or_else(|| format!("expected {}, found `{text}`", ValueType::Span.describe()))
 }
 
 fn percent(text: &str) -> Result<Value, String> {
-    let read = Kind::Percent.read(text);
-    read.ok_or_else(|| format!("expected {}, found `{text}`", Kind::Percent.describe()))
+    let read = ValueType::Percent.read(text);
+    read.ok_or_else(|| format!("expected {}, found `{text}`", ValueType::Percent.describe()))
 }
 
 fn zone(text: &str) -> Result<(String, usize), String> {
-    let read = text.split_once('=').and_then(|(name, many)| Some((name, many.parse().ok()?)));
-    let read = read.filter(|(name, many)| !name.is_empty() && (1..=7).contains(many));
-    let (name, many) = read.ok_or_else(|| format!("expected `a=2`, found `{text}`"))?;
-    Ok((name.to_owned(), many))
+    let read = text.split_once('=').and_then(|(name, count)| Some((name, count.parse().ok()?)));
+    let read = read.filter(|(name, count)| !name.is_empty() && (1..=7).contains(count));
+    let (name, count) = read.ok_or_else(|| format!("expected `a=2`, found `{text}`"))?;
+    Ok((name.to_owned(), count))
 }
 
 fn distance(text: &str) -> Result<(String, Duration), String> {
@@ -124,11 +124,11 @@ impl Plan<'_> {
     fn of(command: &Size) -> Result<Plan<'_>, Usage> {
         let mut numbers = 1..;
         let mut members: Vec<(&str, Vec<String>)> = Vec::new();
-        for (zone, many) in &command.zones {
+        for (zone, count) in &command.zones {
             if members.iter().any(|(known, _)| known == zone) {
                 return Err(Usage(format!("--zones: there are two zones `{zone}`")));
             }
-            let names = numbers.by_ref().take(*many).map(|number| format!("n{number}"));
+            let names = numbers.by_ref().take(*count).map(|number| format!("n{number}"));
             members.push((zone, names.collect()));
         }
         let is_zone = |name: &str| members.iter().any(|(known, _)| *known == name);
@@ -156,7 +156,7 @@ impl Plan<'_> {
     fn faults(&self) -> Vec<(Fault, String)> {
         let all: usize = self.members.iter().map(|(_, names)| names.len()).sum();
         // A cluster of fewer than three members survives only a restart.
-        let of_members = FAULTS.iter().filter(|(_, said)| all > 2 || *said == "restart leader");
+        let of_members = FAULTS.iter().filter(|(_, given)| all > 2 || *given == "restart leader");
         let fault = |description, kind| Fault { description, kind };
         let of_members = of_members.map(|(description, statement)| {
             (fault((*description).to_owned(), FaultKind::Member), (*statement).to_owned())
@@ -249,7 +249,7 @@ impl Plan<'_> {
 }
 
 /// Runs the measurements and reports the results.
-pub fn size(command: &Size) -> Result<u8, Usage> {
+pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
     let plan = Plan::of(command)?;
     let settings = plan.settings()?;
     let choice = Choice::new(&command.world)?;
@@ -276,11 +276,11 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         let (record, _) = run_one(&Job { scenario, seed }, &choice, Keep::Nothing);
         match record.verdict {
             Verdict::Passed => {
-                Ok(Some(Run { setting, fault, seed, figures: Measurements::of(&record) }))
+                Ok(Some(Run { setting, fault, seed, measurements: Measurements::of(&record) }))
             }
             // The process world cannot simulate a power loss.
             Verdict::Skipped => Ok(None),
-            _ => Err((setting, Box::new(Outline::of(&record)))),
+            _ => Err((setting, Box::new(RunSummary::of(&record)))),
         }
     };
     let mut failed = BTreeMap::new();
@@ -295,9 +295,9 @@ pub fn size(command: &Size) -> Result<u8, Usage> {
         }
     });
     print!("{}", report.text());
-    for (setting, (many, run)) in &failed {
+    for (setting, (count, run)) in &failed {
         let (setting, why) = (report.settings[*setting].describe(), &run.explanation);
-        eprintln!("{setting}: {many} of the runs measured nothing; first reason: {why}");
+        eprintln!("{setting}: {count} of the runs measured nothing; first reason: {why}");
     }
     if let Some(file) = &command.csv {
         write_with(file, |out| report.write_csv(out))

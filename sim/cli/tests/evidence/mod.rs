@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use detsim_record::{MemberIndex, RunRecord};
-use detsim_reports::story::{MemberTimelines, State};
+use detsim_reports::story::{MemberState, MemberTimelines};
 
 use super::{Workdir, text};
 
@@ -57,14 +57,17 @@ fn check_real(name: &str, program: &Path) {
 
     let record = RunRecord::from_json(&read(&workdir, "out/lost-1.json")).unwrap();
     let [version] = &record.evidence.servers[..] else { panic!("{:?}", record.evidence.servers) };
-    let said = text(&Command::new(program).arg("--version").output().unwrap().stdout);
-    assert!(said.contains(version.strip_prefix(&format!("{name} ")).unwrap()), "{version}");
+    let given = text(&Command::new(program).arg("--version").output().unwrap().stdout);
+    assert!(given.contains(version.strip_prefix(&format!("{name} ")).unwrap()), "{version}");
     assert!(printed.contains(version) && printed.contains("out/lost-1.members"), "{printed}");
     assert!(read(&workdir, "out/lost-1.html").contains(version));
     // The logs' times are the run's: the member led when it answered.
     let lives = MemberTimelines::of(&record);
     for operation in &record.history.operations {
-        assert_eq!(lives.at(MemberIndex(0), operation.completed.0).unwrap().state, State::Leader);
+        assert_eq!(
+            lives.at(MemberIndex(0), operation.completed.0).unwrap().state,
+            MemberState::Leader
+        );
     }
 
     let wal = "data/member/wal/0000000000000000-0000000000000000.wal";

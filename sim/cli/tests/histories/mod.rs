@@ -26,9 +26,9 @@ fn violation(workdir: &Workdir, folder: &Path, history: &Path) -> Option<String>
     let theirs = std::fs::read_to_string(folder.join("VERDICT")).unwrap();
     let is_violated = theirs.starts_with("violation");
     let output = workdir.detsim(&["check"]).arg(history).output().unwrap();
-    let said = text(&output.stdout) + &text(&output.stderr);
-    assert_eq!(output.status.code(), Some(i32::from(is_violated)), "{theirs}{said}");
-    is_violated.then_some(said)
+    let given = text(&output.stdout) + &text(&output.stderr);
+    assert_eq!(output.status.code(), Some(i32::from(is_violated)), "{theirs}{given}");
+    is_violated.then_some(given)
 }
 
 #[test]
@@ -43,17 +43,17 @@ fn reports_get_the_verdicts_of_the_suite(minor: &str) {
     let workdir = Workdir::new(minor);
     let (mut passed, mut rules) = (0, Vec::new());
     for report in unpack(&workdir, &format!("robustness-{minor}")) {
-        let Some(said) = violation(&workdir, &report, &report) else {
+        let Some(given) = violation(&workdir, &report, &report) else {
             passed += 1;
             continue;
         };
         let name = report.file_name().unwrap().to_str().unwrap();
         // A falsified watch is named after the guarantee that it breaks.
         if let Some((rule, _)) = name.strip_prefix("watch-").and_then(|it| it.rsplit_once('-')) {
-            let is_named = |rule| said.contains(&format!("watch/{rule} "));
+            let is_named = |rule| given.contains(&format!("watch/{rule} "));
             assert!(
                 is_named(rule) || rule == "reliable" && is_named("resumable"),
-                "{name}: {said}"
+                "{name}: {given}"
             );
             rules.push(rule.to_owned());
         }
@@ -88,7 +88,7 @@ fn the_output_says_what_a_verdict_depends_on() {
         (output.status.code().unwrap(), text(&output.stdout))
     };
     let (write, swap) = (":f :write, :value 1", ":f :cas, :value [0 1]");
-    for ((code, said), expected, words) in [
+    for ((code, given), expected, words) in [
         (check(write, ":value nil", &[]), 1, "note         Knossos accepts this history"),
         (check(":f :add, :value [0 2]", ":value [0 2]", &[]), 6, "a counter"),
         (check(swap, ":value 1", &[]), 6, "--initial '0'"),
@@ -96,7 +96,7 @@ fn the_output_says_what_a_verdict_depends_on() {
         (check(write, ":value 1, :stale? true", &[]), 6, "--ignore-field stale?"),
         (check(write, ":value 1, :stale? true", &["--ignore-field", "stale?"]), 0, "passed"),
     ] {
-        assert!(code == expected && said.contains(words), "{code}: {said}");
+        assert!(code == expected && given.contains(words), "{code}: {given}");
     }
 }
 

@@ -38,11 +38,11 @@ fn flaw(line: &str) -> Option<&'static str> {
 /// Runs a command, and returns what it printed once that is known to be readable.
 fn read(workdir: &Workdir, arguments: &[&str]) -> String {
     let output = workdir.run(arguments);
-    let said = text(&output.stdout) + &text(&output.stderr);
-    for line in said.lines() {
+    let given = text(&output.stdout) + &text(&output.stderr);
+    for line in given.lines() {
         assert_eq!(flaw(line), None, "{arguments:?}: {line}");
     }
-    said
+    given
 }
 
 /// The shipped scenarios that expect a finding, by name, without the lines that excuse findings.
@@ -97,8 +97,8 @@ fn every_demonstrated_failure_is_told_in_a_sentence_on_one_screen() {
 #[test]
 fn a_failure_has_one_name_and_one_sentence_everywhere() {
     let workdir = Workdir::new("one-name");
-    let is_it = |it: &(String, String)| it.0 == "token-collision-peer-hidden.scenario";
-    std::fs::write(workdir.0.join("x.scenario"), failing().into_iter().find(is_it).unwrap().1)
+    let predicate = |it: &(String, String)| it.0 == "token-collision-peer-hidden.scenario";
+    std::fs::write(workdir.0.join("x.scenario"), failing().into_iter().find(predicate).unwrap().1)
         .unwrap();
     let file = |name: &str| std::fs::read_to_string(workdir.0.join(name)).unwrap();
     let name = "linearizability/lost-write";
@@ -107,10 +107,10 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
     let run = ["run", "x.scenario", "--seed=1", "--shrink=0s", "--out=out", "--junit=junit.xml"];
     let replay = ["replay", "x.scenario", "--seed=1"];
     let json = text(&workdir.run(&[&replay[..], &["--json"]].concat()).stdout);
-    for said in [read(&workdir, &run), read(&workdir, &replay), json, file("junit.xml")] {
-        assert!(said.contains(sentence), "{said}");
-        let first = said.find(name).unwrap_or_else(|| panic!("{said}"));
-        assert!(said.find("replicas/").is_none_or(|other| first < other), "{said}");
+    for given in [read(&workdir, &run), read(&workdir, &replay), json, file("junit.xml")] {
+        assert!(given.contains(sentence), "{given}");
+        let first = given.find(name).unwrap_or_else(|| panic!("{given}"));
+        assert!(given.find("replicas/").is_none_or(|other| first < other), "{given}");
     }
     assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
     assert!(read(&workdir, &["query", "wipe", "out"]).starts_with(name));

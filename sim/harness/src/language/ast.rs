@@ -11,7 +11,7 @@ use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarge
 use super::budget::Budget;
 use super::value::{Settings, word_for};
 use crate::capability::Capability;
-use crate::fault::{BackupDamage, ClockFault, DiskFault, MessageClass, Trap};
+use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass};
 use crate::seed::RandomSource;
 
 /// A scenario or a plan.
@@ -170,7 +170,7 @@ pub enum Statement {
         expect: Vec<Answer>,
     },
     /// Damages a saved snapshot.
-    Spoil {
+    CorruptBackup {
         /// The snapshot's name.
         backup: String,
         /// The kind of damage.
@@ -308,8 +308,8 @@ pub enum Action {
     Restart(StartAction),
     Stop(Targets),
     Kill(Targets),
-    /// Arms a trap, or disarms it with `None`.
-    KillAt(Targets, Option<Trap>),
+    /// Arms a crash point, or disarms it with `None`.
+    KillAt(Targets, Option<CrashPoint>),
     PowerLoss(Targets),
     Pause(Targets),
     Resume(Targets),

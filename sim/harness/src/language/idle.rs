@@ -11,6 +11,10 @@ use super::error::{Problem, SyntaxError};
 use super::value::show_duration;
 
 /// Rejects a script with statements that can never take effect. `file` is only used in errors.
+///
+/// # Errors
+///
+/// With each such statement.
 pub fn refuse_idle(
     file: &str,
     script: &Script,
@@ -153,7 +157,7 @@ fn takes_time(statement: &Statement) -> bool {
         | Statement::Allow(_)
         | Statement::Import { .. }
         | Statement::Inspect { .. }
-        | Statement::Spoil { .. } => false,
+        | Statement::CorruptBackup { .. } => false,
         Statement::Do(action) => !matches!(action, Action::Start(_) | Action::Heal(_)),
         Statement::Let { .. }
         | Statement::Converge { .. }

@@ -93,7 +93,7 @@ fn is_setting_name(text: &str) -> bool {
 }
 
 /// Tokenizes a line. An error has the column and the reason.
-pub fn lex(line: &str) -> Result<Lexed, (u32, String)> {
+pub(crate) fn lex(line: &str) -> Result<Lexed, (u32, String)> {
     let mut letters = Scanner { letters: line.chars().peekable(), column: 1 };
     let mut tokens = Vec::new();
     let mut end = 1;

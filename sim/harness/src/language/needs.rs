@@ -53,7 +53,7 @@ fn of_statement(statement: &Statement, vocabulary: Vocabulary) -> Vec<Capability
         Statement::Restore(_)
         | Statement::DefragmentOffline { .. }
         | Statement::Inspect { .. }
-        | Statement::Spoil { .. } => Some(Capability::Backups),
+        | Statement::CorruptBackup { .. } => Some(Capability::Backups),
         Statement::Seed(_)
         | Statement::Let { .. }
         | Statement::Run(_)
@@ -71,7 +71,7 @@ fn of_action(action: &Action) -> Option<Capability> {
     match action {
         Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
         Action::PowerLoss(_) => Some(Capability::PowerLoss),
-        Action::KillAt(_, trap) => trap.map(|_| Capability::CrashPoints),
+        Action::KillAt(_, crash_point) => crash_point.map(|_| Capability::CrashPoints),
         Action::Cut(_, MessageClass::All)
         | Action::Reset(_)
         | Action::HalfOpen(_)

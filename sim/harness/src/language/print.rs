@@ -108,7 +108,7 @@ impl fmt::Display for Statement {
                 write!(f, "backup {backup} status")?;
                 write_expected(f, expect)
             }
-            Statement::Spoil { backup, damage } => {
+            Statement::CorruptBackup { backup, damage } => {
                 let word = word_for(&BACKUP_DAMAGE, damage);
                 write!(f, "backup {backup} {word}")
             }
@@ -212,21 +212,21 @@ impl fmt::Display for Action {
             Action::Stop(targets) => write!(f, "stop {}", listed(targets)),
             Action::Kill(targets) => write!(f, "kill {}", listed(targets)),
             Action::KillAt(targets, None) => write!(f, "kill-at {} never", listed(targets)),
-            Action::KillAt(targets, Some(trap)) => {
-                let word = word_for(&CRASH_TRIGGERS, &trap.occasion);
-                let side = match trap.side {
+            Action::KillAt(targets, Some(crash_point)) => {
+                let word = word_for(&CRASH_TRIGGERS, &crash_point.occasion);
+                let side = match crash_point.side {
                     Side::Before => "before",
                     Side::Within => "within",
                     Side::After => "after",
                 };
                 write!(f, "kill-at {} {side}={word}", listed(targets))?;
-                if trap.count > 1 {
-                    write!(f, " count={}", trap.count)?;
+                if crash_point.count > 1 {
+                    write!(f, " count={}", crash_point.count)?;
                 }
-                if trap.power {
+                if crash_point.power {
                     f.write_str(" power")?;
                 }
-                match trap.back {
+                match crash_point.back {
                     Some(back) => write!(f, " back={}", show_duration(back)),
                     None => Ok(()),
                 }
@@ -440,8 +440,8 @@ impl fmt::Display for Request {
             Request::Hash { revision } => write_after(f, "hash", "rev", *revision),
             Request::Save { backup } => write!(f, "save {backup}"),
             Request::Login { user, password } => write_login(f, user, password),
-            Request::Auth(asked) => write_auth(f, asked),
-            Request::Concurrency(asked) => write_concurrency(f, asked),
+            Request::Auth(requested) => write_auth(f, requested),
+            Request::Concurrency(requested) => write_concurrency(f, requested),
         }
     }
 }
@@ -496,14 +496,14 @@ fn write_after(f: &mut fmt::Formatter<'_>, word: &str, name: &str, number: i64) 
     write_number(f, name, number)
 }
 
-fn write_auth(f: &mut fmt::Formatter<'_>, asked: &AuthCall) -> fmt::Result {
+fn write_auth(f: &mut fmt::Formatter<'_>, requested: &AuthCall) -> fmt::Result {
     let word = |name: &String| free(name);
     let text = |blob: &Blob| String::from_utf8_lossy(&blob.0).into_owned();
     let keys = |key: &Blob, end: &Blob| match end.is_empty() {
         true => free(&text(key)),
         false => format!("{} to={}", free(&text(key)), setting_text(&text(end))),
     };
-    match asked {
+    match requested {
         AuthCall::Enable => f.write_str("auth enable"),
         AuthCall::Disable => f.write_str("auth disable"),
         AuthCall::Status => f.write_str("auth status"),
@@ -529,13 +529,13 @@ fn write_auth(f: &mut fmt::Formatter<'_>, asked: &AuthCall) -> fmt::Result {
     }
 }
 
-fn write_concurrency(f: &mut fmt::Formatter<'_>, asked: &ConcurrencyCall) -> fmt::Result {
+fn write_concurrency(f: &mut fmt::Formatter<'_>, requested: &ConcurrencyCall) -> fmt::Result {
     let word = |blob: &Blob| free(&String::from_utf8_lossy(&blob.0));
-    write!(f, "{} {}", asked.word(), word(asked.name()))?;
-    if let Some(value) = asked.value() {
+    write!(f, "{} {}", requested.word(), word(requested.name()))?;
+    if let Some(value) = requested.value() {
         write!(f, " {}", word(value))?;
     }
-    write_number(f, "lease", asked.contender().map_or(0, |contender| contender.lease))
+    write_number(f, "lease", requested.contender().map_or(0, |contender| contender.lease))
 }
 
 fn write_downgrade(

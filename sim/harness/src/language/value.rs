@@ -8,7 +8,7 @@ use crate::capability::Capability;
 
 /// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueType {
     /// A whole number: `16`.
     Count,
     /// A signed integer: `-7`.
@@ -52,54 +52,54 @@ pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], meant: &T) -> &'stati
     table.iter().find(|(_, known)| known == meant).map_or("", |(word, _)| word)
 }
 
-impl Kind {
+impl ValueType {
     /// A description for error messages.
     pub fn describe(self) -> String {
         match self {
-            Kind::Count => "a whole number like `16`".to_owned(),
-            Kind::Integer => "a whole number like `-7`".to_owned(),
-            Kind::Rate => "a rate like `200/s`".to_owned(),
-            Kind::Duration => "a duration like `1.5s`".to_owned(),
-            Kind::Span => "a duration or a range like `5s..15s`".to_owned(),
-            Kind::Percent => "a percentage like `2.5%`".to_owned(),
-            Kind::Size => "a size like `64KB`".to_owned(),
-            Kind::Text => "a value".to_owned(),
-            Kind::Words(words) => {
+            ValueType::Count => "a whole number like `16`".to_owned(),
+            ValueType::Integer => "a whole number like `-7`".to_owned(),
+            ValueType::Rate => "a rate like `200/s`".to_owned(),
+            ValueType::Duration => "a duration like `1.5s`".to_owned(),
+            ValueType::Span => "a duration or a range like `5s..15s`".to_owned(),
+            ValueType::Percent => "a percentage like `2.5%`".to_owned(),
+            ValueType::Size => "a size like `64KB`".to_owned(),
+            ValueType::Text => "a value".to_owned(),
+            ValueType::Words(words) => {
                 format!("one or more of {}, separated by commas", words.join(", "))
             }
-            Kind::Switch => "no value".to_owned(),
+            ValueType::Switch => "no value".to_owned(),
         }
     }
 
     /// Reads a value.
     pub fn read(self, text: &str) -> Option<Value> {
         match self {
-            Kind::Count => digits(text).map(Value::Count),
-            Kind::Integer => {
+            ValueType::Count => digits(text).map(Value::Count),
+            ValueType::Integer => {
                 let digits = text.strip_prefix('-').unwrap_or(text);
                 let is_plain = digits.bytes().all(|byte| byte.is_ascii_digit());
                 text.parse().ok().filter(|_| is_plain).map(Value::Integer)
             }
-            Kind::Rate => text.strip_suffix("/s").and_then(digits).map(Value::Rate),
-            Kind::Duration => duration(text).map(Value::Duration),
-            Kind::Span => match text.split_once("..") {
+            ValueType::Rate => text.strip_suffix("/s").and_then(digits).map(Value::Rate),
+            ValueType::Duration => duration(text).map(Value::Duration),
+            ValueType::Span => match text.split_once("..") {
                 Some((low, high)) => {
                     let (low, high) = (duration(low)?, duration(high)?);
                     (low <= high).then_some(Value::Span(low, high))
                 }
                 None => duration(text).map(|both| Value::Span(both, both)),
             },
-            Kind::Percent => percent(text).map(Value::Percent),
-            Kind::Size => size(text).map(Value::Size),
-            Kind::Text => Some(Value::Text(text.to_owned())),
-            Kind::Words(legal) => {
+            ValueType::Percent => percent(text).map(Value::Percent),
+            ValueType::Size => size(text).map(Value::Size),
+            ValueType::Text => Some(Value::Text(text.to_owned())),
+            ValueType::Words(legal) => {
                 let words: Vec<String> = text.split(',').map(str::to_owned).collect();
                 words
                     .iter()
                     .all(|word| legal.contains(&word.as_str()))
                     .then_some(Value::Words(words))
             }
-            Kind::Switch => None,
+            ValueType::Switch => None,
         }
     }
 }
@@ -147,7 +147,7 @@ pub struct Parameter {
     /// Its name.
     pub name: &'static str,
     /// The type of its value.
-    pub kind: Kind,
+    pub kind: ValueType,
     /// The default value; empty if there is none.
     pub default: &'static str,
     /// Its description in `detsim list`.
@@ -155,7 +155,11 @@ pub struct Parameter {
 }
 
 /// A statement parameter without a default.
-pub(super) const fn parameter(name: &'static str, kind: Kind, meaning: &'static str) -> Parameter {
+pub(super) const fn parameter(
+    name: &'static str,
+    kind: ValueType,
+    meaning: &'static str,
+) -> Parameter {
     Parameter { name, kind, default: "", meaning }
 }
 
@@ -360,44 +364,44 @@ mod tests {
 
     #[test]
     fn values_have_one_canonical_form_that_reads_back() {
-        let check = |kind: Kind, text: &str, canonical: &str| {
+        let check = |kind: ValueType, text: &str, canonical: &str| {
             let value = kind.read(text).expect("a legal value");
             assert_eq!(value.to_string(), canonical);
             assert_eq!(kind.read(canonical), Some(value));
         };
-        check(Kind::Duration, "1500ms", "1.5s");
-        check(Kind::Duration, "120s", "120s");
-        check(Kind::Duration, "60m", "1h");
-        check(Kind::Duration, "1.000000001s", "1.000000001s");
-        check(Kind::Duration, "0ms", "0s");
-        check(Kind::Span, "5s..15s", "5s..15s");
-        check(Kind::Span, "200us", "200us");
-        check(Kind::Percent, "2.50%", "2.5%");
-        check(Kind::Percent, "100%", "100%");
-        check(Kind::Size, "2048KB", "2MB");
-        check(Kind::Size, "0", "0");
-        check(Kind::Rate, "200/s", "200/s");
-        check(Kind::Words(&["a", "b"]), "b,a", "b,a");
+        check(ValueType::Duration, "1500ms", "1.5s");
+        check(ValueType::Duration, "120s", "120s");
+        check(ValueType::Duration, "60m", "1h");
+        check(ValueType::Duration, "1.000000001s", "1.000000001s");
+        check(ValueType::Duration, "0ms", "0s");
+        check(ValueType::Span, "5s..15s", "5s..15s");
+        check(ValueType::Span, "200us", "200us");
+        check(ValueType::Percent, "2.50%", "2.5%");
+        check(ValueType::Percent, "100%", "100%");
+        check(ValueType::Size, "2048KB", "2MB");
+        check(ValueType::Size, "0", "0");
+        check(ValueType::Rate, "200/s", "200/s");
+        check(ValueType::Words(&["a", "b"]), "b,a", "b,a");
     }
 
     #[test]
     fn wrong_values_are_refused() {
         for (kind, text) in [
-            (Kind::Duration, "5"),
-            (Kind::Duration, "s"),
-            (Kind::Duration, "-1s"),
-            (Kind::Duration, "1.s"),
-            (Kind::Duration, "99999999999999999999s"),
-            (Kind::Span, "5s..1s"),
-            (Kind::Percent, "100.01%"),
-            (Kind::Percent, "5"),
-            (Kind::Rate, "200"),
-            (Kind::Count, "+5"),
-            (Kind::Count, "-5"),
-            (Kind::Integer, "+5"),
-            (Kind::Integer, "--5"),
-            (Kind::Integer, "-"),
-            (Kind::Words(&["a"]), "a,c"),
+            (ValueType::Duration, "5"),
+            (ValueType::Duration, "s"),
+            (ValueType::Duration, "-1s"),
+            (ValueType::Duration, "1.s"),
+            (ValueType::Duration, "99999999999999999999s"),
+            (ValueType::Span, "5s..1s"),
+            (ValueType::Percent, "100.01%"),
+            (ValueType::Percent, "5"),
+            (ValueType::Rate, "200"),
+            (ValueType::Count, "+5"),
+            (ValueType::Count, "-5"),
+            (ValueType::Integer, "+5"),
+            (ValueType::Integer, "--5"),
+            (ValueType::Integer, "-"),
+            (ValueType::Words(&["a"]), "a,c"),
         ] {
             assert_eq!(kind.read(text), None, "{text}");
         }

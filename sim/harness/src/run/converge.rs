@@ -26,7 +26,7 @@ impl Runner<'_> {
     pub(super) fn converge(&mut self, within: Option<Duration>) -> Result<(), Stop> {
         let within = within.unwrap_or(self.options.recovery()) + self.joining_takes;
         let until = self.world.now().after(self.time_limit(within));
-        self.pass_until(until, &mut |runner| runner.asked.is_empty())?;
+        self.pass_until(until, &mut |runner| runner.requested.is_empty())?;
         // A slow request, such as a physical compaction, must leave the probes time to succeed.
         let until = until.max(self.world.now().after(self.time_limit(BEYOND)));
         self.history.survivors.clear();
@@ -75,16 +75,17 @@ impl Runner<'_> {
         if self.history.restored.is_empty() {
             return vec![all().collect()];
         }
-        let of = |era| all().filter(move |member| self.members[*member].era == era);
-        let goes_on = |era: &usize| {
+        let of =
+            |generation| all().filter(move |member| self.members[*member].generation == generation);
+        let goes_on = |generation: &usize| {
             let voters =
-                of(*era).filter(|member| self.members[*member].role == Role::Voter).count();
-            let lost = self.taken.iter().filter(|from| *from == era).count();
+                of(*generation).filter(|member| self.members[*member].role == Role::Voter).count();
+            let lost = self.taken.iter().filter(|from| *from == generation).count();
             voters > lost
         };
-        let eras = 0..=self.history.restored.len();
+        let generations = 0..=self.history.restored.len();
         let clusters: Vec<Vec<MemberIndex>> =
-            eras.filter(goes_on).map(|era| of(era).collect()).collect();
+            generations.filter(goes_on).map(|generation| of(generation).collect()).collect();
         // If none has a quorum, let the wait for a leader fail and explain why.
         if clusters.is_empty() { vec![all().collect()] } else { clusters }
     }

@@ -24,14 +24,14 @@ impl Runner<'_> {
         let member = &mut self.members[index];
         // A member that failed to join has written nothing yet.
         member.is_blank |= exits::is_join_error(&exit.reason);
-        let was_asked = std::mem::take(&mut member.is_stopping);
+        let was_requested = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
-        if !was_asked || exit.code == RUST_PANIC {
+        if !was_requested || exit.code == RUST_PANIC {
             self.record_exit(index, exit);
         }
-        self.incident(vec![index], what.trim_end().to_owned());
-        if let (true, Some(launch)) = (was_asked, self.members[index].restart.take()) {
+        self.nemesis_event(vec![index], what.trim_end().to_owned());
+        if let (true, Some(launch)) = (was_requested, self.members[index].restart.take()) {
             let wipe = launch.wipe;
             self.start_process(index, launch)?;
             self.note_start(index, wipe);

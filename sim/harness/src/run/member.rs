@@ -4,7 +4,7 @@
 use detsim_record::{ExitCause, MemberIndex, PerMember, Time};
 
 use super::faults::active_faults::{ActiveFault, ActiveFaults};
-use crate::fault::{DiskFault, Trap};
+use crate::fault::{CrashPoint, DiskFault};
 use crate::language::ast::Flag;
 use crate::language::flags::OWN_NAME;
 use crate::world::{Launch, World};
@@ -51,7 +51,7 @@ pub struct Member {
     /// A fault took it down, and healing brings it back.
     pub is_downed: bool,
     /// Its pending kill.
-    pub trap: Option<Trap>,
+    pub crash_point: Option<CrashPoint>,
     /// Its disk holds all the data it has synced.
     pub is_intact: bool,
     /// The next power loss will lose synced data.
@@ -82,7 +82,7 @@ pub struct Member {
     /// Its member id, once a response has revealed it.
     pub identity: Option<u64>,
     /// Which of the run's clusters it belongs to: 0 is the first.
-    pub era: usize,
+    pub generation: usize,
     /// The cluster that last added it, which it joins at its next start.
     pub added_to: usize,
 }
@@ -99,7 +99,7 @@ impl Member {
             is_stopping: false,
             restart: None,
             is_downed: false,
-            trap: None,
+            crash_point: None,
             is_intact: true,
             loses_synced_on_power_loss: false,
             is_remembered: false,
@@ -114,7 +114,7 @@ impl Member {
             exit: None,
             role,
             identity: None,
-            era: 0,
+            generation: 0,
             added_to: 0,
         }
     }
@@ -188,8 +188,8 @@ impl Member {
     }
 
     /// The cluster to which it will belong when it starts now.
-    pub fn next_era(&self) -> usize {
-        if self.has_new_identity { self.added_to } else { self.era }
+    pub fn next_generation(&self) -> usize {
+        if self.has_new_identity { self.added_to } else { self.generation }
     }
 
     /// Whether it is in the configuration.
@@ -219,7 +219,8 @@ pub fn launch(
     let initial: Vec<String> = members
         .indexed()
         .filter(|(other, it)| {
-            *other == index || it.is_in_configuration() && it.next_era() == member.next_era()
+            *other == index
+                || it.is_in_configuration() && it.next_generation() == member.next_generation()
         })
         .map(|(other, _)| listed(world, members, other))
         .collect();

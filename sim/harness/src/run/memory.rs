@@ -30,7 +30,7 @@ impl MemoryUsage {
     }
 
     /// Counts the operations invoked since the last call.
-    pub fn asked(&mut self, operations: &[Operation]) {
+    pub fn requested(&mut self, operations: &[Operation]) {
         let new = &operations[self.operations..];
         self.bytes += new.iter().map(|it| OPERATION + COPIES * written(&it.call)).sum::<u64>();
         self.operations = operations.len();

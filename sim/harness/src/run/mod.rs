@@ -100,7 +100,7 @@ pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -
     let waiting = std::mem::take(&mut runner.timed).into_iter();
     let waiting =
         waiting.chain(std::mem::take(&mut runner.nemeses).into_iter().map(Statement::Nemesis));
-    runner.plan.push_scheduled(waiting.map(|said| (said.clone(), said)));
+    runner.plan.push_scheduled(waiting.map(|given| (given.clone(), given)));
     if matches!(stop, Some(Stop::Failed)) {
         runner.plan.stop();
     }
@@ -190,15 +190,15 @@ fn conclude(
     let mut findings = std::mem::take(&mut runner.findings);
     findings.extend(reports.iter().flat_map(|report| report.findings.iter().cloned()));
     allow_known(&mut runner, &findings);
-    let (expected, mut findings) = sort_out(findings, &runner.wanted, &runner.allowed);
+    let (expected, mut findings) = sort_out(findings, &runner.expected, &runner.allowed);
     let gather = |of: fn(&CheckReport) -> &Vec<String>| {
         reports.iter().flat_map(move |report| of(report).iter().map(|what| report.named(what)))
     };
     let mut checked = std::mem::take(&mut runner.checked);
     checked.extend(gather(|report| &report.checked));
     if least == Verdict::Passed {
-        absent_findings(&mut findings, &expected, &runner.wanted, simulated);
-        absent_checks(&mut findings, &checked, &runner.wanted_checks, simulated);
+        absent_findings(&mut findings, &expected, &runner.expected, simulated);
+        absent_checks(&mut findings, &checked, &runner.expected_checks, simulated);
     }
     if reports.iter().any(|report| report.undecided) && least == Verdict::Passed {
         least = Verdict::Undecided;
@@ -278,15 +278,15 @@ fn harness_finding(findings: &mut Vec<Finding>, at: Time, what: &str) {
 }
 
 /// Whether a finding is what a scenario expects: by its checker, its rule, or both.
-fn matches(finding: &Finding, wanted: &str) -> bool {
-    finding.checker == wanted || finding.rule == wanted || finding.signature() == wanted
+fn matches(finding: &Finding, expected: &str) -> bool {
+    finding.checker == expected || finding.rule == expected || finding.signature() == expected
 }
 
 /// Allows findings of known server defects, if the fault that triggers them preceded all of them.
 fn allow_known(runner: &mut Runner<'_>, findings: &[Finding]) {
     for defect in runner.world.known_defects() {
         let Bypass::Allow { finding: known, after } = defect.bypass else { continue };
-        let faults = lasting_faults(&runner.history.incidents);
+        let faults = lasting_faults(&runner.history.nemesis_events);
         let cause = faults.iter().find(|it| it.fault.kind == after);
         let first = findings.iter().filter(|it| matches(it, known)).map(|it| it.at).min();
         if cause.zip(first).is_some_and(|(cause, first)| cause.from <= first) {
@@ -299,28 +299,33 @@ fn allow_known(runner: &mut Runner<'_>, findings: &[Finding]) {
 /// Splits findings into the expected or allowed ones, and the rest.
 fn sort_out(
     findings: Vec<Finding>,
-    wanted: &[String],
+    expected: &[String],
     allowed: &[String],
 ) -> (Vec<Finding>, Vec<Finding>) {
-    let fine = |finding: &Finding| wanted.iter().chain(allowed).any(|it| matches(finding, it));
+    let fine = |finding: &Finding| expected.iter().chain(allowed).any(|it| matches(finding, it));
     findings.into_iter().partition(fine)
 }
 
 /// Reports each unmet `expect finding`.
-fn absent_findings(findings: &mut Vec<Finding>, expected: &[Finding], wanted: &[String], at: Time) {
-    for wanted in wanted {
-        if !expected.iter().any(|finding| matches(finding, wanted)) {
-            let text = format!("expected to find {wanted}, and did not");
+fn absent_findings(
+    findings: &mut Vec<Finding>,
+    expected: &[Finding],
+    required: &[String],
+    at: Time,
+) {
+    for required in required {
+        if !expected.iter().any(|finding| matches(finding, required)) {
+            let text = format!("expected to find {required}, and did not");
             findings.push(unmet("finding", text, at));
         }
     }
 }
 
 /// Reports each unmet `expect checked`.
-fn absent_checks(findings: &mut Vec<Finding>, checked: &[String], wanted: &[String], at: Time) {
-    for wanted in wanted {
-        if !checked.iter().any(|checked| checked.contains(wanted.as_str())) {
-            let text = format!("expected to check {wanted:?}, and there was nothing to check");
+fn absent_checks(findings: &mut Vec<Finding>, checked: &[String], expected: &[String], at: Time) {
+    for expected in expected {
+        if !checked.iter().any(|checked| checked.contains(expected.as_str())) {
+            let text = format!("expected to check {expected:?}, and there was nothing to check");
             findings.push(unmet("checked", text, at));
         }
     }

@@ -7,7 +7,7 @@ use crate::check::Exemption;
 use crate::fault::{DiskFault, MessageClass};
 use crate::language::Script;
 use crate::language::ast::{Action, Flag, Request, Statement};
-use crate::language::value::{Kind, Parameter, Settings, Value};
+use crate::language::value::{Parameter, Settings, Value, ValueType};
 use crate::seed::{Draw, Streams};
 
 /// The kind of database that members keep in addition to their logs.
@@ -35,39 +35,39 @@ pub enum Wire {
 pub const OPTIONS: &[Parameter] = &[
     Parameter {
         name: "client-timeout",
-        kind: Kind::Duration,
+        kind: ValueType::Duration,
         default: "5s",
         meaning: "client request timeout",
     },
     Parameter {
         name: "latency",
-        kind: Kind::Span,
+        kind: ValueType::Span,
         default: "100us..1ms",
         meaning: "message latency without faults",
     },
     Parameter {
         name: "client-window",
-        kind: Kind::Size,
+        kind: ValueType::Size,
         default: "64KB",
         meaning: "flow-control window of a client's stream: a larger one puts more revisions into \
                   each response to a watcher that is catching up",
     },
     Parameter {
         name: "wire",
-        kind: Kind::Words(&["drawn", "messages", "bytes"]),
+        kind: ValueType::Words(&["drawn", "messages", "bytes"]),
         default: "drawn",
         meaning: "what links carry: typed messages, or encoded bytes in arbitrary chunks; one \
                   seed in sixteen draws bytes",
     },
     Parameter {
         name: "wal-segment",
-        kind: Kind::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
+        kind: ValueType::Words(&["drawn", "64KB", "256KB", "1MB", "4MB"]),
         default: "drawn",
         meaning: "WAL segment size; one of several is drawn by the seed, one of all for `drawn`",
     },
     Parameter {
         name: "database",
-        kind: Kind::Words(&["none", "logical", "pages"]),
+        kind: ValueType::Words(&["none", "logical", "pages"]),
         default: "none",
         meaning: "what members keep beside their logs: nothing, so that no log is ever truncated; a \
                   database whose rows the harness holds and whose commits are a small write and a \
@@ -76,40 +76,40 @@ pub const OPTIONS: &[Parameter] = &[
     },
     Parameter {
         name: "follower-reads",
-        kind: Kind::Words(&["heartbeat", "direct"]),
+        kind: ValueType::Words(&["heartbeat", "direct"]),
         default: "heartbeat",
         meaning: "how a leader confirms a follower's read: by a round of heartbeats, as etcd does, or \
                   directly where the two are a quorum, as a detcd process does",
     },
     Parameter {
         name: "read-rounds",
-        kind: Kind::Words(&["eager", "thrifty"]),
+        kind: ValueType::Words(&["eager", "thrifty"]),
         default: "eager",
         meaning: "whether a busy member confirms reads at once and with all followers, as etcd does, \
                   or in larger batches and with the fastest quorum first, as a detcd process does",
     },
     Parameter {
         name: "planted",
-        kind: Kind::Text,
+        kind: ValueType::Text,
         default: "none",
         meaning: "planted defects to enable, in a build that has them: one, or a comma-separated \
                   list of defects that must not mask each other",
     },
     Parameter {
         name: "recovery",
-        kind: Kind::Duration,
+        kind: ValueType::Duration,
         default: "10s",
         meaning: "how long recovery may take once the last fault has ended",
     },
     Parameter {
         name: "without-exemption",
-        kind: Kind::Words(Exemption::NAMES),
+        kind: ValueType::Words(Exemption::NAMES),
         default: "",
         meaning: "check what these exemptions would waive; `detsim list exemptions` describes them",
     },
     Parameter {
         name: "until",
-        kind: Kind::Duration,
+        kind: ValueType::Duration,
         default: "",
         meaning: "after this time the run only waits for pending operations and is then checked",
     },
@@ -179,18 +179,18 @@ impl Options {
 
     /// A script's options, with defaults filled in and random choices resolved.
     pub fn of(script: &Script, seed: u64) -> Options {
-        let mut said = Settings::default();
+        let mut given = Settings::default();
         for (_, statement) in script.statements() {
             if let Statement::Option(settings) = statement {
-                said.0.extend(settings.0.iter().cloned());
+                given.0.extend(settings.0.iter().cloned());
             }
         }
         // The last setting wins.
-        said.0.reverse();
+        given.0.reverse();
         // Last, so that it is only a default.
         let database = needed_database(script).map(|kind| Value::Words(vec![kind.to_owned()]));
-        said.0.extend(database.map(|kind| ("database".to_owned(), kind)));
-        let mut settings = said.with_defaults(OPTIONS);
+        given.0.extend(database.map(|kind| ("database".to_owned(), kind)));
+        let mut settings = given.with_defaults(OPTIONS);
         for (name, value) in &mut settings.0 {
             match (name.as_str(), &mut *value) {
                 ("wire", Value::Words(words)) if *words == ["drawn"] => {
@@ -244,7 +244,7 @@ impl Options {
     /// The WAL segment size, in bytes.
     pub fn wal_segment(&self) -> u64 {
         let word = self.settings.words("wal-segment").first();
-        match word.and_then(|word| Kind::Size.read(word)) {
+        match word.and_then(|word| ValueType::Size.read(word)) {
             Some(Value::Size(bytes)) => bytes,
             _ => unreachable!("one size is decided"),
         }

@@ -44,8 +44,8 @@ impl Plan {
     /// Adds what the `at` lines and nemeses of a `run` did, each with the statement behind it.
     pub fn push_scheduled(&mut self, done: impl IntoIterator<Item = (Statement, Statement)>) {
         let pinned = std::mem::take(&mut self.pinned);
-        self.lines.extend(done.into_iter().map(|(statement, said)| {
-            let comment = pinned.contains(&said).then(|| PIN.to_owned());
+        self.lines.extend(done.into_iter().map(|(statement, given)| {
+            let comment = pinned.contains(&given).then(|| PIN.to_owned());
             Line { statement: Some(statement), comment, ..Line::default() }
         }));
     }

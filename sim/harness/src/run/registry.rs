@@ -1,4 +1,5 @@
-//! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's own.
+//! The workloads, nemeses and checkers that scripts can name: the built-in ones, and a program's
+//! own.
 
 use detsim_record::{CheckReport, History, Internals};
 use thiserror::Error;

@@ -12,7 +12,7 @@ use super::faults::active_faults::ActiveFault;
 use super::member::{Role, expand, launch, listed};
 use super::runner::{Runner, Stop};
 use super::script::offline::unmet;
-use crate::fault::Subject;
+use crate::fault::FaultTarget;
 use crate::language::ast;
 use crate::language::value::Value;
 use crate::world::{Exit, Launch, Restore};
@@ -58,7 +58,7 @@ impl Runner<'_> {
             self.begin_member_fault(ActiveFault::Operation, member);
             self.active_faults.restored(member);
         }
-        self.incident(members.clone(), concrete.to_string());
+        self.nemesis_event(members.clone(), concrete.to_string());
         let mut done = Vec::new();
         for &member in &members {
             let arguments = self.arguments(member, &members, restore);
@@ -82,10 +82,10 @@ impl Runner<'_> {
 
     /// The last successful operation that saved a snapshot under this name.
     fn saved(&self, name: &str) -> Result<OpId, Stop> {
-        let is_it = |call: &Call| matches!(call, Call::Snapshot { into } if into == name);
+        let predicate = |call: &Call| matches!(call, Call::Snapshot { into } if into == name);
         let is_saved = |outcome: &Option<Outcome>| matches!(outcome, Some(Outcome::Ok(_)));
         let operations = self.history.operations.iter();
-        let saved = operations.filter(|it| is_it(&it.call) && is_saved(&it.outcome));
+        let saved = operations.filter(|it| predicate(&it.call) && is_saved(&it.outcome));
         let saved = saved.max_by_key(|it| it.completed);
         let none = || Stop::Harness(format!("no snapshot {name} was saved"));
         saved.map(|operation| operation.id).ok_or_else(none)
@@ -190,16 +190,19 @@ impl Runner<'_> {
         }
     }
 
-    /// Handles a fired trap if it killed a tool. Returns whether it did.
-    pub(super) fn restore_trapped(&mut self, member: MemberIndex) -> bool {
+    /// Handles a fired crash point if it killed a tool. Returns whether it did.
+    pub(super) fn restore_crashed(&mut self, member: MemberIndex) -> bool {
         if self.restoring.as_ref().is_none_or(|(of, _)| *of != member) {
             return false;
         }
-        let (trap, what) = self.take_trap(member);
+        let (crash_point, what) = self.take_crash_point(member);
         self.active_faults.tool_killed(member);
-        self.restoring = Some((member, Some(ToolExit::Killed(trap.and_then(|trap| trap.back)))));
+        self.restoring = Some((
+            member,
+            Some(ToolExit::Killed(crash_point.and_then(|crash_point| crash_point.back))),
+        ));
         let what = format!("{what} {}, where a tool was running", self.members[member].name);
-        self.incident(vec![member], what);
+        self.nemesis_event(vec![member], what);
         true
     }
 
@@ -222,10 +225,10 @@ impl Runner<'_> {
             self.origins.len() - 1
         });
         if self.members[index].role == Role::Voter && self.members[index].launch.is_some() {
-            self.taken.push(self.members[index].era);
+            self.taken.push(self.members[index].generation);
         }
         self.enter(index, at + 1);
-        self.active_faults.end(Subject::Member(index), ActiveFault::is_damage);
+        self.active_faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         let member = &mut self.members[index];
         (member.is_intact, member.loses_synced_on_power_loss, member.is_blank) =
             (true, false, false);
@@ -237,53 +240,53 @@ impl Runner<'_> {
     }
 
     /// Marks stopped members of earlier clusters as outside, unless `initial_cluster` lists them.
-    fn mark_outside(&mut self, initial_cluster: &str, era: usize) {
+    fn mark_outside(&mut self, initial_cluster: &str, generation: usize) {
         let named = |name: &str| {
             let mut listed = initial_cluster.split(',').filter_map(|it| it.split_once('='));
             listed.any(|(known, _)| known == name)
         };
         for member in &mut self.members {
-            if !member.is_up && member.era < era && !named(&member.name) {
+            if !member.is_up && member.generation < generation && !named(&member.name) {
                 (member.role, member.is_downed) = (Role::Outside, false);
             }
         }
     }
 
     /// Moves a member to another of the run's clusters.
-    fn enter(&mut self, member: MemberIndex, era: usize) {
+    fn enter(&mut self, member: MemberIndex, generation: usize) {
         let now = self.world.now();
-        self.members[member].era = era;
-        let entered = match era.checked_sub(1) {
+        self.members[member].generation = generation;
+        let entered = match generation.checked_sub(1) {
             Some(at) => &mut self.history.restored[at].entered,
             None => &mut self.history.returned,
         };
         entered.push((member, now));
         if let Some(simulation) = self.world.simulation_mut() {
-            simulation.enter(member, era);
+            simulation.enter(member, generation);
         }
     }
 
     /// Assigns a member that starts on an empty disk to the cluster that its flags join or
     /// bootstrap.
-    pub(super) fn begin_in_era(&mut self, member: MemberIndex, launch: &Launch) {
+    pub(super) fn begin_in_generation(&mut self, member: MemberIndex, launch: &Launch) {
         let listed = launch.flag("initial-cluster").unwrap_or_default();
         let joins = launch.flag("initial-cluster-state") == Some("existing");
-        let era = match joins {
-            true => self.joined_era(member, listed),
+        let generation = match joins {
+            true => self.joined_generation(member, listed),
             false => {
                 let token = launch.flag("initial-cluster-token");
-                let is_it =
+                let predicate =
                     |it: &Origin| it.initial_cluster == listed && it.token.as_deref() == token;
-                self.origins.iter().rposition(is_it).map_or(0, |at| at + 1)
+                self.origins.iter().rposition(predicate).map_or(0, |at| at + 1)
             }
         };
-        if era != self.members[member].era {
-            self.enter(member, era);
+        if generation != self.members[member].generation {
+            self.enter(member, generation);
         }
     }
 
     /// The cluster that a new member joins: that of the first listed peer to respond, in URL order.
-    fn joined_era(&self, member: MemberIndex, listed: &str) -> usize {
+    fn joined_generation(&self, member: MemberIndex, listed: &str) -> usize {
         let urls = listed.split(',').filter_map(|it| Some(it.split_once('=')?.1));
         let mut urls: Vec<&str> = urls.collect();
         urls.sort_unstable();
@@ -292,6 +295,6 @@ impl Runner<'_> {
         };
         let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
         let answers = others.find(|other| self.is_awake(*other)).map(|other| &self.members[other]);
-        answers.map_or(self.members[member].next_era(), |other| other.era)
+        answers.map_or(self.members[member].next_generation(), |other| other.generation)
     }
 }

@@ -22,7 +22,7 @@ use super::traffic::{ClientContext, Traffic};
 use crate::capability::Capability;
 use crate::fault::DiskFault;
 use crate::language::ast::{Branch, Flag, Named, Statement, Target};
-use crate::language::value::{Entry, Kind, Settings, Value};
+use crate::language::value::{Entry, Settings, Value, ValueType};
 use crate::seed::{Draw, Stream, Streams};
 use crate::world::{Backups, Bypass, World, WorldError, WorldEvent};
 
@@ -92,8 +92,8 @@ pub struct Runner<'w> {
     /// The next statement is `heal`, which ends the faults that a `run` leaves.
     pub(super) is_heal_next: bool,
     /// Detached operations in flight.
-    pub(super) asked: BTreeMap<OpId, PendingRequest>,
-    /// Members to restart after a trap, with their restart times.
+    pub(super) requested: BTreeMap<OpId, PendingRequest>,
+    /// Members to restart after a crash point, with their restart times.
     pub(super) returning: Vec<(Time, MemberIndex)>,
     pub(super) timed: Vec<Statement>,
     pub(super) nemeses: Vec<Named>,
@@ -102,16 +102,16 @@ pub struct Runner<'w> {
     /// The origin of each cluster in `History::restored`.
     pub(super) origins: Vec<Origin>,
     /// The cluster to which the script sent its last request.
-    pub(super) asked_era: usize,
+    pub(super) last_generation: usize,
     /// The previous cluster of each voter whose disk was overwritten by a restore.
     pub(super) taken: Vec<usize>,
     pub(super) plan: Plan,
     pub(super) omissions: Omissions,
     pub(super) findings: Vec<Finding>,
     /// Findings that make the run pass.
-    pub(super) wanted: Vec<String>,
+    pub(super) expected: Vec<String>,
     /// The texts of the `expect checked` statements.
-    pub(super) wanted_checks: Vec<String>,
+    pub(super) expected_checks: Vec<String>,
     /// Findings that do not fail the run.
     pub(super) allowed: Vec<String>,
     /// Names of checkers to run, if any.
@@ -154,19 +154,19 @@ impl<'w> Runner<'w> {
             in_fault: false,
             schedule: Schedule::default(),
             is_heal_next: false,
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             returning: Vec::new(),
             timed: Vec::new(),
             nemeses: Vec::new(),
             restoring: None,
             origins: Vec::new(),
-            asked_era: 0,
+            last_generation: 0,
             taken: Vec::new(),
             plan: Plan::default(),
             omissions: Omissions::default(),
             findings: Vec::new(),
-            wanted: Vec::new(),
-            wanted_checks: Vec::new(),
+            expected: Vec::new(),
+            expected_checks: Vec::new(),
             allowed: Vec::new(),
             checkers: None,
             checked: Vec::new(),
@@ -228,7 +228,7 @@ impl<'w> Runner<'w> {
             }
             Statement::Import { backup, file } => self.import(backup, file)?,
             Statement::Inspect { backup, expect } => self.inspect(backup, expect)?,
-            Statement::Spoil { backup, damage } => {
+            Statement::CorruptBackup { backup, damage } => {
                 self.backups()?.corrupt_backup(backup, *damage)?
             }
             Statement::Operation(operation) => {
@@ -272,9 +272,9 @@ impl<'w> Runner<'w> {
         for flag in &flags {
             let number: Option<u64> = flag.choices[0].parse().ok();
             match (flag.name.as_str(), number) {
-                ("max-txn-ops", Some(many)) => self.history.settings.max_txn_ops = many as usize,
-                ("max-learners", Some(many)) => {
-                    self.history.settings.max_learners = many as usize;
+                ("max-txn-ops", Some(count)) => self.history.settings.max_txn_ops = count as usize,
+                ("max-learners", Some(count)) => {
+                    self.history.settings.max_learners = count as usize;
                 }
                 ("election-timeout", Some(ms)) => {
                     self.history.settings.election_timeout_ms = ms;
@@ -334,13 +334,13 @@ impl<'w> Runner<'w> {
 
     /// Chooses a value for each flag with several. Each draw has its own stream, named after the
     /// flag and its targets.
-    pub(super) fn draw_flags(&self, flags: &[Flag], whom: &[Target]) -> Vec<Flag> {
-        let whom: Vec<String> = whom.iter().map(Target::to_string).collect();
+    pub(super) fn draw_flags(&self, flags: &[Flag], targets: &[Target]) -> Vec<Flag> {
+        let targets: Vec<String> = targets.iter().map(Target::to_string).collect();
         let drawn = flags.iter().map(|flag| {
             let value = match flag.choices.as_slice() {
                 [only] => only.clone(),
                 choices => {
-                    let name = format!("flag/{}/{}", whom.join("+"), flag.name);
+                    let name = format!("flag/{}/{}", targets.join("+"), flag.name);
                     self.streams.stream(&name).pick(choices).clone()
                 }
             };
@@ -384,7 +384,7 @@ impl<'w> Runner<'w> {
         let mut settings = named.settings.clone();
         let avoidable = entry.parameters.iter().find(|parameter| parameter.name == "avoid");
         let (Some(parameter), false) = (avoidable, settings.has("avoid")) else { return settings };
-        let Kind::Words(words) = parameter.kind else { return settings };
+        let ValueType::Words(words) = parameter.kind else { return settings };
         let mut avoided = Vec::new();
         for defect in self.world.known_defects() {
             let Bypass::Avoid(word) = defect.bypass else { continue };
@@ -451,11 +451,12 @@ impl<'w> Runner<'w> {
         match self.advance(next) {
             WorldEvent::Completed { op, outcome } => {
                 self.kept.answered(&outcome);
-                let asked = self.asked.remove(&op).map(|asked| (asked, outcome.clone()));
+                let requested =
+                    self.requested.remove(&op).map(|requested| (requested, outcome.clone()));
                 let (traffic, mut context) = self.traffic();
                 traffic.completed(op, outcome, &mut context);
-                if let Some((asked, outcome)) = asked {
-                    self.answered(asked, &outcome);
+                if let Some((requested, outcome)) = requested {
+                    self.answered(requested, &outcome);
                 }
             }
             WorldEvent::Watched { op, message } => {
@@ -465,11 +466,11 @@ impl<'w> Runner<'w> {
             }
             WorldEvent::Exited { member, exit } => self.exited(member, &exit)?,
             WorldEvent::Restored { member, result } => self.restored(member, result),
-            WorldEvent::Trapped { member } if self.restore_trapped(member) => {}
-            WorldEvent::Trapped { member } => self.trapped(member),
+            WorldEvent::Crashed { member } if self.restore_crashed(member) => {}
+            WorldEvent::Crashed { member } => self.crashed(member),
             WorldEvent::Reached => {}
         }
-        self.kept.asked(&self.history.operations);
+        self.kept.requested(&self.history.operations);
         if self.kept.exceeds_limit() && !self.traffic.is_settling() {
             let what = format!("clients: they end when a run keeps {KEPT_MAX_GB} GB in memory");
             self.not_checked.push(what);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::language::Vocabulary;
 use crate::language::ast::Statement;
-use crate::language::value::{Kind, Settings, Value, show_duration};
+use crate::language::value::{Settings, Value, ValueType, show_duration};
 use crate::language::{Script, parse, refuse_idle};
 use crate::run::OPTIONS;
 
@@ -217,7 +217,7 @@ impl Lines {
         let mut phases = Vec::new();
         let mut moments = Vec::new();
         for (at, line) in self.lines.iter().enumerate() {
-            let time = line.get(1).and_then(|word| match Kind::Duration.read(word) {
+            let time = line.get(1).and_then(|word| match ValueType::Duration.read(word) {
                 Some(Value::Duration(time)) => Some(time),
                 _ => None,
             });
@@ -334,7 +334,14 @@ fn parts(word: &str) -> (&str, &str) {
 }
 
 fn value(text: &str) -> Option<Value> {
-    let kinds = [Kind::Count, Kind::Rate, Kind::Duration, Kind::Size, Kind::Percent, Kind::Span];
+    let kinds = [
+        ValueType::Count,
+        ValueType::Rate,
+        ValueType::Duration,
+        ValueType::Size,
+        ValueType::Percent,
+        ValueType::Span,
+    ];
     kinds.into_iter().find_map(|kind| kind.read(text))
 }
 
@@ -364,7 +371,7 @@ fn smaller(word: &str) -> Vec<String> {
 /// Variants of a word with its duration rounded up, fewest digits first.
 fn rounder(word: &str) -> Vec<String> {
     let (name, text) = parts(word);
-    let Some(Value::Duration(time)) = Kind::Duration.read(text) else { return Vec::new() };
+    let Some(Value::Duration(time)) = ValueType::Duration.read(text) else { return Vec::new() };
     let nanos = time.as_nanos() as u64;
     let digits = nanos.checked_ilog10().unwrap_or(0);
     let rounded = (1..=3).filter_map(|kept: u32| {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Call, FaultKind, Incident, Mark, MemberIndex, Operation, Outcome, RunRecord, Time,
+    Call, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Operation, Outcome, RunRecord, Time,
     lasting_faults,
 };
 
@@ -37,11 +37,12 @@ impl Loss {
     pub fn of(record: &RunRecord, plan: &Script) -> Loss {
         let losses = losses(record, plan);
         let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
-        let earlier = record.history.incidents.iter().filter(|it| it.at <= failed);
-        let forced = earlier.flat_map(|it| &it.marks).find_map(|mark| match mark {
-            Mark::Forced(member) => Some(*member),
-            _ => None,
-        });
+        let earlier = record.history.nemesis_events.iter().filter(|it| it.at <= failed);
+        let forced =
+            earlier.flat_map(|it| &it.fault_events).find_map(|fault_event| match fault_event {
+                FaultEvent::Forced(member) => Some(*member),
+                _ => None,
+            });
         if let Some(forced) = forced {
             let is_intact = losses.iter().all(|(at, member)| *member != forced || *at > failed);
             return if is_intact { Loss::Forced } else { Loss::Everything };
@@ -87,27 +88,27 @@ impl Loss {
 fn losses(record: &RunRecord, plan: &Script) -> Vec<(Time, MemberIndex)> {
     let never_syncs = plan.to_string().contains("unsafe-no-fsync=true");
     let mut losses = Vec::new();
-    for incident in &record.history.incidents {
-        let mut lose = |member: &MemberIndex| losses.push((incident.at, *member));
-        for mark in &incident.marks {
-            match mark {
-                Mark::Wiped(member) if is_added_anew(*member, incident, record) => {}
-                Mark::Wiped(member) | Mark::Elsewhere(member) => lose(member),
-                Mark::PowerLost(member) if never_syncs => lose(member),
+    for event in &record.history.nemesis_events {
+        let mut lose = |member: &MemberIndex| losses.push((event.at, *member));
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Wiped(member) if is_added_anew(*member, event, record) => {}
+                FaultEvent::Wiped(member) | FaultEvent::Elsewhere(member) => lose(member),
+                FaultEvent::PowerLost(member) if never_syncs => lose(member),
                 _ => {}
             }
         }
         let damage =
-            incident.faults().filter(|it| matches!(it.kind, FaultKind::Damage | FaultKind::BitRot));
+            event.faults().filter(|it| matches!(it.kind, FaultKind::Damage | FaultKind::BitRot));
         damage.flat_map(|fault| &fault.members).for_each(lose);
     }
     losses
 }
 
 /// Whether a member was added between this one's previous start and its wipe.
-fn is_added_anew(member: MemberIndex, wipe: &Incident, record: &RunRecord) -> bool {
-    let mut earlier = record.history.incidents.iter().filter(|it| it.at < wipe.at);
-    let started = earlier.rfind(|it| it.marks.contains(&Mark::Started(member)));
+fn is_added_anew(member: MemberIndex, wipe: &NemesisEvent, record: &RunRecord) -> bool {
+    let mut earlier = record.history.nemesis_events.iter().filter(|it| it.at < wipe.at);
+    let started = earlier.rfind(|it| it.fault_events.contains(&FaultEvent::Started(member)));
     let since = started.map_or(Time::ZERO, |it| it.at);
     record.history.operations.iter().any(|it| {
         matches!(it.call, Call::MemberAdd { .. })
@@ -120,7 +121,7 @@ fn is_added_anew(member: MemberIndex, wipe: &Incident, record: &RunRecord) -> bo
 /// paused nor cut off from the member that acknowledged it.
 fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
     let mut members = running(record, write.completed);
-    for it in lasting_faults(&record.history.incidents) {
+    for it in lasting_faults(&record.history.nemesis_events) {
         let is_active = it.from <= write.invoked && write.completed <= it.to;
         let is_out = |member: &MemberIndex| match it.fault.kind {
             FaultKind::Cut => it.fault.links.contains(&(Some(write.member), Some(*member))),
@@ -135,11 +136,11 @@ fn reached_by(write: &Operation, record: &RunRecord) -> BTreeSet<MemberIndex> {
 /// The members whose processes run just before a time.
 pub fn running(record: &RunRecord, at: Time) -> BTreeSet<MemberIndex> {
     let mut members = BTreeSet::new();
-    let earlier = record.history.incidents.iter().filter(|incident| incident.at < at);
-    for mark in earlier.flat_map(|incident| &incident.marks) {
-        match mark {
-            Mark::Started(member) => members.insert(*member),
-            Mark::Ended(member) => members.remove(member),
+    let earlier = record.history.nemesis_events.iter().filter(|event| event.at < at);
+    for fault_event in earlier.flat_map(|event| &event.fault_events) {
+        match fault_event {
+            FaultEvent::Started(member) => members.insert(*member),
+            FaultEvent::Ended(member) => members.remove(member),
             _ => false,
         };
     }

@@ -39,7 +39,7 @@ const SEEDS_MAX: u64 = 12;
 /// The budget of client operations over all seeds of one candidate: about a second of CPU time.
 const OPERATIONS: u64 = 5_000;
 /// Maximum number of requests that may be written into a script in place of its workloads.
-const ASKED_MAX: usize = 400;
+const REQUESTS_MAX: usize = 400;
 /// Up to this many lines, explicit requests are preferred to a workload even if they are longer.
 const SHORT: usize = 11;
 
@@ -210,8 +210,8 @@ impl Shrinker<'_> {
 
     /// The failing seed followed by others; fewer if runs are long.
     fn seeds(&self) -> Vec<u64> {
-        let many = (2 * SAMPLE / (self.often + 1)).min(self.affordable()).clamp(1, SEEDS_MAX);
-        let others = (1..).filter(|seed| *seed != self.seed).take(many as usize - 1);
+        let count = (2 * SAMPLE / (self.often + 1)).min(self.affordable()).clamp(1, SEEDS_MAX);
+        let others = (1..).filter(|seed| *seed != self.seed).take(count as usize - 1);
         std::iter::once(self.seed).chain(others).collect()
     }
 
@@ -317,12 +317,12 @@ impl Shrinker<'_> {
         let Some(script) = self.lines.before_run().script(self.seed) else { return };
         let attempt = Attempt { script, seed: self.seed, operations_max: u64::MAX };
         let began = Time(self.judge.run(&attempt).simulated_ns);
-        let asked = requests::statements(&self.record, began, phase.lasts());
-        if asked.len() > ASKED_MAX {
+        let requested = requests::statements(&self.record, began, phase.lasts());
+        if requested.len() > REQUESTS_MAX {
             return;
         }
         let (lines, seed, record) = (self.lines.clone(), self.seed, self.record.clone());
-        let written = self.lines.without_lines(&workloads).with_before("run", &asked);
+        let written = self.lines.without_lines(&workloads).with_before("run", &requested);
         if self.attempt([written], u64::MAX).is_none() {
             return;
         }

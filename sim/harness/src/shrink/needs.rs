@@ -33,11 +33,11 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
         kinds[at].1 += targets.len().max(1) as u64;
         kinds[at].2.extend(targets.iter().map(Target::to_string));
     }
-    let faults = kinds.into_iter().map(|(kind, many, members)| {
+    let faults = kinds.into_iter().map(|(kind, count, members)| {
         let members = members.into_iter().collect::<Vec<String>>().join(" ");
         let members = if members.is_empty() { members } else { format!(" ({members})") };
         let ending = if kind.ends_with('s') { "es" } else { "s" };
-        counted(many, &(kind + ending)) + &members
+        counted(count, &(kind + ending)) + &members
     });
     let mut parts = vec![counted(record.history.members.len(), "members")];
     parts.extend(faults);
@@ -55,7 +55,7 @@ fn faults(statement: &Statement) -> Vec<Fault<'_>> {
         Statement::Operation(operation) => of_request(&operation.request),
         Statement::Restore(restore) => fault("snapshot restore", &restore.targets),
         Statement::DefragmentOffline { targets, .. } => fault("offline defragmentation", targets),
-        Statement::Spoil { .. } => fault("damaged snapshot", &[]),
+        Statement::CorruptBackup { .. } => fault("damaged snapshot", &[]),
         _ => Vec::new(),
     }
 }
@@ -76,7 +76,9 @@ fn of_action(action: &Action) -> Vec<Fault<'_>> {
         Action::Restart(start) => [fault("restart", &start.targets), of_start(start)].concat(),
         Action::Stop(targets) => fault("graceful stop", targets),
         Action::Kill(targets) => fault("kill", targets),
-        Action::KillAt(targets, Some(trap)) if trap.power => fault("timed power loss", targets),
+        Action::KillAt(targets, Some(crash_point)) if crash_point.power => {
+            fault("timed power loss", targets)
+        }
         Action::KillAt(targets, Some(_)) => fault("timed kill", targets),
         Action::PowerLoss(targets) => fault("power loss", targets),
         Action::Pause(targets) => fault("pause", targets),

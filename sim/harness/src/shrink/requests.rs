@@ -21,14 +21,14 @@ pub fn statements(record: &RunRecord, began: Time, lasts: Duration) -> Vec<State
         .filter(|it| it.invoked >= began && it.invoked < began.after(lasts));
     let written = during.filter_map(|operation| {
         let via = &history.members.at(operation.member)?.0;
-        let asked = Operation {
+        let requested = Operation {
             request: request(&operation.call)?,
             via: Some(Target::Name(via.clone())),
             timeout: None,
             expect: Vec::new(),
         };
         let at = Duration::from_nanos(operation.invoked.0 - began.0);
-        Some(Statement::At(at, Action::Ask(Box::new(asked))))
+        Some(Statement::At(at, Action::Ask(Box::new(requested))))
     });
     written.collect()
 }
@@ -101,8 +101,8 @@ fn get(range: &Range) -> Option<Request> {
 
 fn put(put: &Put) -> Option<Request> {
     let value = text(&put.value)?;
-    let is_said = !put.ignore_value && !put.ignore_lease;
-    is_said.then_some(())?;
+    let is_given = !put.ignore_value && !put.ignore_lease;
+    is_given.then_some(())?;
     let (key, lease, prev_kv) = (text(&put.key)?, put.lease, put.prev_kv);
     Some(Request::Put { key, value, size: 0, lease, prev_kv })
 }

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Call, FaultKind, LinkEnd, Mark, Outcome, PerMember, RunRecord, Time, Verdict, lasting_faults,
+    Call, FaultEvent, FaultKind, LinkEnd, Outcome, PerMember, RunRecord, Time, Verdict,
+    lasting_faults,
 };
 
 use super::loss::running;
@@ -146,9 +147,9 @@ impl Unmet {
         let statement = stopped_at(plan).and_then(|at| plan.statements().nth(at));
         let statement = statement.map(|(_, statement)| statement.clone());
         let is_request = statement.as_ref().and_then(request).is_some();
-        let mut asked =
+        let mut requested =
             finding.operations.iter().map(|op| &record.history.operations[op.0 as usize]);
-        let is_wrong = asked.any(|it| {
+        let is_wrong = requested.any(|it| {
             let may_lag = matches!(&it.call, Call::Range(range) if range.serializable);
             let may_lag = may_lag || matches!(it.call, Call::Watch(_));
             is_request && !may_lag && matches!(it.outcome, Some(Outcome::Ok(_)))
@@ -186,19 +187,22 @@ impl Strain {
         let up = running(record, at);
         let down = history.members.indices().filter(|member| !up.contains(member));
         let mut faults: BTreeSet<_> = down.map(|it| (None, name(Some(it)).to_owned())).collect();
-        for it in lasting_faults(&history.incidents).iter().filter(|it| it.from < at && at <= it.to)
+        for it in
+            lasting_faults(&history.nemesis_events).iter().filter(|it| it.from < at && at <= it.to)
         {
             let members = it.fault.members.iter().map(|member| name(Some(*member)).to_owned());
             let links = it.fault.links.iter().map(|it| format!("{} {}", name(it.0), name(it.1)));
-            faults.extend(members.chain(links).map(|subject| (Some(it.fault.kind), subject)));
+            faults.extend(members.chain(links).map(|target| (Some(it.fault.kind), target)));
         }
-        let mut changes = history.incidents.iter().filter(|it| it.at < at && !it.marks.is_empty());
-        let mut marks = changes.clone().flat_map(|incident| &incident.marks);
+        let mut changes =
+            history.nemesis_events.iter().filter(|it| it.at < at && !it.fault_events.is_empty());
+        let mut fault_events = changes.clone().flat_map(|event| &event.fault_events);
         Strain {
             members: history.members.len(),
             faults,
-            is_recovering: marks.any(|mark| !matches!(mark, Mark::Started(_))),
-            undisturbed: at.since(changes.next_back().map_or(Time::ZERO, |incident| incident.at)),
+            is_recovering: fault_events
+                .any(|fault_event| !matches!(fault_event, FaultEvent::Started(_))),
+            undisturbed: at.since(changes.next_back().map_or(Time::ZERO, |event| event.at)),
             has_served: record.internals.ready.iter().any(|ready| ready.at < at),
         }
     }

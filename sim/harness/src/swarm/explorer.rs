@@ -14,7 +14,7 @@ use std::time::Duration;
 use detsim_record::{DiskTransition, RunRecord, Time, Verdict};
 
 use super::{Drawn, draw};
-use crate::fault::{CrashTrigger, Side, Trap};
+use crate::fault::{CrashPoint, CrashTrigger, Side};
 use crate::language::Script;
 use crate::language::ast::{Action, Branch, Line, Statement, Target};
 use crate::language::value::{Settings, Value};
@@ -68,7 +68,7 @@ impl Origin {
     /// The run up to this moment, a crash at one of the job's operations, and a short rest.
     fn branch(&self, number: u64) -> Trial {
         let mut stream = Streams::new(self.seed).stream(&format!("branch/{number}"));
-        let trap = Trap {
+        let crash_point = CrashPoint {
             side: *stream.pick(&[Side::Before, Side::Within, Side::After]),
             occasion: CrashTrigger::Disk,
             count: stream.within(1..=self.transition.operations) as u32,
@@ -77,7 +77,7 @@ impl Origin {
         };
         // A nanosecond early, because a script acts after the world's events of the same instant.
         let at = self.transition.at.since(Time(1));
-        let crash = Action::KillAt(vec![Target::Name(self.member.clone())], Some(trap));
+        let crash = Action::KillAt(vec![Target::Name(self.member.clone())], Some(crash_point));
         let until = Settings(vec![("until".to_owned(), Value::Duration(at + HORIZON))]);
         let is_run = |line: &Line| matches!(line.statement, Some(Statement::Run(_)));
         let script = (self.drawn.script.before_cluster(Statement::Option(until)))
@@ -92,13 +92,13 @@ impl Origin {
 
 /// The moments of one kind of transition. All kinds get the same time, however rare they are.
 #[derive(Default)]
-struct Kind {
+struct TransitionKind {
     origins: Vec<Origin>,
     /// The CPU time of its branches.
     cpu_ns: u64,
 }
 
-impl Kind {
+impl TransitionKind {
     fn keep(&mut self, origin: Origin) {
         self.origins.push(origin);
         self.origins.sort_by_key(Origin::price);
@@ -122,7 +122,7 @@ pub struct Explorer<S: Iterator<Item = u64>> {
     faults: Duration,
     share_per_10k: u32,
     /// By the name of the transition.
-    kinds: BTreeMap<String, Kind>,
+    kinds: BTreeMap<String, TransitionKind>,
     branches: u64,
     /// The CPU time of all finished runs.
     cpu_ns: u64,

@@ -12,7 +12,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Body, Call, Command, Mark, Operation, Outcome, RaftRole, RunRecord, Time};
+use detsim_record::{
+    Body, Call, Command, FaultEvent, Operation, Outcome, RaftRole, RunRecord, Time,
+};
 
 use self::evidence::Evidence;
 use crate::check::exits;
@@ -39,7 +41,11 @@ const fn goal(
 pub const GOALS: &[Goal] = &[
     goal("leader-changed-in-cut", "a leader was elected while a link was cut", leader_in_cut),
     goal("two-leaders", "two members acted as leader at once, in different terms", two_leaders),
-    goal("stale-leader-asked", "a client sent a request to a deposed leader", stale_leader_asked),
+    goal(
+        "stale-leader-asked",
+        "a client sent a request to a deposed leader",
+        stale_leader_requested,
+    ),
     goal("stale-leader-wrote", "a client wrote through a deposed leader", stale_write),
     goal("split-vote", "two members campaigned in a term that nobody won", split_vote),
     goal("pre-vote-failed", "a member lost a pre-vote", pre_vote_failed),
@@ -119,7 +125,7 @@ fn stale(it: &Evidence<'_>, operation: &Operation) -> bool {
     })
 }
 
-fn stale_leader_asked(it: &Evidence<'_>) -> Option<Time> {
+fn stale_leader_requested(it: &Evidence<'_>) -> Option<Time> {
     it.invocation(|operation| stale(it, operation))
 }
 
@@ -160,9 +166,9 @@ fn overwritten(it: &Evidence<'_>) -> Option<Time> {
 
 fn power_loss_of_all(it: &Evidence<'_>) -> Option<Time> {
     let all = it.run.history.members.len();
-    let is_one = |mark: &&Mark| matches!(mark, Mark::PowerLost(_));
-    let mut incidents = it.run.history.incidents.iter();
-    Some(incidents.find(|incident| incident.marks.iter().filter(is_one).count() == all)?.at)
+    let is_one = |fault_event: &&FaultEvent| matches!(fault_event, FaultEvent::PowerLost(_));
+    let mut nemesis_events = it.run.history.nemesis_events.iter();
+    Some(nemesis_events.find(|event| event.fault_events.iter().filter(is_one).count() == all)?.at)
 }
 
 fn lost_at_restart(it: &Evidence<'_>) -> Option<Time> {
@@ -214,9 +220,9 @@ fn learner_not_ready(it: &Evidence<'_>) -> Option<Time> {
 }
 
 /// The first commit of a matching call that a member proposed on its own, without a client.
-fn own_proposal(it: &Evidence<'_>, is_it: fn(&Call) -> bool) -> Option<Time> {
+fn own_proposal(it: &Evidence<'_>, predicate: fn(&Call) -> bool) -> Option<Time> {
     it.commit(|entry| {
-        entry.op.is_none() && matches!(&entry.command, Command::Client(call) if is_it(call))
+        entry.op.is_none() && matches!(&entry.command, Command::Client(call) if predicate(call))
     })
 }
 
@@ -343,7 +349,9 @@ fn lease_expired_unrenewed(it: &Evidence<'_>) -> Option<Time> {
         }
     }
     it.commit(|entry| match entry.command {
-        Command::LeaseExpired { id } => failed.get(&id).is_some_and(|asked| *asked < entry.at),
+        Command::LeaseExpired { id } => {
+            failed.get(&id).is_some_and(|requested| *requested < entry.at)
+        }
         _ => false,
     })
 }

@@ -7,9 +7,9 @@
 
 pub mod explorer;
 pub mod goals;
+pub mod profiles;
 mod ranges;
 pub mod requests;
-pub mod subjects;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +22,7 @@ use crate::language::{Script, parse};
 use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
 
-use self::subjects::SubjectLines;
+use self::profiles::ProfileLines;
 
 /// The default duration of the fault phase.
 pub const FAULTS: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ const SIZES: [(u64, usize); 7] = [(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6)
 const WORKLOADS: [(u64, usize); 3] = [(5, 1), (3, 2), (2, 3)];
 /// How many nemeses, by weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
-/// How many workloads or nemeses are added to a subject's own, by weight.
+/// How many workloads or nemeses are added to a profile's own, by weight.
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
@@ -95,22 +95,22 @@ pub struct Drawn {
 pub fn draw(seed: u64, faults: Duration) -> Drawn {
     let streams = &Streams::new(seed);
     let timing = Timing::draw(streams);
-    let subject = subjects::of(seed);
+    let profile = profiles::of(seed);
     let mut stream = streams.stream("swarm/size");
-    let size = match subject.map(|subject| subject.sizes) {
+    let size = match profile.map(|profile| profile.sizes) {
         None | Some([]) => *stream.weigh(&SIZES),
         Some(sizes) => *stream.pick(sizes),
     };
     let members = names(1..=size);
-    let said = subject.map(|subject| subject.expand(&members, streams)).unwrap_or_default();
-    let without = subject.map_or(&[][..], |subject| subject.without);
-    let (workloads, nemeses) = company(streams, &said, without);
+    let given = profile.map(|profile| profile.expand(&members, streams)).unwrap_or_default();
+    let without = profile.map_or(&[][..], |profile| profile.without);
+    let (workloads, nemeses) = company(streams, &given, without);
     let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
-    let (faults, spells) = said.faults.map_or((faults, drawn), |faults| (faults, 1));
+    let (faults, phases) = given.faults.map_or((faults, drawn), |faults| (faults, 1));
 
     let mut statements = vec![Statement::Seed(seed), Statement::Option(options(streams, &timing))];
-    statements.extend(said.options);
-    let flags = flags(streams, &timing, &said.flags);
+    statements.extend(given.options);
+    let flags = flags(streams, &timing, &given.flags);
     let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
     if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
         let recovery = Value::Duration(timing.recovery() + timing.corruption_check_delay(size));
@@ -126,8 +126,8 @@ pub fn draw(seed: u64, faults: Duration) -> Drawn {
     statements.extend(hosts);
     statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
     statements.extend(workloads.iter().cloned().map(Statement::Workload));
-    statements.extend(broken(&nemeses, faults, spells));
-    statements.extend(said.acts);
+    statements.extend(broken(&nemeses, faults, phases));
+    statements.extend(given.acts);
     statements.push(Statement::Do(Action::Heal(None)));
     statements.push(Statement::Converge { within: None });
     let ends = *streams.stream("swarm/start-again").weigh(&STARTS_AGAIN);
@@ -137,9 +137,9 @@ pub fn draw(seed: u64, faults: Duration) -> Drawn {
     statements.push(Statement::Check { checkers: Vec::new() });
 
     let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
-    let mut features = features(size, &workloads, &nemeses, &timing, spells);
+    let mut features = features(size, &workloads, &nemeses, &timing, phases);
     features.extend(flag_features);
-    features.extend(subject.map(|subject| format!("about {}", subject.name)));
+    features.extend(profile.map(|profile| format!("about {}", profile.name)));
     let options = Options::of(&script, seed).settings;
     for option in ["database", "wire", "client-window", "follower-reads", "read-rounds"] {
         features.extend(options.get(option).map(|value| format!("{option} {value}")));
@@ -164,23 +164,23 @@ fn options(streams: &Streams, timing: &Timing) -> Settings {
     options
 }
 
-/// Splits the fault time into `spells` phases, with a heal and a pause between them.
-fn broken(nemeses: &[Named], faults: Duration, spells: u32) -> Vec<Statement> {
+/// Splits the fault time into `phases` phases, with a heal and a pause between them.
+fn broken(nemeses: &[Named], faults: Duration, phases: u32) -> Vec<Statement> {
     let mut statements = Vec::new();
-    for spell in 0..spells {
-        if spell > 0 {
+    for phase in 0..phases {
+        if phase > 0 {
             statements.extend([Statement::Do(Action::Heal(None)), Statement::Wait(BETWEEN)]);
         }
         statements.extend(nemeses.iter().cloned().map(Statement::Nemesis));
-        statements.push(Statement::Run(faults / spells));
+        statements.push(Statement::Run(faults / phases));
     }
     statements
 }
 
-/// The subject's workloads and nemeses, plus randomly drawn ones.
-fn company(streams: &Streams, said: &SubjectLines, without: &[&str]) -> (Vec<Named>, Vec<Named>) {
+/// The profile's workloads and nemeses, plus randomly drawn ones.
+fn company(streams: &Streams, given: &ProfileLines, without: &[&str]) -> (Vec<Named>, Vec<Named>) {
     // Long runs get no extra workloads or nemeses.
-    let is_quiet = said.faults.is_some_and(|faults| faults > FAULTS);
+    let is_quiet = given.faults.is_some_and(|faults| faults > FAULTS);
     let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
         let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
             (true, _) => &[(1, 0)],
@@ -190,16 +190,16 @@ fn company(streams: &Streams, said: &SubjectLines, without: &[&str]) -> (Vec<Nam
         *streams.stream(&format!("swarm/{of}")).weigh(weights)
     };
     let join = |mut drawn: Vec<Named>, named: &[Named]| {
-        let is_said = |kind: &str| named.iter().any(|it| it.kind == kind);
-        drawn.retain(|it| !without.contains(&it.kind.as_str()) && !is_said(&it.kind));
+        let is_given = |kind: &str| named.iter().any(|it| it.kind == kind);
+        drawn.retain(|it| !without.contains(&it.kind.as_str()) && !is_given(&it.kind));
         drawn.extend(named.iter().cloned());
         drawn
     };
-    let many = beside(&said.workloads, &WORKLOADS, "workloads");
-    let workloads = named(VOCABULARY.workloads, many, streams, "swarm/workload");
-    let many = beside(&said.nemeses, &NEMESES, "nemeses");
-    let nemeses = named(VOCABULARY.nemeses, many, streams, "swarm/nemesis");
-    (join(workloads, &said.workloads), join(nemeses, &said.nemeses))
+    let count = beside(&given.workloads, &WORKLOADS, "workloads");
+    let workloads = named(VOCABULARY.workloads, count, streams, "swarm/workload");
+    let count = beside(&given.nemeses, &NEMESES, "nemeses");
+    let nemeses = named(VOCABULARY.nemeses, count, streams, "swarm/nemesis");
+    (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
 }
 
 /// Parses a built-in script fragment.
@@ -241,7 +241,7 @@ impl Timing {
             is_calm && election <= ELECTION_MS_MAX
         };
         let pairs =
-            HEARTBEATS_MS.iter().flat_map(|beat| ELECTIONS.map(|many| (*beat, beat * many)));
+            HEARTBEATS_MS.iter().flat_map(|beat| ELECTIONS.map(|count| (*beat, beat * count)));
         let pairs: Vec<(u64, u64)> =
             pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
         let mut stream = streams.stream("swarm/timeouts");
@@ -288,24 +288,24 @@ impl Timing {
     }
 }
 
-/// Randomly drawn flags, overridden by the subject's.
-fn flags(streams: &Streams, timing: &Timing, said: &[Flag]) -> Vec<Flag> {
+/// Randomly drawn flags, overridden by the profile's.
+fn flags(streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
     let drawn = FLAGS.iter().filter_map(|(name, values)| {
         let mut stream = streams.stream(&format!("swarm/flag/{name}"));
         (stream.below(2) == 0).then(|| Flag::new(name, stream.pick::<&str>(values)))
     });
-    let is_free = |flag: &Flag| said.iter().all(|said| said.name != flag.name);
+    let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
     let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
-    drawn.chain(said.iter().cloned()).collect()
+    drawn.chain(given.iter().cloned()).collect()
 }
 
-/// Picks `many` entries and draws their parameters. Each entry draws its own rank and the lowest
+/// Picks `count` entries and draws their parameters. Each entry draws its own rank and the lowest
 /// win, so adding an entry changes only the seeds that pick it.
-fn named(entries: &[Entry], many: usize, streams: &Streams, path: &str) -> Vec<Named> {
+fn named(entries: &[Entry], count: usize, streams: &Streams, path: &str) -> Vec<Named> {
     let lot = |entry: &Entry| streams.stream(&format!("{path}/{}", entry.name)).below(u64::MAX);
     let mut lots: Vec<(u64, &Entry)> = entries.iter().map(|entry| (lot(entry), entry)).collect();
     lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
-    lots.truncate(many);
+    lots.truncate(count);
     lots.sort_by_key(|(_, entry)| entry.name);
     let drawn = lots.into_iter().map(|(_, entry)| Named {
         kind: entry.name.to_owned(),
@@ -344,7 +344,7 @@ fn features(
     workloads: &[Named],
     nemeses: &[Named],
     timing: &Timing,
-    spells: u32,
+    phases: u32,
 ) -> Vec<String> {
     let mut features = vec![members(size)];
     features.extend(workloads.iter().map(|named| format!("workload {}", named.kind)));
@@ -352,12 +352,12 @@ fn features(
     let (election, timeout) = (timing.election_ms, timing.timeout_ms);
     features.push(format!("election-timeout {election}ms"));
     features.push(format!("client-timeout {timeout}ms"));
-    features.extend((spells > 1).then(|| "two spells of faults".to_owned()));
+    features.extend((phases > 1).then(|| "two spells of faults".to_owned()));
     features
 }
 
 fn script(story: String, statements: Vec<Statement>) -> Script {
     let comment = Line { comment: Some(format!(" {story}")), ..Line::default() };
-    let said = statements.into_iter().map(|it| Line { statement: Some(it), ..Line::default() });
-    Script { lines: std::iter::once(comment).chain(said).collect() }
+    let given = statements.into_iter().map(|it| Line { statement: Some(it), ..Line::default() });
+    Script { lines: std::iter::once(comment).chain(given).collect() }
 }

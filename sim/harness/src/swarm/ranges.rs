@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::language::value::{Entry, Kind, Parameter, Settings, Value};
+use crate::language::value::{Entry, Parameter, Settings, Value, ValueType};
 use crate::seed::{Draw, Stream, Streams};
 
 /// How a parameter is drawn.
@@ -45,13 +45,13 @@ const RANGES: &[(&str, Range)] = &[
     ("mixed.invalid", OneOf(&["0%", "1%", "5%"])),
     ("mixed.leases", OneOf(&["0%", "6%", "20%"])),
     ("mixed.reads", OneOf(&["5%", "45%", "90%"])),
-    // Members before 3.7 reject it; a dedicated subject covers it.
+    // Members before 3.7 reject it; a dedicated profile covers it.
     ("mixed.streams", Default),
     ("mixed.value", OneOf(&["0", "16", "1KB"])),
     ("power-loss.busy", OneOf(&["50%", "100%"])),
     ("watch.avoid", Default),
     ("watch.compact", OneOf(&["200ms..1s", "1s..5s"])),
-    ("watch.insist", OneOf(&["50%", "100%"])),
+    ("watch.require-leader", OneOf(&["50%", "100%"])),
     ("watch.large", OneOf(&["16", "1KB", "8KB", "64KB"])),
     ("watch.slow-beside", OneOf(&["50%", "100%"])),
     ("watch.slow-shared", OneOf(&["0%", "50%", "100%"])),
@@ -85,7 +85,7 @@ fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Valu
             parameter.kind.read(chosen).or_else(|| by_kind(parameter, stream))
         }
         Some(Range::Some) => match parameter.kind {
-            Kind::Words(words) => Some(some(words, stream)),
+            ValueType::Words(words) => Some(some(words, stream)),
             _ => by_kind(parameter, stream),
         },
         Some(Default) => None,
@@ -95,7 +95,7 @@ fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Valu
 
 /// The fallback by value type. Numbers range from a quarter of the default to four times it.
 fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
-    if parameter.kind == Kind::Switch {
+    if parameter.kind == ValueType::Switch {
         return Some(Value::Switch);
     }
     let default = parameter.kind.read(parameter.default)?;
@@ -116,10 +116,10 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Span(low, high) => Some(Value::Span(stretched(low), stretched(high))),
         Value::Words(words) => match parameter.kind {
             // A one-word default means a single choice; otherwise the value is a set.
-            Kind::Words(all) if words.len() == 1 => {
+            ValueType::Words(all) if words.len() == 1 => {
                 Some(Value::Words(vec![(*stream.pick(all)).to_owned()]))
             }
-            Kind::Words(all) => Some(some(all, stream)),
+            ValueType::Words(all) => Some(some(all, stream)),
             _ => None,
         },
         Value::Integer(_) | Value::Text(_) | Value::Switch => None,
@@ -147,23 +147,23 @@ mod tests {
         needs: &[],
         meaning: "something that was added later",
         parameters: &[
-            Parameter { name: "many", kind: Kind::Count, default: "6", meaning: "" },
-            Parameter { name: "share", kind: Kind::Percent, default: "40%", meaning: "" },
-            Parameter { name: "pause", kind: Kind::Span, default: "10ms..20ms", meaning: "" },
+            Parameter { name: "many", kind: ValueType::Count, default: "6", meaning: "" },
+            Parameter { name: "share", kind: ValueType::Percent, default: "40%", meaning: "" },
+            Parameter { name: "pause", kind: ValueType::Span, default: "10ms..20ms", meaning: "" },
             Parameter {
                 name: "way",
-                kind: Kind::Words(&["in", "out"]),
+                kind: ValueType::Words(&["in", "out"]),
                 default: "in",
                 meaning: "",
             },
             Parameter {
                 name: "sorts",
-                kind: Kind::Words(&["a", "b", "c"]),
+                kind: ValueType::Words(&["a", "b", "c"]),
                 default: "a,b",
                 meaning: "",
             },
-            Parameter { name: "every", kind: Kind::Count, default: "1", meaning: "" },
-            Parameter { name: "odd", kind: Kind::Switch, default: "", meaning: "" },
+            Parameter { name: "every", kind: ValueType::Count, default: "1", meaning: "" },
+            Parameter { name: "odd", kind: ValueType::Switch, default: "", meaning: "" },
         ],
     };
 

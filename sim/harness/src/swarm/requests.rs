@@ -114,7 +114,7 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
     let mut by_ending = [[false; KINDS.len()]; ENDINGS.len()];
     for operation in &run.history.operations {
         let cells = by_ending[ending(operation)].iter_mut();
-        cells.zip(kinds_of(&operation.call)).for_each(|(cell, is_asked)| *cell |= is_asked);
+        cells.zip(kinds_of(&operation.call)).for_each(|(cell, is_requested)| *cell |= is_requested);
     }
     let mut cells = Vec::new();
     for (index, kind) in KINDS.iter().enumerate() {

@@ -19,8 +19,9 @@ fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
         });
         assert_eq!(read.to_string(), text, "seed {seed}");
         assert_eq!(planned_seed(&read), Some(seed));
-        let said = |script: &Script| script.statements().map(|it| it.1.clone()).collect::<Vec<_>>();
-        assert_eq!(said(&read), said(&drawn.script), "seed {seed}");
+        let given =
+            |script: &Script| script.statements().map(|it| it.1.clone()).collect::<Vec<_>>();
+        assert_eq!(given(&read), given(&drawn.script), "seed {seed}");
     }
 }
 
@@ -66,8 +67,8 @@ fn the_features_of_a_swarm_are_spread() {
     }
     let in_bytes = share("wire bytes");
     assert!((40..90).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
-    for subject in subjects::SUBJECTS {
-        assert!(share(&format!("about {}", subject.name)) > 15, "{}", subject.name);
+    for profile in profiles::PROFILES {
+        assert!(share(&format!("about {}", profile.name)) > 15, "{}", profile.name);
     }
     let has_flag = |name: &str| {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));
@@ -94,13 +95,13 @@ fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
 fn faults_last_as_long_as_asked() {
     for seed in 0..200 {
         let drawn = draw(seed, Duration::from_secs(10));
-        let subject = subjects::of(seed);
-        let said = subject.map(|it| it.expand(&names(1..=3), &Streams::new(seed)));
-        if said.is_some_and(|said| said.faults.is_some()) {
+        let profile = profiles::of(seed);
+        let given = profile.map(|it| it.expand(&names(1..=3), &Streams::new(seed)));
+        if given.is_some_and(|given| given.faults.is_some()) {
             continue;
         }
-        let said = drawn.script.statements().map(|(_, statement)| statement);
-        let until = said.take_while(|it| !matches!(it, Statement::Converge { .. }));
+        let given = drawn.script.statements().map(|(_, statement)| statement);
+        let until = given.take_while(|it| !matches!(it, Statement::Converge { .. }));
         let runs = until.filter_map(|statement| match statement {
             Statement::Run(time) => Some(*time),
             _ => None,
@@ -112,10 +113,10 @@ fn faults_last_as_long_as_asked() {
 #[test]
 fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
     for (seed, drawn) in drawn() {
-        let said: Vec<String> = drawn.script.statements().map(|(_, it)| it.to_string()).collect();
-        let converged = said.iter().filter(|it| it.starts_with("converge")).count();
-        let [.., ends, run, heal, _, all, _, _] = &said[..] else {
-            panic!("seed {seed}: {said:?}")
+        let given: Vec<String> = drawn.script.statements().map(|(_, it)| it.to_string()).collect();
+        let converged = given.iter().filter(|it| it.starts_with("converge")).count();
+        let [.., ends, run, heal, _, all, _, _] = &given[..] else {
+            panic!("seed {seed}: {given:?}")
         };
         assert!(ends.contains(" targets=all ") && run.starts_with("run "), "seed {seed}: {ends}");
         assert_eq!((converged, heal.as_str()), (2, "heal"), "seed {seed}");

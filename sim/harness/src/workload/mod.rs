@@ -108,7 +108,7 @@ pub fn build(kind: &str, settings: &Settings) -> Option<Box<dyn Workload>> {
 }
 
 /// The member for a slot's next request: fixed for even slots, random for odd ones.
-fn whom(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
+fn targets(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
     let members = clients.members();
     let drawn = clients.stream(slot).below(members as u64) as usize;
     clients.member(if slot.is_multiple_of(2) { slot / 2 } else { drawn })

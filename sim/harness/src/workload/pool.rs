@@ -3,7 +3,7 @@
 use detsim_record::Blob;
 
 use super::generator::prefix_end;
-use crate::language::value::{Kind, Parameter, Settings};
+use crate::language::value::{Parameter, Settings, ValueType};
 use crate::seed::{Draw, Stream};
 
 /// `key` and `range_end` of a request.
@@ -47,7 +47,7 @@ pub(super) struct Pool {
 /// The parameter of workloads that support hot keys.
 pub(super) const ZIPF: Parameter = Parameter {
     name: "zipf",
-    kind: Kind::Percent,
+    kind: ValueType::Percent,
     default: "0%",
     meaning: "share of key choices that follow a Zipf distribution",
 };

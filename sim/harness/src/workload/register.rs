@@ -9,8 +9,8 @@ use detsim_record::{
 };
 
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, targets};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::seed::Draw;
 
 /// The workload's name and parameters.
@@ -21,17 +21,17 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "clients",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "number of clients",
         },
         Parameter {
             name: "rate",
-            kind: Kind::Rate,
+            kind: ValueType::Rate,
             default: "100/s",
             meaning: "operations per second of all clients together",
         },
-        Parameter { name: "keys", kind: Kind::Count, default: "4", meaning: "number of keys" },
+        Parameter { name: "keys", kind: ValueType::Count, default: "4", meaning: "number of keys" },
         ZIPF,
     ],
 };
@@ -112,7 +112,7 @@ impl Workload for Register {
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let call = self.call(slot, clients);
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 

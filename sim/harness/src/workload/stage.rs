@@ -40,7 +40,7 @@ struct Open {
 }
 
 /// The harness state.
-struct Stage {
+struct Fixture {
     now: Time,
     due: BTreeMap<(Time, u64), Due>,
     placed: u64,
@@ -71,7 +71,7 @@ pub struct Play {
 pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_10k: u32) -> Play {
     let mut workload = build(kind, &settings(kind, given)).expect("a kind");
     let streams = Streams::new(7);
-    let mut stage = Stage {
+    let mut stage = Fixture {
         now: Time::ZERO,
         due: BTreeMap::new(),
         placed: 0,
@@ -103,7 +103,7 @@ pub(super) fn settings(kind: &str, given: &[(&str, &str)]) -> Settings {
     Settings(given.iter().map(read).collect()).with_defaults(entry.parameters)
 }
 
-impl Stage {
+impl Fixture {
     fn run(&mut self, workload: &mut dyn Workload, operations: usize) {
         workload.begin(self);
         while self.history.operations.len() < operations {
@@ -174,7 +174,7 @@ impl Stage {
     fn arrive(&mut self, op: OpId) {
         let call = self.history.operations[op.0 as usize].call.clone();
         let is_in_trouble = self.weather.chance_per_10k(self.trouble_per_10k);
-        let fate = self.weather.below(3);
+        let completion = self.weather.below(3);
         if let Call::Watch(watch) = call {
             if is_in_trouble {
                 let broken_after = self.weather.duration(Duration::ZERO, TIMEOUT);
@@ -183,13 +183,13 @@ impl Stage {
             return self.open_watch(op, &watch);
         }
         let after = self.on_the_way();
-        if !is_in_trouble || fate == 0 {
+        if !is_in_trouble || completion == 0 {
             let outcome = self.apply(&call);
             if !is_in_trouble {
                 return self.schedule(after, Due::Complete(op, outcome));
             }
         }
-        let outcome = match fate {
+        let outcome = match completion {
             2 => Outcome::Fail("etcdserver: no leader".to_owned()),
             _ if call.is_read() => Outcome::Fail("timed out".to_owned()),
             _ => Outcome::Unknown("timed out".to_owned()),
@@ -282,7 +282,7 @@ impl Stage {
             if *next > revision {
                 continue;
             }
-            let wanted = |change: &&Change| {
+            let expected = |change: &&Change| {
                 let is_filtered = if change.is_delete { watch.no_delete } else { watch.no_put };
                 !is_filtered && Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
             };
@@ -292,13 +292,13 @@ impl Stage {
                 prev_kv: None,
             };
             let changes = self.model.changes_between(*next, revision).iter();
-            let events: Vec<Event> = changes.filter(wanted).map(event).collect();
+            let events: Vec<Event> = changes.filter(expected).map(event).collect();
             *next = revision + 1;
-            let pieces = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
-            let mut rest = events.chunks(pieces.max(1)).peekable();
-            while let Some(piece) = rest.next() {
+            let chunks = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
+            let mut rest = events.chunks(chunks.max(1)).peekable();
+            while let Some(chunk) = rest.next() {
                 let fragment = rest.peek().is_some();
-                let events = piece.to_vec();
+                let events = chunk.to_vec();
                 messages
                     .push((op, WatchMessage { revision, fragment, events, ..Default::default() }));
             }
@@ -309,7 +309,7 @@ impl Stage {
     }
 }
 
-impl Clients for Stage {
+impl Clients for Fixture {
     fn now(&self) -> Time {
         self.now
     }

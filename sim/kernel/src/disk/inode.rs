@@ -284,18 +284,18 @@ impl Inode {
 
     /// Reapplies the surviving changes. The journal must have been undone.
     fn keep_subset(&mut self, survival: Survival, rng: &mut Stream) {
-        let fates: Vec<_> =
+        let persistences: Vec<_> =
             self.journal.iter().map(|change| survival.of(change.end, rng)).collect();
         // The last surviving write to each sector. Earlier writes to that sector survive with it.
         let mut kept: BTreeMap<u64, usize> = BTreeMap::new();
         for (at, change) in self.journal.iter().enumerate() {
             let ChangeKind::Write { offset, len, .. } = change.kind else { continue };
             let touched = sectors(offset, len);
-            let survivors = fates[at].survivors(touched.clone().count(), rng);
+            let survivors = persistences[at].survivors(touched.clone().count(), rng);
             let surviving = touched.zip(survivors).filter(|(_, survives)| *survives);
             kept.extend(surviving.map(|(sector, _)| (sector, at)));
         }
-        let lengths = survival.lengths(&fates, rng);
+        let lengths = survival.lengths(&persistences, rng);
         let mut journal = std::mem::take(&mut self.journal);
         let mut lost_from = u64::MAX;
         for (at, change) in journal.iter_mut().enumerate() {

@@ -29,7 +29,7 @@ pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
 use crate::seed::{Draw, Stream};
-use names::Node;
+use names::InodeNumber;
 use state::State;
 pub use state::{FaultCounts, digest};
 
@@ -348,7 +348,7 @@ impl Disk {
         if state.epoch == self.epoch { operation(&mut state) } else { Err(dead()) }
     }
 
-    fn handle(&self, (node, handle): (Node, u64)) -> File {
+    fn handle(&self, (node, handle): (InodeNumber, u64)) -> File {
         let state = Arc::clone(&self.state);
         File { state, epoch: self.epoch, node, handle }
     }
@@ -440,7 +440,7 @@ impl Disk {
 pub struct File {
     state: Arc<Mutex<State>>,
     epoch: u64,
-    node: Node,
+    node: InodeNumber,
     handle: u64,
 }
 

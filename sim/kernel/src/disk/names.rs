@@ -12,17 +12,17 @@ use super::power::Survival;
 use super::timing::Shift;
 
 /// A file or directory, as an index into the disk's inode table.
-pub(super) type Node = usize;
+pub(super) type InodeNumber = usize;
 
 /// The root directory.
-pub(super) const ROOT: Node = 0;
+pub(super) const ROOT: InodeNumber = 0;
 
 #[derive(Clone, Debug)]
 struct Edit {
-    dir: Node,
+    dir: InodeNumber,
     name: String,
-    before: Option<Node>,
-    after: Option<Node>,
+    before: Option<InodeNumber>,
+    after: Option<InodeNumber>,
 }
 
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ struct Change {
 /// All directories.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
-    dirs: BTreeMap<Node, BTreeMap<String, Node>>,
+    dirs: BTreeMap<InodeNumber, BTreeMap<String, InodeNumber>>,
     changes: Vec<Change>,
 }
 
@@ -46,7 +46,7 @@ impl Names {
     }
 
     /// Resolves a path.
-    pub(super) fn find(&self, path: &str) -> io::Result<Node> {
+    pub(super) fn find(&self, path: &str) -> io::Result<InodeNumber> {
         let mut node = ROOT;
         for name in path.split('/').filter(|name| !name.is_empty()) {
             let dir = self.dirs.get(&node).ok_or(ErrorKind::NotADirectory)?;
@@ -56,7 +56,7 @@ impl Names {
     }
 
     /// The parent directory and the last component of a path.
-    pub(super) fn find_parent<'a>(&self, path: &'a str) -> io::Result<(Node, &'a str)> {
+    pub(super) fn find_parent<'a>(&self, path: &'a str) -> io::Result<(InodeNumber, &'a str)> {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let dir = self.find(parent)?;
         match self.is_dir(dir) {
@@ -66,34 +66,40 @@ impl Names {
         }
     }
 
-    pub(super) fn is_dir(&self, node: Node) -> bool {
+    pub(super) fn is_dir(&self, node: InodeNumber) -> bool {
         self.dirs.contains_key(&node)
     }
 
-    pub(super) fn get(&self, dir: Node, name: &str) -> Option<Node> {
+    pub(super) fn get(&self, dir: InodeNumber, name: &str) -> Option<InodeNumber> {
         self.dirs.get(&dir)?.get(name).copied()
     }
 
     /// The entries of a directory, sorted by name.
-    pub(super) fn entries(&self, dir: Node) -> impl Iterator<Item = (&str, Node)> {
+    pub(super) fn entries(&self, dir: InodeNumber) -> impl Iterator<Item = (&str, InodeNumber)> {
         self.dirs.get(&dir).into_iter().flatten().map(|(name, node)| (name.as_str(), *node))
     }
 
     /// A new, empty, nameless directory.
-    pub(super) fn add_dir(&mut self, node: Node) {
+    pub(super) fn add_dir(&mut self, node: InodeNumber) {
         self.dirs.insert(node, BTreeMap::new());
     }
 
     /// Links a name to a node, or unlinks it.
-    pub(super) fn set(&mut self, dir: Node, name: &str, after: Option<Node>, end: u64) {
+    pub(super) fn set(
+        &mut self,
+        dir: InodeNumber,
+        name: &str,
+        after: Option<InodeNumber>,
+        end: u64,
+    ) {
         let edit = Edit { dir, name: name.to_owned(), before: self.get(dir, name), after };
         self.change(vec![edit], end);
     }
 
     /// Moves a name.
-    pub(super) fn rename(&mut self, from: (Node, &str), to: (Node, &str), end: u64) {
+    pub(super) fn rename(&mut self, from: (InodeNumber, &str), to: (InodeNumber, &str), end: u64) {
         let moved = self.get(from.0, from.1);
-        let edit = |(dir, name): (Node, &str), after| {
+        let edit = |(dir, name): (InodeNumber, &str), after| {
             let before = self.get(dir, name);
             Edit { dir, name: name.to_owned(), before, after }
         };
@@ -112,8 +118,8 @@ impl Names {
     }
 
     /// Makes a directory's entries durable at `end`, along with the changes they depend on.
-    pub(super) fn sync(&mut self, dir: Node, end: u64) {
-        let mut covered: BTreeSet<(Node, &str)> = BTreeSet::new();
+    pub(super) fn sync(&mut self, dir: InodeNumber, end: u64) {
+        let mut covered: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
         for change in self.changes.iter_mut().rev().skip_while(|change| change.end > end) {
             let touches =
                 |edit: &Edit| edit.dir == dir || covered.contains(&(edit.dir, edit.name.as_str()));
@@ -178,7 +184,7 @@ impl Names {
         for change in changes.iter().rev() {
             self.undo(change);
         }
-        let mut lost: BTreeSet<(Node, &str)> = BTreeSet::new();
+        let mut lost: BTreeSet<(InodeNumber, &str)> = BTreeSet::new();
         for change in &changes {
             let names = || change.edits.iter().map(|edit| (edit.dir, edit.name.as_str()));
             let can_survive = names().all(|name| !lost.contains(&name));
@@ -193,7 +199,7 @@ impl Names {
     }
 
     /// Every node that is reachable by name, now or after a rollback.
-    pub(super) fn reachable(&self) -> BTreeSet<Node> {
+    pub(super) fn reachable(&self) -> BTreeSet<InodeNumber> {
         let mut reachable = BTreeSet::from([ROOT]);
         let mut queue = vec![ROOT];
         let edits = self.changes.iter().flat_map(|change| &change.edits);
@@ -206,12 +212,16 @@ impl Names {
     }
 
     /// Drops unreachable directories.
-    pub(super) fn retain(&mut self, reachable: &BTreeSet<Node>) {
+    pub(super) fn retain(&mut self, reachable: &BTreeSet<InodeNumber>) {
         self.dirs.retain(|node, _| reachable.contains(node));
     }
 }
 
-fn put(dirs: &mut BTreeMap<Node, BTreeMap<String, Node>>, edit: &Edit, target: Option<Node>) {
+fn put(
+    dirs: &mut BTreeMap<InodeNumber, BTreeMap<String, InodeNumber>>,
+    edit: &Edit,
+    target: Option<InodeNumber>,
+) {
     let Some(dir) = dirs.get_mut(&edit.dir) else { return };
     match target {
         Some(node) => dir.insert(edit.name.clone(), node),

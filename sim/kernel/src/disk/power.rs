@@ -23,7 +23,7 @@ pub(super) enum Survival {
 
 /// What becomes of one change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum Persistence {
     /// All of it survives.
     Kept,
     /// None of it survives.
@@ -53,41 +53,46 @@ impl Survival {
     }
 
     /// The fate of a change that was done at `end`.
-    pub(super) fn of(self, end: u64, rng: &mut Stream) -> Fate {
+    pub(super) fn of(self, end: u64, rng: &mut Stream) -> Persistence {
         match self {
-            Survival::Nothing => Fate::Lost,
-            Survival::Everything => Fate::Kept,
-            Survival::Until(moment) | Survival::Prefix(moment) if end < moment => Fate::Kept,
-            Survival::Until(moment) if end == moment => Fate::Torn,
-            Survival::Prefix(moment) if end == moment => Fate::Begun,
-            Survival::Until(_) | Survival::Prefix(_) => Fate::Lost,
-            Survival::Changes if rng.below(2) == 0 => Fate::Kept,
-            Survival::Changes => Fate::Lost,
-            Survival::Sectors => Fate::Torn,
+            Survival::Nothing => Persistence::Lost,
+            Survival::Everything => Persistence::Kept,
+            Survival::Until(moment) | Survival::Prefix(moment) if end < moment => Persistence::Kept,
+            Survival::Until(moment) if end == moment => Persistence::Torn,
+            Survival::Prefix(moment) if end == moment => Persistence::Begun,
+            Survival::Until(_) | Survival::Prefix(_) => Persistence::Lost,
+            Survival::Changes if rng.below(2) == 0 => Persistence::Kept,
+            Survival::Changes => Persistence::Lost,
+            Survival::Sectors => Persistence::Torn,
         }
     }
 
     /// How many changes of a file's length survive: they are never reordered among themselves.
-    pub(super) fn lengths(self, fates: &[Fate], rng: &mut Stream) -> usize {
-        let ordered = fates.iter().take_while(|fate| **fate == Fate::Kept).count();
+    pub(super) fn lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
+        let ordered = persistences
+            .iter()
+            .take_while(|persistence| **persistence == Persistence::Kept)
+            .count();
         match self {
             Survival::Nothing | Survival::Everything => ordered,
             Survival::Until(_) | Survival::Prefix(_) => {
-                (ordered + rng.below(2) as usize).min(fates.len())
+                (ordered + rng.below(2) as usize).min(persistences.len())
             }
-            Survival::Changes | Survival::Sectors => rng.below(fates.len() as u64 + 1) as usize,
+            Survival::Changes | Survival::Sectors => {
+                rng.below(persistences.len() as u64 + 1) as usize
+            }
         }
     }
 }
 
-impl Fate {
+impl Persistence {
     /// Whether each sector of a change survives. A directory change counts as one sector.
     pub(super) fn survivors(self, sectors: usize, rng: &mut Stream) -> Vec<bool> {
         match self {
-            Fate::Kept => vec![true; sectors],
-            Fate::Lost => vec![false; sectors],
-            Fate::Torn => (0..sectors).map(|_| rng.below(2) == 0).collect(),
-            Fate::Begun => {
+            Persistence::Kept => vec![true; sectors],
+            Persistence::Lost => vec![false; sectors],
+            Persistence::Torn => (0..sectors).map(|_| rng.below(2) == 0).collect(),
+            Persistence::Begun => {
                 let begun = rng.below(sectors as u64 + 1) as usize;
                 (0..sectors).map(|sector| sector < begun).collect()
             }

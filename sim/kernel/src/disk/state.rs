@@ -1,5 +1,5 @@
 //! The whole state of a virtual disk behind its handles: the files, the names, the queue, the
-//! faults and the trace.
+//! faults and the trace. Long because every operation touches all of them.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Lines;
 use super::inode::{Delivery, Inode, SECTOR};
-use super::names::{Names, Node, ROOT};
+use super::names::{InodeNumber, Names, ROOT};
 use super::pages::LENGTH_MAX;
 use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
@@ -61,9 +61,9 @@ pub(super) struct State {
     /// The content with which new files share their pages.
     pub(super) base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
-    files: BTreeMap<Node, Inode>,
+    files: BTreeMap<InodeNumber, Inode>,
     /// The newest file or directory. Numbers are never reused.
-    last_node: Node,
+    last_node: InodeNumber,
     fault_rng: Stream,
     handles: u64,
     operations: u64,
@@ -231,35 +231,35 @@ impl State {
         if self.faults.full { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
-    pub(super) fn file(&self, node: Node) -> &Inode {
+    pub(super) fn file(&self, node: InodeNumber) -> &Inode {
         self.files.get(&node).expect("an open or named file is in the table")
     }
 
-    pub(super) fn file_mut(&mut self, node: Node) -> &mut Inode {
+    pub(super) fn file_mut(&mut self, node: InodeNumber) -> &mut Inode {
         self.files.get_mut(&node).expect("an open or named file is in the table")
     }
 
     /// The file at a path.
-    pub(super) fn find_file(&self, path: &str) -> io::Result<Node> {
+    pub(super) fn find_file(&self, path: &str) -> io::Result<InodeNumber> {
         let node = self.names.find(path)?;
         if self.names.is_dir(node) { Err(ErrorKind::IsADirectory.into()) } else { Ok(node) }
     }
 
     /// Opens a file; returns it and the new handle's number.
-    pub(super) fn open(&mut self, path: &str) -> io::Result<(Node, u64)> {
+    pub(super) fn open(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let node = self.find_file(path)?;
         self.name_operation(1, path);
         self.require_writable()?;
         Ok((node, self.add_handle(node)))
     }
 
-    fn add_handle(&mut self, node: Node) -> u64 {
+    fn add_handle(&mut self, node: InodeNumber) -> u64 {
         self.file_mut(node).handles += 1;
         self.handles += 1;
         self.handles
     }
 
-    pub(super) fn create(&mut self, path: &str) -> io::Result<(Node, u64)> {
+    pub(super) fn create(&mut self, path: &str) -> io::Result<(InodeNumber, u64)> {
         let (dir, name) = self.names.find_parent(path)?;
         if self.names.get(dir, name).is_some() {
             return Err(ErrorKind::AlreadyExists.into());
@@ -376,7 +376,12 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn read(&mut self, node: Node, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(super) fn read(
+        &mut self,
+        node: InodeNumber,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
         self.operation(Kind::Read, &[9, node as u64, offset], &buffer[..size]);
         if std::mem::take(&mut self.faults.next_read) {
@@ -386,7 +391,7 @@ impl State {
         Ok(size)
     }
 
-    pub(super) fn write(&mut self, node: Node, offset: u64, data: &[u8]) -> io::Result<()> {
+    pub(super) fn write(&mut self, node: InodeNumber, offset: u64, data: &[u8]) -> io::Result<()> {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
@@ -402,7 +407,7 @@ impl State {
         Ok(())
     }
 
-    fn delivery(&mut self, node: Node, offset: u64) -> Delivery {
+    fn delivery(&mut self, node: InodeNumber, offset: u64) -> Delivery {
         let is_lost = self.faults.lost_write || self.faults.misdirected_write;
         self.fault_counts.lost += u64::from(is_lost);
         if std::mem::take(&mut self.faults.lost_write) {
@@ -418,7 +423,7 @@ impl State {
         }
     }
 
-    pub(super) fn set_len(&mut self, node: Node, len: u64) -> io::Result<()> {
+    pub(super) fn set_len(&mut self, node: InodeNumber, len: u64) -> io::Result<()> {
         if len > LENGTH_MAX {
             return Err(ErrorKind::FileTooLarge.into());
         }
@@ -432,7 +437,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn sync(&mut self, node: Node) -> io::Result<()> {
+    pub(super) fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
         let end = self.operation(Kind::Sync, &[12, node as u64], &[]);
         self.require_writable()?;
         let now = self.queue.now();
@@ -449,7 +454,7 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn try_lock(&mut self, node: Node, handle: u64) -> io::Result<()> {
+    pub(super) fn try_lock(&mut self, node: InodeNumber, handle: u64) -> io::Result<()> {
         let inode = self.file_mut(node);
         match inode.locked_by {
             Some(holder) if holder != handle => Err(ErrorKind::WouldBlock.into()),
@@ -460,7 +465,7 @@ impl State {
         }
     }
 
-    pub(super) fn close(&mut self, node: Node, handle: u64) {
+    pub(super) fn close(&mut self, node: InodeNumber, handle: u64) {
         let inode = self.file_mut(node);
         inode.handles -= 1;
         if inode.locked_by == Some(handle) {
@@ -478,7 +483,7 @@ impl State {
         self.files.retain(|node, file| file.handles > 0 || reachable.contains(node));
     }
 
-    fn new_node(&mut self) -> Node {
+    fn new_node(&mut self) -> InodeNumber {
         self.last_node += 1;
         self.last_node
     }
@@ -591,7 +596,7 @@ impl State {
 
     /// Removes the `missing` names from `dir` and makes everything durable. No process may have
     /// this disk open.
-    pub(super) fn copy_without(&mut self, dir: Node, missing: &[String]) {
+    pub(super) fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
         let (begun, end) = (self.queue.now(), self.queue.free_at());
         for name in missing {
             self.names.set(dir, name, None, end);

@@ -201,10 +201,10 @@ impl Queue {
         {
             takes += (bytes as u64).saturating_mul(1_000_000_000) / per_second;
         }
-        let asked = self.lanes[self.lane].busy_until;
+        let requested = self.lanes[self.lane].busy_until;
         let other = &self.lanes[1 - self.lane].ends;
-        let under_way = other.partition_point(|end| *end <= asked);
-        let begun = other.get(under_way).copied().unwrap_or(asked);
+        let under_way = other.partition_point(|end| *end <= requested);
+        let begun = other.get(under_way).copied().unwrap_or(requested);
         let delays =
             (under_way + 1 < other.len()).then_some(Shift::Later { since: begun, by: takes });
         if let Some(shift) = delays {

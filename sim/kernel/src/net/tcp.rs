@@ -67,7 +67,7 @@ impl<M> Segment<M> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum TcpState {
     /// It waits for the answer to its SYN.
     SynSent,
     /// Its first SYN was not answered.
@@ -82,7 +82,7 @@ enum State {
 struct Socket<M> {
     host: HostId,
     generation: u32,
-    state: State,
+    state: TcpState,
     token: u32,
     /// Its process has made it, or has been told of it.
     is_known: bool,
@@ -100,13 +100,13 @@ struct Socket<M> {
 }
 
 impl<M> Socket<M> {
-    fn new(host: HostId, generation: u32, state: State) -> Socket<M> {
+    fn new(host: HostId, generation: u32, state: TcpState) -> Socket<M> {
         Socket {
             host,
             generation,
             state,
             token: 0,
-            is_known: state == State::SynSent,
+            is_known: state == TcpState::SynSent,
             address: String::new(),
             last_arrival: 0,
             unconsumed: 0,
@@ -140,12 +140,12 @@ impl<M> Default for Connections<M> {
 impl<M> Connections<M> {
     fn open(&mut self, host: HostId) -> SocketId {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.sockets.extend([0, 0].map(|it| Socket::new(host, it, State::Closed)));
+            self.sockets.extend([0, 0].map(|it| Socket::new(host, it, TcpState::Closed)));
             u32::try_from(self.sockets.len() - 2).expect("fewer than 2^31 connections are open")
         });
         let generation = self.sockets[index as usize].generation;
-        self.sockets[index as usize] = Socket::new(host, generation, State::SynSent);
-        self.sockets[index as usize + 1] = Socket::new(host, generation, State::Closed);
+        self.sockets[index as usize] = Socket::new(host, generation, TcpState::SynSent);
+        self.sockets[index as usize + 1] = Socket::new(host, generation, TcpState::Closed);
         SocketId { index, generation }
     }
 
@@ -158,14 +158,14 @@ impl<M> Connections<M> {
 
     /// A socket that its process has not closed, and its peer.
     fn owned(&mut self, id: SocketId) -> [&mut Socket<M>; 2] {
-        let pair = self.pair(id).filter(|[socket, _]| socket.state != State::Closed);
+        let pair = self.pair(id).filter(|[socket, _]| socket.state != TcpState::Closed);
         pair.expect("a socket is not used after it is closed")
     }
 
     fn close(&mut self, id: SocketId) {
         let [socket, peer] = self.owned(id);
-        socket.state = State::Closed;
-        if peer.state == State::Closed {
+        socket.state = TcpState::Closed;
+        if peer.state == TcpState::Closed {
             for socket in [socket, peer] {
                 (socket.generation, socket.held) = (id.generation + 1, Vec::new());
             }
@@ -176,7 +176,7 @@ impl<M> Connections<M> {
     /// Drops a socket's connection. Returns what its process must be told.
     fn reset<T>(&mut self, id: SocketId) -> Option<Event<M, T>> {
         let [socket, _] = self.owned(id);
-        (socket.state, socket.held) = (State::Reset, Vec::new());
+        (socket.state, socket.held) = (TcpState::Reset, Vec::new());
         if socket.is_known {
             return Some(Event::Closed(id, CloseReason::Reset));
         }
@@ -192,7 +192,7 @@ impl<M> Connections<M> {
     }
 
     fn of(&self, host: HostId) -> Vec<SocketId> {
-        self.select(|socket, _| socket.host == host && socket.state != State::Closed)
+        self.select(|socket, _| socket.host == host && socket.state != TcpState::Closed)
     }
 
     pub fn forget(&mut self, host: HostId) {
@@ -240,7 +240,7 @@ impl<M, T> Kernel<M, T> {
     pub fn is_writable(&mut self, id: SocketId) -> bool {
         let [socket, _] = self.network.connections.owned(id);
         socket.is_blocked = socket.unconsumed >= self.settings.window_bytes;
-        socket.state == State::Established && !socket.is_blocked
+        socket.state == TcpState::Established && !socket.is_blocked
     }
 
     /// Whether a connection is neither half-open, nor backing off, nor on a cut link in either
@@ -248,11 +248,11 @@ impl<M, T> Kernel<M, T> {
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
         let [socket, peer] = self.network.connections.owned(id);
         let flows = |it: &Socket<M>| {
-            it.state == State::Established
+            it.state == TcpState::Established
                 && it.held.is_empty()
                 && it.last_arrival < self.now + RETRANSMISSION_NS
         };
-        socket.state == State::SynSent || flows(socket) && flows(peer)
+        socket.state == TcpState::SynSent || flows(socket) && flows(peer)
     }
 
     /// Sends bytes, which may arrive in parts.
@@ -283,7 +283,7 @@ impl<M, T> Kernel<M, T> {
         let [socket, peer] = self.network.connections.owned(id);
         let (from, to) = (socket.host, peer.host);
         let link = self.network.links.get_mut(from, to);
-        if socket.state != State::Established || link.is_cut || !socket.held.is_empty() {
+        if socket.state != TcpState::Established || link.is_cut || !socket.held.is_empty() {
             return self.send(id, wrap(content), bytes);
         }
         let (detour, duplicate) = (link.detour(), link.duplicate());
@@ -303,7 +303,7 @@ impl<M, T> Kernel<M, T> {
         peer.unconsumed = peer.unconsumed.checked_sub(bytes).expect("only sent bytes are read");
         if peer.is_blocked
             && peer.unconsumed < self.settings.window_bytes
-            && socket.state == State::Established
+            && socket.state == TcpState::Established
         {
             peer.is_blocked = false;
             self.transmit(id, Segment::WindowUpdate);
@@ -313,7 +313,7 @@ impl<M, T> Kernel<M, T> {
     /// Closes a socket. What it has sent still arrives. Its events that wait are dropped.
     pub fn close(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.owned(id);
-        if socket.state == State::Established && peer.state == State::Established {
+        if socket.state == TcpState::Established && peer.state == TcpState::Established {
             self.transmit(id, Segment::Fin);
         }
         self.network.connections.close(id);
@@ -328,7 +328,8 @@ impl<M, T> Kernel<M, T> {
         self.drop_connections(one, other);
     }
 
-    /// Resets the connections between two hosts at `other` alone. `unaware` finds out when it sends.
+    /// Resets the connections between two hosts at `other` alone. `unaware` finds out when it
+    /// sends.
     pub fn leave_half_open(&mut self, unaware: HostId, other: HostId) {
         let broken = self.drop_connections(other, unaware);
         let link = self.network.links.get_mut(unaware, other);
@@ -337,7 +338,7 @@ impl<M, T> Kernel<M, T> {
 
     fn drop_connections(&mut self, host: HostId, other: HostId) -> usize {
         let all = self.network.connections.select(|socket, peer| {
-            (socket.host, peer.host, socket.state) == (host, other, State::Established)
+            (socket.host, peer.host, socket.state) == (host, other, TcpState::Established)
         });
         all.iter().for_each(|id| self.abort(*id));
         all.len()
@@ -346,7 +347,7 @@ impl<M, T> Kernel<M, T> {
     /// Drops one end of a connection, and tells its process.
     fn abort(&mut self, id: SocketId) {
         let Some([socket, _]) = self.network.connections.pair(id) else { return };
-        if socket.state == State::Established {
+        if socket.state == TcpState::Established {
             let host = socket.host;
             if let Some(event) = self.network.connections.reset(id) {
                 self.post(host, event);
@@ -364,8 +365,8 @@ impl<M, T> Kernel<M, T> {
 
     fn send_data(&mut self, id: SocketId, segment: Segment<M>) {
         let [socket, _] = self.network.connections.owned(id);
-        if socket.state != State::Reset {
-            assert!(socket.state == State::Established, "data follows the handshake");
+        if socket.state != TcpState::Reset {
+            assert!(socket.state == TcpState::Established, "data follows the handshake");
             socket.unconsumed += segment.bytes();
             self.transmit(id, segment);
         }
@@ -428,7 +429,8 @@ impl<M, T> Kernel<M, T> {
         since: u64,
     ) -> Option<(HostId, Event<M, T>)> {
         let network = &mut self.network;
-        let [socket, _] = network.connections.pair(id).filter(|it| it[0].state != State::Closed)?;
+        let [socket, _] =
+            network.connections.pair(id).filter(|it| it[0].state != TcpState::Closed)?;
         let here = socket.host;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
         let there = binding.map_or(here, |it| it.host);
@@ -440,7 +442,7 @@ impl<M, T> Kernel<M, T> {
             is_dropped |= link.is_cut;
         }
         if is_dropped {
-            socket.state = State::SynRepeated;
+            socket.state = TcpState::SynRepeated;
             self.queue.push(2 * self.now - since + SYN_RETRY_NS, Scheduled::Syn(id, since));
             return None;
         }
@@ -448,13 +450,13 @@ impl<M, T> Kernel<M, T> {
         let answered = self.now + latency(here, there) + latency(there, here);
         let Some(token) = binding.and_then(|it| it.listener) else {
             // It is doomed, so `is_healthy` must not vouch for it.
-            socket.state = State::SynRepeated;
+            socket.state = TcpState::SynRepeated;
             self.queue.push(answered, Scheduled::Segment(id, Segment::Rst));
             return None;
         };
         (peer.host, peer.token) = (there, token);
         for end in [socket, peer] {
-            (end.state, end.last_arrival) = (State::Established, answered);
+            (end.state, end.last_arrival) = (TcpState::Established, answered);
         }
         self.queue.push(answered, Scheduled::Segment(id.peer(), Segment::Ack));
         Some((here, Event::Writable(id)))
@@ -468,27 +470,27 @@ impl<M, T> Kernel<M, T> {
     ) -> Option<(HostId, Event<M, T>)> {
         let [socket, peer] = self.network.connections.pair(id)?;
         let event = match (socket.state, segment) {
-            (State::Established, Segment::Ack) => {
+            (TcpState::Established, Segment::Ack) => {
                 socket.is_known = true;
                 Event::Accepted(id)
             }
-            (State::Established, Segment::Bytes(bytes)) => Event::Bytes(id, bytes),
-            (State::Established, Segment::Message(message, bytes)) => {
+            (TcpState::Established, Segment::Bytes(bytes)) => Event::Bytes(id, bytes),
+            (TcpState::Established, Segment::Message(message, bytes)) => {
                 let host = socket.host;
                 self.consume(id, bytes.into());
                 return Some((host, Event::Message(id, message)));
             }
-            (State::Established, Segment::WindowUpdate) => Event::Writable(id),
-            (State::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
-            (State::Established, Segment::Rst) => {
+            (TcpState::Established, Segment::WindowUpdate) => Event::Writable(id),
+            (TcpState::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
+            (TcpState::Established, Segment::Rst) => {
                 return Some((socket.host, self.network.connections.reset(id)?));
             }
-            (State::SynRepeated, Segment::Rst) => {
-                socket.state = State::Reset;
+            (TcpState::SynRepeated, Segment::Rst) => {
+                socket.state = TcpState::Reset;
                 Event::Closed(id, CloseReason::Refused)
             }
             (_, data @ (Segment::Bytes(_) | Segment::Message(..)))
-                if peer.state == State::Established =>
+                if peer.state == TcpState::Established =>
             {
                 if self.hosts[socket.host.0].is_powered {
                     self.transmit(id, Segment::Rst);
@@ -511,7 +513,7 @@ impl<M, T> Kernel<M, T> {
             | Event::Message(id, _)
             | Event::Closed(id, _) => {
                 let [socket, _] = self.network.connections.pair(*id)?;
-                (socket.state != State::Closed).then_some(event)
+                (socket.state != TcpState::Closed).then_some(event)
             }
             _ => Some(event),
         }

@@ -20,7 +20,7 @@ pub struct Caller {
 
 impl Caller {
     /// Connects.
-    pub fn connect(address: &str) -> io::Result<Caller> {
+    pub(crate) fn connect(address: &str) -> io::Result<Caller> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
         Ok(Caller { socket, channel: Channel::new(WINDOW_BYTES), buffer: vec![0; 1 << 16] })
@@ -39,12 +39,12 @@ impl Caller {
     }
 
     /// Writes pending output.
-    pub fn flush(&mut self) -> io::Result<()> {
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.socket.write_all(&self.channel.take_output())
     }
 
     /// Blocks until data arrives and returns its events. A failed call is an error.
-    pub fn receive(&mut self) -> io::Result<Vec<ChannelEvent>> {
+    pub(crate) fn receive(&mut self) -> io::Result<Vec<ChannelEvent>> {
         let size = self.socket.read(&mut self.buffer)?;
         if size == 0 {
             return Err(io::Error::other("the server closed the connection"));

@@ -103,6 +103,10 @@ pub struct Clients {
 
 impl Clients {
     /// Opens up to `connections` connections, round-robin over members, for clients and watchers.
+    ///
+    /// # Errors
+    ///
+    /// If a member does not accept a connection.
     pub fn connect(load: Load, addresses: &[String], connections: usize) -> io::Result<Clients> {
         let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
@@ -130,6 +134,10 @@ impl Clients {
 
     /// Makes the calls. Returns how long each took, in nanoseconds. `progress` is told now and
     /// then how many have been answered.
+    ///
+    /// # Errors
+    ///
+    /// If a call fails, or a connection is lost.
     pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Vec<u64>> {
         let Load { clients, ask, pace, time, calls_max, keys } = self.load;
         let mut report_at = Instant::now() + PROGRESS;

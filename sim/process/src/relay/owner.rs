@@ -32,26 +32,26 @@ pub fn socket_between(here: SocketAddr, there: SocketAddr) -> Option<u64> {
 }
 
 fn request(here: SocketAddrV4, there: SocketAddrV4) -> Vec<u8> {
-    let mut asked = Vec::with_capacity(HEADER + QUESTION);
-    asked.extend(((HEADER + QUESTION) as u32).to_ne_bytes());
-    asked.extend(BY_FAMILY.to_ne_bytes());
-    asked.extend(REQUEST.to_ne_bytes());
+    let mut requested = Vec::with_capacity(HEADER + QUESTION);
+    requested.extend(((HEADER + QUESTION) as u32).to_ne_bytes());
+    requested.extend(BY_FAMILY.to_ne_bytes());
+    requested.extend(REQUEST.to_ne_bytes());
     // The sequence number and the sender's port ID are zero.
-    asked.extend([0; 8]);
+    requested.extend([0; 8]);
     let every_state = u32::MAX;
-    asked.extend([AddressFamily::INET.as_raw() as u8, TCP, 0, 0]);
-    asked.extend(every_state.to_ne_bytes());
-    asked.extend(here.port().to_be_bytes());
-    asked.extend(there.port().to_be_bytes());
+    requested.extend([AddressFamily::INET.as_raw() as u8, TCP, 0, 0]);
+    requested.extend(every_state.to_ne_bytes());
+    requested.extend(here.port().to_be_bytes());
+    requested.extend(there.port().to_be_bytes());
     for address in [here, there] {
-        asked.extend(address.ip().octets());
+        requested.extend(address.ip().octets());
         // Padding to the size of an IPv6 address.
-        asked.extend([0; 12]);
+        requested.extend([0; 12]);
     }
     // Any interface, and no socket cookie.
-    asked.extend([0; 4]);
-    asked.extend([u8::MAX; 8]);
-    asked
+    requested.extend([0; 4]);
+    requested.extend([u8::MAX; 8]);
+    requested
 }
 
 /// The socket inode in a response; `None` for an error or an orphaned socket.

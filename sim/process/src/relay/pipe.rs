@@ -57,12 +57,12 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let _ = writer.join();
 }
 
-fn write(mut ends: Ends, pieces: &Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
-    for (due, piece) in pieces {
+fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
+    for (due, chunk) in chunks {
         if !shared.await_passage(ends.link, due) {
             return close(&ends.source);
         }
-        if ends.sink.write_all(&piece).is_err() {
+        if ends.sink.write_all(&chunk).is_err() {
             // The receiver is gone. This is when a half-open sender finds out.
             return close(&ends.source);
         }

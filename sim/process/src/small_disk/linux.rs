@@ -16,7 +16,7 @@ use rustix::mount::{
 };
 
 /// The capacity: enough for several log segments and a database. Only used space costs memory.
-const ROOM_BYTES: u64 = 2 << 30;
+const CAPACITY_BYTES: u64 = 2 << 30;
 /// The extensions of preallocated files.
 const RESERVED: [&str; 2] = ["wal", "tmp"];
 
@@ -28,9 +28,9 @@ pub struct SmallDisk {
 
 impl SmallDisk {
     /// Creates an empty file system.
-    pub fn new() -> io::Result<SmallDisk> {
+    pub(crate) fn new() -> io::Result<SmallDisk> {
         let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
-        fsconfig_set_string(&context, "size", ROOM_BYTES.to_string())?;
+        fsconfig_set_string(&context, "size", CAPACITY_BYTES.to_string())?;
         fsconfig_create(&context)?;
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
         let mounted = fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
@@ -44,7 +44,7 @@ impl SmallDisk {
 
     /// Removes all free space, including preallocated but unwritten space. There must be no
     /// concurrent writes.
-    pub fn fill(&self) -> io::Result<()> {
+    pub(crate) fn fill(&self) -> io::Result<()> {
         release_reserved(&self.path())?;
         let stats = fstatvfs(&self.mounted)?;
         // A size of zero would mean unlimited.
@@ -53,8 +53,8 @@ impl SmallDisk {
     }
 
     /// Restores the full capacity.
-    pub fn make_room(&self) -> io::Result<()> {
-        self.resize(ROOM_BYTES)
+    pub(crate) fn restore_capacity(&self) -> io::Result<()> {
+        self.resize(CAPACITY_BYTES)
     }
 
     fn resize(&self, bytes: u64) -> io::Result<()> {
@@ -115,7 +115,7 @@ mod tests {
         disk.fill().unwrap();
         assert_eq!(file.write_all(b"more").unwrap_err().kind(), ErrorKind::StorageFull);
         file.write_all_at(&[2; 10], 0).unwrap();
-        disk.make_room().unwrap();
+        disk.restore_capacity().unwrap();
         file.write_all(b"more").unwrap();
         let bytes = std::fs::read(disk.path().join("a")).unwrap();
         assert_eq!(bytes, [&[2; 10][..], &[1; 4086], b"more"].concat());

@@ -24,7 +24,7 @@ impl SmallDisk {
         match *self {}
     }
 
-    pub fn make_room(&self) -> std::io::Result<()> {
+    pub fn restore_capacity(&self) -> std::io::Result<()> {
         match *self {}
     }
 }

@@ -10,7 +10,7 @@ pub enum Tls {}
 pub enum Session {}
 
 impl Tls {
-    pub fn generate(_: &Path) -> io::Result<Tls> {
+    pub(crate) fn generate(_: &Path) -> io::Result<Tls> {
         Err(io::Error::other("this detsim was built without `--features tls`"))
     }
 
@@ -24,11 +24,11 @@ impl Tls {
 }
 
 impl Session {
-    pub fn encrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn encrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
         match *self {}
     }
 
-    pub fn decrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
+    pub(crate) fn decrypt(&mut self, _: &[u8], _: &mut [u8]) -> io::Result<()> {
         match *self {}
     }
 }

@@ -10,6 +10,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, SanType,
 };
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
@@ -38,7 +39,7 @@ fn subject(organization: &str) -> CertificateParams {
 
 impl Tls {
     /// Writes a new authority's certificate, and one that it has signed, into a folder.
-    pub fn generate(folder: &Path) -> io::Result<Tls> {
+    pub(crate) fn generate(folder: &Path) -> io::Result<Tls> {
         let (mut authority, mut leaf) = (subject("detsim CA"), subject("detsim"));
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         leaf.subject_alt_names = vec![SanType::IpAddress(LOOPBACK)];
@@ -57,7 +58,9 @@ impl Tls {
         let mut roots = RootCertStore::empty();
         roots.add(root.der().clone()).map_err(io::Error::other)?;
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+        let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+        let config = config.with_root_certificates(roots);
         let config = config.with_client_auth_cert(vec![leaf.der().clone()], key);
         let mut config = config.map_err(io::Error::other)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
@@ -90,7 +93,7 @@ impl Tls {
 
 impl Session {
     /// Appends the records for `plain`, and those of the handshake, to `records`.
-    pub fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
         self.0.writer().write_all(plain)?;
         while self.0.wants_write() {
             self.0.write_tls(records)?;
@@ -99,7 +102,7 @@ impl Session {
     }
 
     /// Appends what `records` carry to `plain`. An alert is an error, and so is `close_notify`.
-    pub fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
+    pub(crate) fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
         while !records.is_empty() {
             self.0.read_tls(&mut records)?;
             self.0.process_new_packets().map_err(io::Error::other)?;

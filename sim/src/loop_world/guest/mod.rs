@@ -102,7 +102,11 @@ impl Detcd {
     }
 
     /// Handles an event, and those that are ready with it, as one iteration of the shell's loop.
-    pub fn turn(&mut self, world: &mut Shared, first: Event<Frame, Task>) -> Result<(), End> {
+    pub(crate) fn turn(
+        &mut self,
+        world: &mut Shared,
+        first: Event<Frame, Task>,
+    ) -> Result<(), End> {
         let host = host_of(self.index);
         let now = now(&world.kernel, host);
         self.handle(world, first, now);
@@ -219,7 +223,7 @@ impl Detcd {
             NodeAction::LogLine(line) => world.log(self.index, line),
             NodeAction::Ready => {
                 self.is_ready = true;
-                world.observer.ready(world.kernel.now().0, self.index);
+                world.observer.ready(world.now(), self.index);
                 self.sockets.serve_backlog(world, (&mut self.node, &mut self.typed), now);
             }
             NodeAction::Trace(_) => {}

@@ -23,7 +23,7 @@ static HOOK: Once = Once::new();
 /// # Panics
 ///
 /// If the panic is the kernel's, or that of the guest's glue: it must not be blamed on the member.
-pub fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(install);
     EXPECTED.set(true);
     let result = panic::catch_unwind(AssertUnwindSafe(code));

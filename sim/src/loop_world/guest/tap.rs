@@ -156,7 +156,7 @@ impl Transport for Tap<'_> {
         self.wire.on_output(output, node);
         self.probe.output(self.world, output, node.member);
         match output {
-            Output::Snapshot(SnapshotTask::Purge) => self.workers.files.asked += 1,
+            Output::Snapshot(SnapshotTask::Purge) => self.workers.files.requested += 1,
             Output::Note(Note::Proposed { request, entry_id }) => {
                 if let Some(op) = self.operation(request.0) {
                     self.probe.proposed(self.world, *entry_id, op);

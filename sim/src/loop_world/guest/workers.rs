@@ -32,7 +32,7 @@ pub(super) enum Job {
 
 /// What a worker is doing.
 #[derive(Debug, Default)]
-enum State {
+enum WorkerState {
     #[default]
     Idle,
     /// Its job waits for a hung disk.
@@ -51,7 +51,7 @@ pub(super) struct Workers {
     log: Option<LogStore>,
     database: Option<DatabaseWorker>,
     /// By `Lane`, with the virtual time at which the job began.
-    states: [(State, u64); 2],
+    states: [(WorkerState, Time); 2],
     transitions: Transitions,
     /// The files left after the last purge.
     pub files: FileStats,
@@ -72,14 +72,14 @@ impl Workers {
 
     /// Whether a lane's job waits for a hung disk.
     pub fn waits(&self, lane: Lane) -> bool {
-        matches!(self.states[lane as usize].0, State::Hung(_))
+        matches!(self.states[lane as usize].0, WorkerState::Hung(_))
     }
 
     /// Starts the jobs that have waited for a hung disk.
     pub fn resume(&mut self, world: &mut Shared, node: &mut Node) {
         for lane in [Lane::Log, Lane::Database] {
             if self.waits(lane)
-                && let (State::Hung(job), _) = std::mem::take(&mut self.states[lane as usize])
+                && let (WorkerState::Hung(job), _) = std::mem::take(&mut self.states[lane as usize])
             {
                 self.run(world, job, node);
             }
@@ -89,12 +89,12 @@ impl Workers {
     /// Starts a job. If it fails, the node is told at once, and no other job follows.
     pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
         let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
-        let (host, began) = (host_of(self.index), world.kernel.now().0);
+        let (host, began) = (host_of(self.index), world.now());
         if node.core.exit().is_some() {
             return;
         }
         if !world.kernel.begin_io(host, lane as usize) {
-            return self.states[lane as usize] = (State::Hung(job), began);
+            return self.states[lane as usize] = (WorkerState::Hung(job), began);
         }
         let state = match job {
             Job::Open => self.open(world, node).map_err(|error| {
@@ -106,7 +106,7 @@ impl Workers {
             }
             Job::CloseLog => {
                 let closed = self.log.take().expect("the log is closed once").close();
-                closed.map(|_| State::Closing).map_err(|it| node.core.log_closed(Err(it)))
+                closed.map(|_| WorkerState::Closing).map_err(|it| node.core.log_closed(Err(it)))
             }
         };
         if let Ok(state) = state {
@@ -118,21 +118,21 @@ impl Workers {
     /// Gives the node the result of a job whose disk operations are complete.
     pub fn finish(&mut self, world: &mut Shared, lane: usize, node: &mut Node, now: Now) {
         let (state, began) = std::mem::take(&mut self.states[lane]);
-        let took = std::time::Duration::from_nanos(world.kernel.now().0 - began);
+        let took = world.now().since(began);
         match state {
-            State::Log(done) => node.log_done(Ok(done), took),
-            State::Database(done) => node.database_done(Ok(done), took),
-            State::Closing => node.core.log_closed(Ok(())),
-            State::Opening(opened) => {
+            WorkerState::Log(done) => node.log_done(Ok(done), took),
+            WorkerState::Database(done) => node.database_done(Ok(done), took),
+            WorkerState::Closing => node.core.log_closed(Ok(())),
+            WorkerState::Opening(opened) => {
                 let (image, damage) = *opened;
                 self.observe_start(world, &image, damage, node);
                 node.opened(Ok(image), world.entropy(self.index), now);
             }
-            State::Idle | State::Hung(_) => unreachable!("the lane had a job"),
+            WorkerState::Idle | WorkerState::Hung(_) => unreachable!("the lane had a job"),
         }
     }
 
-    fn open(&mut self, world: &mut Shared, node: &Node) -> Result<State, OpenError> {
+    fn open(&mut self, world: &mut Shared, node: &Node) -> Result<WorkerState, OpenError> {
         let (config, disk) = (node.core.config(), world.disk(self.index));
         let Layout { wal_dir, snap_dir, .. } = open::layout(config, path);
         // A database that cannot be opened at all is rejected below.
@@ -146,7 +146,7 @@ impl Workers {
             open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
         for line in lines {
             if line.message == REPAIRED {
-                world.observer.repaired(world.kernel.now().0, self.index);
+                world.observer.repaired(world.now(), self.index);
             }
             world.log(self.index, line);
         }
@@ -155,7 +155,7 @@ impl Workers {
         for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
             world.payloads.intern(&mut entry.data);
         }
-        Ok(State::Opening(Box::new((opened.image, damage.unwrap_or_default()))))
+        Ok(WorkerState::Opening(Box::new((opened.image, damage.unwrap_or_default()))))
     }
 
     fn observe_start(
@@ -169,12 +169,12 @@ impl Workers {
         let database = image.database.as_ref().map(|image| (index(image), damage));
         if let Some(log) = image.log.as_ref().filter(|_| node.core.config().force_new_cluster) {
             let kept = log.hard_state.commit.max(database.as_ref().map_or(0, |(index, _)| *index));
-            world.observer.forced(world.kernel.now().0, self.index, kept);
+            world.observer.forced(world.now(), self.index, kept);
         }
         world.observer.ledger.started(self.index, image.log.as_ref(), database);
     }
 
-    fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<State, Failure> {
+    fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
         let (name, changes) = (job.name(), self.changes(world));
         let log = self.log.as_mut().expect("a process opens its log before it writes");
         let (done, lines) = (log.perform(job)?, log.take_lines());
@@ -182,10 +182,14 @@ impl Workers {
         if matches!(done, LogDone::Purged) {
             self.count_logs(&world.disk(self.index), &world.hosts[self.index].dirs);
         }
-        Ok(State::Log(done))
+        Ok(WorkerState::Log(done))
     }
 
-    fn write_database(&mut self, world: &mut Shared, job: DatabaseJob) -> Result<State, Failure> {
+    fn write_database(
+        &mut self,
+        world: &mut Shared,
+        job: DatabaseJob,
+    ) -> Result<WorkerState, Failure> {
         let (name, changes) = (job.name(), self.changes(world));
         let worker = self.database.as_mut().expect("only members with a database ask");
         let (done, lines) = (worker.perform(job)?, worker.take_lines());
@@ -196,7 +200,7 @@ impl Workers {
             self.files.received = received.count() as u64;
             self.files.done += 1;
         }
-        Ok(State::Database(done))
+        Ok(WorkerState::Database(done))
     }
 
     fn changes(&self, world: &Shared) -> u64 {
@@ -219,7 +223,7 @@ impl Workers {
         if operations > 0
             && let Some(name) = self.transitions.note(lane, name)
         {
-            let (at, member) = (Time(world.kernel.now().0), self.index);
+            let (at, member) = (world.now(), self.index);
             world.observer.transition(DiskTransition { at, member, name, operations });
         }
     }

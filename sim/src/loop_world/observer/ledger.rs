@@ -1,7 +1,7 @@
 //! Records members' log writes, configurations and acknowledgements: the facts against which raft's
 //! durability, quorum and log invariants are checked.
 //!
-//! A host's log outline is kept until another process starts there. Facts that arise before a
+//! A host's log summary is kept until another process starts there. Facts that arise before a
 //! process's identity is known are recorded once it is.
 
 use std::collections::BTreeMap;
@@ -12,14 +12,14 @@ use detcd::member::RaftView;
 use detcd::member::io::Role;
 use detcd::message::SnapshotMark;
 use detcd::storage::log::{LogImage, LogNumber, LogWrite, Staged};
-use detsim_record::{MemberIndex, PerMember, RaftEvent, RaftFact, Time};
+use detsim_record::{MemberIndex, PerMember, RaftEvent, RaftFact};
 
-use super::outline::{Outline, WatchedLog, Written};
+use super::log_summary::{LogSummary, WatchedLog, Written};
 use super::{Log, Seen};
 
 /// The number of read index requests remembered per member. A member accepts the response to any
 /// request of the current round, and sends fewer than this per round.
-const ASKED_MAX: usize = 32;
+const REQUESTS_MAX: usize = 32;
 
 /// The tracked state of one host's process.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ struct Watched {
     /// Events that describe the state found at startup, until they are recorded.
     found: Vec<RaftEvent>,
     /// Pending read index requests: their context, and the cluster's commit index at the time.
-    asked: Vec<(u64, u64)>,
+    requested: Vec<(u64, u64)>,
     /// The last recorded read index, with its floor.
     read: (u64, u64),
 }
@@ -58,7 +58,7 @@ impl Ledger {
 
     fn record(&mut self, seen: Seen, event: RaftEvent) {
         self.facts.push(RaftFact {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
             member: seen.member,
             identity: seen.identity.0.0,
@@ -133,9 +133,9 @@ impl Ledger {
         self.at(member).log.stage(staged, before);
     }
 
-    /// The log outline up to a snapshot, taken from this member or another in its cluster. By
+    /// The log summary up to a snapshot, taken from this member or another in its cluster. By
     /// raft's log matching property, logs that share an entry share all earlier entries.
-    fn up_to(&mut self, member: MemberIndex, mark: &SnapshotMark) -> Option<Outline> {
+    fn up_to(&mut self, member: MemberIndex, mark: &SnapshotMark) -> Option<LogSummary> {
         let cluster = self.at(member).cluster;
         let own = std::iter::once(&self.members[member]);
         let others = self.members.iter().filter(|watched| watched.cluster == cluster);
@@ -191,21 +191,24 @@ impl Ledger {
     }
 
     /// A member asks for a read index.
-    pub fn read_asked(&mut self, seen: Seen, context: u64) {
+    pub fn read_requested(&mut self, seen: Seen, context: u64) {
         let floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
-        let asked = &mut self.at(seen.member).asked;
-        if asked.len() == ASKED_MAX {
-            asked.remove(0);
+        let requested = &mut self.at(seen.member).requested;
+        if requested.len() == REQUESTS_MAX {
+            requested.remove(0);
         }
-        asked.push((context, floor));
+        requested.push((context, floor));
     }
 
     /// A member is given a read index.
     pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
         let watched = self.at(seen.member);
-        let Some(at) = watched.asked.iter().rposition(|asked| asked.0 == context) else { return };
-        let floor = watched.asked[at].1;
-        watched.asked.drain(..=at);
+        let Some(at) = watched.requested.iter().rposition(|requested| requested.0 == context)
+        else {
+            return;
+        };
+        let floor = watched.requested[at].1;
+        watched.requested.drain(..=at);
         if watched.read != (index, floor) {
             watched.read = (index, floor);
             self.record(seen, RaftEvent::ReadIndex { index, floor });

@@ -6,17 +6,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use std::time::Duration;
+
 use detcd::api::Request;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::RaftView;
 use detcd::member::io::{Input, Output, StreamItem, StreamKind};
+use detsim_record::Time;
 
 /// A flow-controlled response stream.
 #[derive(Debug, Default)]
 struct Flow {
     is_watch: bool,
     /// The remaining window in bytes; negative if the last response exceeded it.
-    room: i64,
+    capacity: i64,
     /// The number of the last input during which a response found the window open.
     filled_by: u64,
     /// Watchers confirmed to the client and not canceled.
@@ -40,7 +43,7 @@ pub struct Meter {
     /// Raft messages sent.
     sent: u64,
     /// When the process was measured last.
-    measured_at: Option<u64>,
+    measured_at: Option<Time>,
 }
 
 /// A meter's current counts.
@@ -79,13 +82,13 @@ impl Meter {
             Input::StreamOpen { id, kind, window_bytes, .. }
                 if matches!(kind, StreamKind::Watch | StreamKind::Snapshot) =>
             {
-                let room = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
+                let capacity = i64::try_from(*window_bytes).unwrap_or(i64::MAX);
                 let is_watch = *kind == StreamKind::Watch;
-                self.streams.insert(*id, Flow { is_watch, room, ..Flow::default() });
+                self.streams.insert(*id, Flow { is_watch, capacity, ..Flow::default() });
             }
             Input::StreamWindow { id, bytes } => {
                 if let Some(flow) = self.streams.get_mut(id) {
-                    flow.room = flow.room.saturating_add_unsigned(*bytes);
+                    flow.capacity = flow.capacity.saturating_add_unsigned(*bytes);
                 }
             }
             Input::StreamClose(id) => {
@@ -117,11 +120,11 @@ impl Meter {
     fn charge(&mut self, id: StreamId, bytes: u64) -> Option<&mut Flow> {
         let flow = self.streams.get_mut(&id)?;
         // One step's responses for several watchers are sent together, so they may overshoot.
-        self.without_room += u64::from(flow.room <= 0 && flow.filled_by != self.inputs);
-        if flow.room > 0 {
+        self.without_room += u64::from(flow.capacity <= 0 && flow.filled_by != self.inputs);
+        if flow.capacity > 0 {
             flow.filled_by = self.inputs;
         }
-        flow.room = flow.room.saturating_sub_unsigned(bytes);
+        flow.capacity = flow.capacity.saturating_sub_unsigned(bytes);
         Some(flow)
     }
 
@@ -143,9 +146,8 @@ impl Meter {
     }
 
     /// Whether a second has passed since this last returned true.
-    pub fn is_due(&mut self, now: u64) -> bool {
-        const SECOND_NS: u64 = 1_000_000_000;
-        let is_due = self.measured_at.is_none_or(|at| now - at >= SECOND_NS);
+    pub fn is_due(&mut self, now: Time) -> bool {
+        let is_due = self.measured_at.is_none_or(|at| now.since(at) >= Duration::from_secs(1));
         if is_due {
             self.measured_at = Some(now);
         }

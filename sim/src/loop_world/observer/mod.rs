@@ -4,8 +4,8 @@
 //! Recording costs a comparison per step where nothing changed.
 
 mod ledger;
+mod log_summary;
 mod meter;
-mod outline;
 mod probe;
 mod trace;
 mod transitions;
@@ -36,24 +36,24 @@ use crate::convert::{self, decode_conf_change, decode_normal};
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
     /// The virtual time.
-    pub at: u64,
+    pub at: Time,
     /// The member's index.
     pub member: MemberIndex,
     /// How many times its process was started before.
     pub incarnation: u32,
     /// Which of the run's clusters it belongs to.
-    pub era: usize,
+    pub generation: usize,
     /// Its member and cluster IDs.
     pub identity: (MemberId, ClusterId),
 }
 
-/// Names a log: the era, and the cluster's identity.
+/// Names a log: the generation, and the cluster's identity.
 pub type Log = (usize, ClusterId);
 
 impl Seen {
     /// The log that its cluster writes.
     pub fn log(&self) -> Log {
-        (self.era, self.identity.1)
+        (self.generation, self.identity.1)
     }
 }
 
@@ -67,8 +67,8 @@ pub struct Observer {
     committed: BTreeMap<Log, u64>,
     /// Per member, the newest unrecorded raft state, in which only log indices have advanced.
     grown: Vec<Option<RaftState>>,
-    /// The era of each member.
-    eras: Vec<usize>,
+    /// The generation of each member.
+    generations: Vec<usize>,
     /// Per log and index, the state digest of the first member that applied the entry.
     digests: BTreeMap<Log, Vec<Option<u64>>>,
     /// Processes whose state has diverged, by member index and incarnation.
@@ -81,7 +81,7 @@ pub struct Observer {
 
 impl Observer {
     /// Takes everything recorded so far.
-    pub fn take_recorded(&mut self, now: u64) -> Internals {
+    pub fn take_recorded(&mut self, now: Time) -> Internals {
         for member in self.grown.indices() {
             self.flush_deferred(member, now);
         }
@@ -91,11 +91,11 @@ impl Observer {
     }
 
     /// Notes that a member forces a new cluster from its entries up to index `kept`.
-    pub fn forced(&mut self, now: u64, member: MemberIndex, kept: u64) {
+    pub fn forced(&mut self, now: Time, member: MemberIndex, kept: u64) {
         let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
         let mut committed = self.internals.committed.iter();
         if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
-            self.internals.discarded.get_or_insert(Time(now));
+            self.internals.discarded.get_or_insert(now);
         }
     }
 
@@ -121,7 +121,7 @@ impl Observer {
             Note::Configured { index, voters, learners } => {
                 self.ledger.configured(seen, *index, voters, learners);
             }
-            Note::ReadAsked { context } => self.ledger.read_asked(seen, *context),
+            Note::ReadAsked { context } => self.ledger.read_requested(seen, *context),
             Note::ReadConfirmed { context, index } => {
                 self.ledger.read_confirmed(seen, *context, *index);
             }
@@ -132,16 +132,16 @@ impl Observer {
     /// Synthesizes the entries that added a restored cluster's founders, from the configuration
     /// that its first member loads. These entries cannot be read from any member's log.
     fn founded(&mut self, seen: Seen, (index, term): (u64, u64), voters: &[MemberId]) {
-        let is_new = seen.era > 0 && !self.committed.contains_key(&seen.log());
+        let is_new = seen.generation > 0 && !self.committed.contains_key(&seen.log());
         if !is_new || index != voters.len() as u64 {
             return;
         }
         for (index, voter) in (1..).zip(voters) {
             let change = Some(MembershipChange::AddById { member: voter.0, is_learner: false });
             self.internals.committed.push(Committed {
-                at: Time(seen.at),
+                at: seen.at,
                 cluster: seen.identity.1.0,
-                era: seen.era,
+                generation: seen.generation,
                 index,
                 term,
                 command: Command::ConfChange { what: format!("add {voter}"), change },
@@ -152,11 +152,11 @@ impl Observer {
     }
 
     /// Records an imported snapshot as the entire log of the first cluster, which never runs.
-    pub fn imported(&mut self, at: u64, imported: Imported) {
+    pub fn imported(&mut self, at: Time, imported: Imported) {
         self.internals.committed.push(Committed {
-            at: Time(at),
+            at,
             cluster: 0,
-            era: 0,
+            generation: 0,
             index: crate::world::IMPORTED_INDEX,
             term: 1,
             command: Command::Imported(Box::new(imported)),
@@ -165,20 +165,20 @@ impl Observer {
     }
 
     /// Moves a member to another of the run's clusters, and forgets its log.
-    pub fn enter(&mut self, member: MemberIndex, era: usize) {
-        *member.entry_in(&mut self.eras) = era;
+    pub fn enter(&mut self, member: MemberIndex, generation: usize) {
+        *member.entry_in(&mut self.generations) = generation;
         self.ledger.forget(member);
     }
 
     /// Which of the run's clusters a member belongs to.
-    pub fn era(&self, member: MemberIndex) -> usize {
-        self.eras.at(member).copied().unwrap_or(0)
+    pub fn generation(&self, member: MemberIndex) -> usize {
+        self.generations.at(member).copied().unwrap_or(0)
     }
 
     /// Records that a member's state includes all entries up to `index`.
     fn applied(&mut self, seen: Seen, (index, term): (u64, u64), (revision, digest): (i64, u64)) {
         self.internals.applied.push(Applied {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
             member: seen.member,
             incarnation: seen.incarnation,
@@ -238,9 +238,9 @@ impl Observer {
             (command, _) => command,
         };
         self.internals.committed.push(Committed {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
-            era: seen.era,
+            generation: seen.generation,
             index: entry.index,
             term: entry.term,
             command,
@@ -259,7 +259,7 @@ impl Observer {
             _ => return,
         };
         self.internals.votes.push(VoteSent {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
             member: seen.member,
             identity: seen.identity.0.0,
@@ -273,7 +273,7 @@ impl Observer {
     pub fn raft(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
         self.ledger.raft(seen, before, view);
         let state = RaftState {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
             member: seen.member,
             identity: seen.identity.0.0,
@@ -300,14 +300,14 @@ impl Observer {
 
     /// Records the member's state deferred in `grown`, because its process has ended or something
     /// other than log indices has changed.
-    pub fn flush_deferred(&mut self, member: MemberIndex, now: u64) {
+    pub fn flush_deferred(&mut self, member: MemberIndex, now: Time) {
         let grown = self.grown.at_mut(member).and_then(Option::take);
-        self.internals.raft.extend(grown.map(|state| RaftState { at: Time(now), ..state }));
+        self.internals.raft.extend(grown.map(|state| RaftState { at: now, ..state }));
     }
 
     /// Records that a member repaired the torn tail of its log.
-    pub fn repaired(&mut self, at: u64, member: MemberIndex) {
-        self.internals.repairs.push(Repair { at: Time(at), member });
+    pub fn repaired(&mut self, at: Time, member: MemberIndex) {
+        self.internals.repairs.push(Repair { at, member });
     }
 
     /// Records a transition between kinds of disk jobs.
@@ -316,8 +316,8 @@ impl Observer {
     }
 
     /// Records that a member became ready to serve clients.
-    pub fn ready(&mut self, at: u64, member: MemberIndex) {
-        self.internals.ready.push(Ready { at: Time(at), member });
+    pub fn ready(&mut self, at: Time, member: MemberIndex) {
+        self.internals.ready.push(Ready { at, member });
     }
 
     /// A member's identity became known.
@@ -338,9 +338,9 @@ impl Observer {
         let same = self.internals.samples.last().filter(|last| *last.keys == keys);
         let keys = same.map_or_else(|| keys.into(), |last| last.keys.clone());
         self.internals.samples.push(Sample {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
-            era: seen.era,
+            generation: seen.generation,
             member: seen.member,
             index: raft.applied,
             revision: view.revision(),

@@ -7,7 +7,7 @@ use detcd::driver::node::Context;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::member::{Member, RaftView};
-use detsim_record::{FileStats, LogStats, MemberIndex, OpId, ResourceSample, Time};
+use detsim_record::{FileStats, LogStats, MemberIndex, OpId, ResourceSample};
 use thiserror::Error;
 
 use super::super::{DatabaseKind, Shared, host_of};
@@ -66,10 +66,10 @@ impl Probe {
     pub fn seen(&self, world: &Shared) -> Option<Seen> {
         Some(Seen {
             identity: self.identity?,
-            at: world.kernel.now().0,
+            at: world.now(),
             member: self.index,
             incarnation: world.kernel.incarnation(host_of(self.index)) - 1,
-            era: world.observer.era(self.index),
+            generation: world.observer.generation(self.index),
         })
     }
 
@@ -175,7 +175,7 @@ impl Probe {
         let files = (world.options.database != DatabaseKind::None).then_some(files);
         let syncs = world.kernel.disk(host_of(self.index)).syncs();
         world.observer.internals.measured.push(ResourceSample {
-            at: Time(seen.at),
+            at: seen.at,
             cluster: seen.identity.1.0,
             member: seen.member,
             incarnation: seen.incarnation,

@@ -7,8 +7,8 @@ use detsim_record::Outcome;
 use super::{N1, N2, ask, cut, leader, next, on_both_wires, put, run};
 use crate::fault::Fault;
 use crate::fault::{
-    CrashTrigger, EffectCounts, End, FaultEffect, LinkQuality, MessageClass, NetworkFault, Side,
-    Subject, Trap,
+    CrashPoint, CrashTrigger, EffectCounts, End, FaultEffect, FaultTarget, LinkQuality,
+    MessageClass, NetworkFault, Side,
 };
 use crate::loop_world::{CLIENTS, LoopWorld, Wire};
 use crate::world::{Faults, Hosts, WorldEvent};
@@ -16,7 +16,7 @@ use crate::world::{Faults, Hosts, WorldEvent};
 const LOST: &str = "lost TCP streaming connection";
 
 fn count(world: &LoopWorld, (from, to): (End, End), effect: FaultEffect) -> u64 {
-    world.effect_counts(Subject::Link(from, to)).since(&EffectCounts::default(), effect)
+    world.effect_counts(FaultTarget::Link(from, to)).since(&EffectCounts::default(), effect)
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn a_process_is_killed_before_or_after_a_message_of_a_class() {
             let leader = leader(world);
             let occasion = CrashTrigger::Send(MessageClass::Appends);
             let count = if side == Side::After { 2 } else { 1 };
-            let trap = Trap { side, occasion, count, power: false, back: None };
-            world.inject(Fault::CrashPoint(leader, Some(trap))).expect("it runs");
+            let crash_point = CrashPoint { side, occasion, count, power: false, back: None };
+            world.inject(Fault::CrashPoint(leader, Some(crash_point))).expect("it runs");
             assert!(matches!(ask(world, 1, leader, &put("k", "v")), Outcome::Unknown(_)));
             assert_eq!(world.status(leader).exit.map(|exit| exit.code), Some(137));
             run(world, 5_000);

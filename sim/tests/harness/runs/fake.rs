@@ -10,7 +10,9 @@ use detsim_record::{
 };
 
 use detsim::capability::Capabilities;
-use detsim::fault::{EffectCounts, End, Fault, LinkQuality, MessageClass, NetworkFault, Subject};
+use detsim::fault::{
+    EffectCounts, End, Fault, FaultTarget, LinkQuality, MessageClass, NetworkFault,
+};
 use detsim::seed::{RandomSource, Streams};
 use detsim::world::{
     Backups, Clients, DiskState, Exit, Faults, Hosts, KnownDefect, Launch, MemberStatus,
@@ -271,7 +273,7 @@ impl Faults for FakeWorld {
         LinkQuality::LAN
     }
 
-    fn effect_counts(&self, _: Subject) -> EffectCounts {
+    fn effect_counts(&self, _: FaultTarget) -> EffectCounts {
         EffectCounts::default()
     }
 }

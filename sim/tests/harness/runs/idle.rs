@@ -30,8 +30,8 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
         assert_eq!(record.verdict, Verdict::Unmet, "{statements}");
-        let said = &record.findings[0].explanation;
-        assert!(said.contains(why), "{statements}: {said}");
+        let given = &record.findings[0].explanation;
+        assert!(given.contains(why), "{statements}: {given}");
     }
 }
 

@@ -1,8 +1,9 @@
 //! A cluster's health over a run, computed once for all checkers: which exemption is in force for
 //! which member or link, and when; the quiet periods; and when each member has a working leader.
 //!
-//! No checker reads faults from the history's incidents to decide whether a member was undisturbed.
-//! It asks here, and gets a time from which an obligation holds, or the exemption that waives it.
+//! No checker reads faults from the history's nemesis events to decide whether a member was
+//! undisturbed. It asks here, and gets a time from which an obligation holds, or the exemption that
+//! waives it.
 
 mod service;
 mod windows;
@@ -10,7 +11,7 @@ mod windows;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    History, Internals, Mark, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
+    FaultEvent, History, Internals, MemberIndex, Operation, PerMember, QuietPeriod, RaftRole, Time,
 };
 
 pub(super) use self::service::Span;
@@ -168,11 +169,13 @@ impl<'a> Health<'a> {
 
     /// When the last member was started, in a run without any fault.
     fn faultless_since(&self) -> Option<Time> {
-        let incidents = &self.history.incidents;
-        let mut marks = incidents.iter().flat_map(|incident| &incident.marks);
+        let nemesis_events = &self.history.nemesis_events;
+        let mut fault_events = nemesis_events.iter().flat_map(|event| &event.fault_events);
         let is_faultless = self.history.healed.is_none()
-            && marks.all(|mark| matches!(mark, Mark::Started(_) | Mark::Wiped(_)));
-        is_faultless.then(|| incidents.last().map_or(Time::ZERO, |last| last.at))
+            && fault_events.all(|fault_event| {
+                matches!(fault_event, FaultEvent::Started(_) | FaultEvent::Wiped(_))
+            });
+        is_faultless.then(|| nemesis_events.last().map_or(Time::ZERO, |last| last.at))
     }
 
     /// A member's spans from the one that holds `at`; none without internals.
@@ -219,8 +222,9 @@ impl<'a> Health<'a> {
 /// The quiet periods in the middle of a run, and the one at its end if it ended healed.
 fn quiet_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPeriod> {
     if withheld.contains(&Exemption::Unhealed) {
-        let asked: BTreeSet<MemberIndex> = history.operations.iter().map(|it| it.member).collect();
-        let survivors = asked.into_iter().collect();
+        let requested: BTreeSet<MemberIndex> =
+            history.operations.iter().map(|it| it.member).collect();
+        let survivors = requested.into_iter().collect();
         return vec![QuietPeriod { healed: Time::ZERO, until: history.ended, survivors }];
     }
     let survivors = history.survivors.clone();

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Internals, Mark, MemberIndex, RaftEvent, RaftFact, RaftRole, RaftState, Time};
+use detsim_record::{
+    FaultEvent, Internals, MemberIndex, RaftEvent, RaftFact, RaftRole, RaftState, Time,
+};
 
 use super::Health;
 use super::windows::{Scope, Window};
@@ -76,10 +78,10 @@ fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, C
     changes.extend(windows().map(|window| (window.from, Change::Begins(window))));
     // A process's last raft state has the same timestamp as its exit, and must sort first.
     changes.extend(internals.raft.iter().map(|state| (state.at, Change::Raft(state))));
-    for incident in &health.history.incidents {
-        changes.extend(incident.marks.iter().filter_map(|mark| match mark {
-            Mark::Ended(member) => Some((incident.at, Change::Exited(*member))),
-            Mark::PowerLost(member) => Some((incident.at, Change::PowerLost(*member))),
+    for event in &health.history.nemesis_events {
+        changes.extend(event.fault_events.iter().filter_map(|fault_event| match fault_event {
+            FaultEvent::Ended(member) => Some((event.at, Change::Exited(*member))),
+            FaultEvent::PowerLost(member) => Some((event.at, Change::PowerLost(*member))),
             _ => None,
         }));
     }

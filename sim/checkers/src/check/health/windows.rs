@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Call, FaultKind, History, Incident, Internals, LastingFault, LinkEnd, Mark, MemberIndex, OpId,
-    Outcome, PerMember, Time, lasting_faults,
+    Call, FaultEvent, FaultKind, History, Internals, LastingFault, LinkEnd, MemberIndex,
+    NemesisEvent, OpId, Outcome, PerMember, Time, lasting_faults,
 };
 
 use crate::check::bounds::{IN_FLIGHT, REDIAL, RETRANSMISSION, STOP};
@@ -73,7 +73,7 @@ pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Windo
         downtimes(history, internals, member, &mut windows);
     }
     lasting(history, &mut windows);
-    history.incidents.iter().for_each(|incident| instantaneous(incident, &mut windows));
+    history.nemesis_events.iter().for_each(|event| instantaneous(event, &mut windows));
     requests(history, &mut windows);
     windows.sort_by_key(|window| window.from);
     windows
@@ -91,29 +91,33 @@ fn downtimes(
         windows.push(Window::new(Exemption::MemberDown, Scope::Member(member), from, until));
     };
     // Several things may happen at one time, so their order decides.
-    let marks = history.incidents.iter().flat_map(|it| it.marks.iter().map(move |mark| (it, mark)));
-    let marks: Vec<(&Incident, &Mark)> = marks.collect();
-    let next = |wanted: Mark, position: usize| {
-        let found = marks[position..].iter().find(|(_, mark)| **mark == wanted);
-        found.map_or(Time::NEVER, |(incident, _)| incident.at)
+    let fault_events = history
+        .nemesis_events
+        .iter()
+        .flat_map(|it| it.fault_events.iter().map(move |fault_event| (it, fault_event)));
+    let fault_events: Vec<(&NemesisEvent, &FaultEvent)> = fault_events.collect();
+    let next = |expected: FaultEvent, position: usize| {
+        let found =
+            fault_events[position..].iter().find(|(_, fault_event)| **fault_event == expected);
+        found.map_or(Time::NEVER, |(event, _)| event.at)
     };
     let up = |position: usize| {
-        let started = next(Mark::Started(member), position);
+        let started = next(FaultEvent::Started(member), position);
         let Some(internals) = internals else { return started };
         let ready = internals.ready.iter().find(|it| it.member == member && it.at >= started);
         ready.map_or(Time::NEVER, |ready| ready.at)
     };
     add(Time::ZERO, up(0));
-    for (position, (incident, mark)) in marks.iter().enumerate() {
-        match mark {
-            Mark::Ended(ended) if *ended == member => add(incident.at, up(position)),
+    for (position, (event, fault_event)) in fault_events.iter().enumerate() {
+        match fault_event {
+            FaultEvent::Ended(ended) if *ended == member => add(event.at, up(position)),
             // `restart` only starts a member that is down.
-            Mark::Happens { fault, .. }
+            FaultEvent::Happens { fault, .. }
                 if fault.kind == FaultKind::Stop
                     && fault.members.contains(&member)
-                    && !incident.marks.contains(&Mark::Started(member)) =>
+                    && !event.fault_events.contains(&FaultEvent::Started(member)) =>
             {
-                add(incident.at, next(Mark::Ended(member), position).min(incident.at.after(STOP)));
+                add(event.at, next(FaultEvent::Ended(member), position).min(event.at.after(STOP)));
             }
             _ => {}
         }
@@ -122,7 +126,7 @@ fn downtimes(
 
 fn lasting(history: &History, windows: &mut Vec<Window>) {
     let mut cuts: Vec<(Time, Time)> = Vec::new();
-    for LastingFault { fault, from, to, felt_until } in lasting_faults(&history.incidents) {
+    for LastingFault { fault, from, to, felt_until } in lasting_faults(&history.nemesis_events) {
         let (exemption, until) = match fault.kind {
             // The backoff goes on over cuts that overlap.
             FaultKind::Cut => {
@@ -138,7 +142,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
             FaultKind::Clock if fault.rate_ppm.is_some() => (Exemption::ClockDrift, to),
             FaultKind::BitRot => (Exemption::BitRot, to),
             // These end a process or leave it alone.
-            FaultKind::Clock | FaultKind::DiskError | FaultKind::Damage | FaultKind::KillToCome => {
+            FaultKind::Clock | FaultKind::DiskError | FaultKind::Damage | FaultKind::CrashPoint => {
                 continue;
             }
             FaultKind::Connection
@@ -155,17 +159,17 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
     }
 }
 
-fn instantaneous(incident: &Incident, windows: &mut Vec<Window>) {
+fn instantaneous(event: &NemesisEvent, windows: &mut Vec<Window>) {
     let mut add = |exemption, (one, other), lingers: Duration| {
-        let window = Window::new(exemption, Scope::link(one, other), incident.at, incident.at);
-        windows.push(Window { until: incident.at.after(lingers), ..window });
+        let window = Window::new(exemption, Scope::link(one, other), event.at, event.at);
+        windows.push(Window { until: event.at.after(lingers), ..window });
     };
-    for mark in &incident.marks {
-        if let Mark::PowerLost(member) = mark {
+    for fault_event in &event.fault_events {
+        if let FaultEvent::PowerLost(member) = fault_event {
             add(Exemption::DeadConnection, (None, Some(*member)), Duration::ZERO);
         }
     }
-    for fault in incident.faults() {
+    for fault in event.faults() {
         for &link in &fault.links {
             match (fault.kind, link) {
                 (FaultKind::Connection, (Some(_), Some(_))) => {

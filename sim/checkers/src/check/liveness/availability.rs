@@ -1,10 +1,10 @@
 //! `expect reads-succeed`: a linearizable read fails only around an election, or around a restart
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
-use detsim_record::{History, Mark, Operation, Outcome};
+use detsim_record::{FaultEvent, History, Operation, Outcome};
 
+use crate::check::support::completion::{Completion, completion, is_linearizable_read};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_linearizable_read};
 
 /// Describes the first linearizable read that failed for no such reason. Reads that are still
 /// open, or that precede their member's first successful one, do not count.
@@ -22,11 +22,14 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
         let after = served().find(|(it, _)| it.invoked >= failed.completed);
         let Some((after, new_term)) = after else { return false };
         let outage = before.invoked..=after.completed;
-        let mut incidents = history.incidents.iter().filter(|it| outage.contains(&it.at));
-        old_term < new_term || incidents.any(|it| it.marks.contains(&Mark::Started(failed.member)))
+        let mut nemesis_events = history.nemesis_events.iter().filter(|it| outage.contains(&it.at));
+        old_term < new_term
+            || nemesis_events
+                .any(|it| it.fault_events.contains(&FaultEvent::Started(failed.member)))
     };
-    let has_failed =
-        |it: &&Operation| it.outcome.is_some() && matches!(fate(it), Fate::Failed | Fate::Unknown);
+    let has_failed = |it: &&Operation| {
+        it.outcome.is_some() && matches!(completion(it), Completion::Failed | Completion::Unknown)
+    };
     let failed = reads().filter(has_failed).find(|it| !is_explained(it))?;
     let (read, member) = (describe::operation(failed), describe::member(history, failed.member));
     Some(format!("{read}: no election and no restart of {member} explains that it failed"))
@@ -51,7 +54,7 @@ mod tests {
             reply.header.raft_term += terms;
         }
         if let Some((at, member)) = restart {
-            script.incident(at, member, &[Mark::Started(MemberIndex(member))]);
+            script.nemesis_event(at, member, &[FaultEvent::Started(MemberIndex(member))]);
         }
         unexplained_failure(&script.history)
     }

@@ -1,7 +1,7 @@
 //! A process must not exit by itself, unless the scenario expects it or the exit matches a cause
 //! that the harness has made: the error that was injected, and no other. A panic is never excused.
 
-use detsim_record::{CheckReport, ExitCause, History, Mark, ProcessExit, Severity};
+use detsim_record::{CheckReport, ExitCause, FaultEvent, History, ProcessExit, Severity};
 
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;
@@ -44,8 +44,9 @@ const EARLIER_ERROR: &str = "an earlier write or sync failed";
 /// Checks every exit.
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
     let mut report = Report::new(Checker::Process);
-    let marks = history.incidents.iter().flat_map(|incident| &incident.marks);
-    let started = marks.filter(|mark| matches!(mark, Mark::Started(_))).count();
+    let fault_events = history.nemesis_events.iter().flat_map(|event| &event.fault_events);
+    let started =
+        fault_events.filter(|fault_event| matches!(fault_event, FaultEvent::Started(_))).count();
     report.count(&["panic"], started);
     report.count(&["unexpected-exit"], started.saturating_sub(history.exits.len()));
     for exit in &history.exits {

@@ -1,14 +1,14 @@
 //! Checkers of what clients saw: no response or event may contradict etcd's guarantees.
 
 pub(super) mod anomalies;
-pub(super) mod contests;
+pub(super) mod authorization;
 pub(super) mod headers;
 pub(super) mod informers;
 pub(super) mod leases;
 pub(super) mod linearizability;
+pub(super) mod mutual_exclusion;
 pub(super) mod reads;
 pub(super) mod restores;
-pub(super) mod rights;
 pub(super) mod set_full;
 pub(super) mod uninterrupted;
 pub(super) mod watch;

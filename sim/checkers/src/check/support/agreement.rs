@@ -30,11 +30,11 @@ pub(in crate::check) fn disagreement(
     expected: &Answer,
     got: &Reply,
 ) -> Option<Disagreement> {
-    let (said, right) = (got.header.revision, expected.revision);
+    let (given, right) = (got.header.revision, expected.revision);
     // A compaction reply carries the revision at the time it is sent, which may be later.
-    let is_later = matches!(call, Call::Compact { .. }) && (said > right || said == UNRECORDED);
-    if said != right && !is_later {
-        let text = format!("its header says revision {said} instead of {right}");
+    let is_later = matches!(call, Call::Compact { .. }) && (given > right || given == UNRECORDED);
+    if given != right && !is_later {
+        let text = format!("its header says revision {given} instead of {right}");
         return Some(Disagreement { rule: "wrong-revision", text });
     }
     let agrees = match unrecorded::is_partial(&got.body) {
@@ -134,9 +134,9 @@ fn ties_agree(range: &Range, expected: &[KeyValue], got: &[KeyValue], is_cut: bo
             kvs.sort_by(|a, b| a.key.cmp(&b.key));
             kvs
         };
-        let (wanted, found) = (unordered(expected), unordered(got));
+        let (required, found) = (unordered(expected), unordered(got));
         let are_distinct = found.windows(2).all(|pair| pair[0].key != pair[1].key);
-        if !are_distinct || (!is_cut_group && wanted != found) {
+        if !are_distinct || (!is_cut_group && required != found) {
             return false;
         }
         start = end;

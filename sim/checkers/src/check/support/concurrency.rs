@@ -8,7 +8,7 @@ use detsim_record::{
     SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
-use super::fate::{Fate, fate};
+use super::completion::{Completion, completion};
 use super::steps::attempts;
 
 /// A history with the members' requests after its own operations.
@@ -23,13 +23,13 @@ pub(in crate::check) struct Expanded {
 impl Expanded {
     /// `None` if no operation uses these services.
     pub fn of(history: &History, internals: Option<&Internals>) -> Option<Expanded> {
-        let mut asked =
-            history.operations.iter().filter_map(|it| Some((it, asked(it)?))).peekable();
-        asked.peek()?;
+        let mut requested =
+            history.operations.iter().filter_map(|it| Some((it, requested(it)?))).peekable();
+        requested.peek()?;
         let mut expanded = history.clone();
         let mut origins = Vec::new();
-        for (origin, asked) in asked {
-            for (call, reply) in requests(history, origin, asked) {
+        for (origin, requested) in requested {
+            for (call, reply) in requests(history, origin, requested) {
                 let id = OpId(expanded.operations.len() as u32);
                 let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
                 let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
@@ -71,9 +71,9 @@ impl Expanded {
 }
 
 /// An operation's request, if it is for one of these services.
-pub(in crate::check) fn asked(operation: &Operation) -> Option<&ConcurrencyCall> {
+pub(in crate::check) fn requested(operation: &Operation) -> Option<&ConcurrencyCall> {
     match &operation.call {
-        Call::Concurrency(asked) => Some(asked),
+        Call::Concurrency(requested) => Some(requested),
         _ => None,
     }
 }
@@ -84,7 +84,7 @@ pub(in crate::check) fn is_first_to_write(
     operation: &Operation,
     key: &Blob,
 ) -> bool {
-    let enters = |other: &Operation| match asked(other) {
+    let enters = |other: &Operation| match requested(other) {
         Some(ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. }) => {
             contender.key() == *key
         }
@@ -100,10 +100,10 @@ pub(in crate::check) fn is_first_to_write(
 fn requests(
     history: &History,
     origin: &Operation,
-    asked: &ConcurrencyCall,
+    requested: &ConcurrencyCall,
 ) -> Vec<(Call, Option<Reply>)> {
-    let reply = match fate(origin) {
-        Fate::Answered(reply) => Some(reply),
+    let reply = match completion(origin) {
+        Completion::Answered(reply) => Some(reply),
         _ => None,
     };
     let with = |body: Body| reply.map(|reply| Reply { header: reply.header, body });
@@ -112,19 +112,19 @@ fn requests(
         let responses = vec![TxnOpReply::Put { revision, prev_kv: None }];
         with(Body::Txn(TxnReply { succeeded: true, responses }))
     };
-    let Some(contender) = asked.contender() else {
+    let Some(contender) = requested.contender() else {
         let Some(Reply { body: Body::Leader(kv), .. }) = reply else { return Vec::new() };
         let found = RangeReply { kvs: vec![(**kv).clone()], more: false, count: 1 };
         return vec![(Call::Range(get(&kv.key)), with(Body::Range(found)))];
     };
     let key = contender.key();
-    let value = asked.value().cloned().unwrap_or_default();
+    let value = requested.value().cloned().unwrap_or_default();
     let put = TxnOp::Put(Put { key: key.clone(), value, lease: contender.lease, ..Put::default() });
     let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
     let own = TxnOp::Range(get(&key));
     let guarded = |guard, success, failure| txn(&key, guard, success, failure);
     let leave = |guard| guarded(guard, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
-    let mut requests = match *asked {
+    let mut requests = match *requested {
         ConcurrencyCall::Proclaim { create_revision, .. } => {
             return vec![(guarded(Some(create_revision), vec![put], Vec::new()), has_put())];
         }
@@ -197,15 +197,15 @@ mod tests {
         Contender { name: Blob::text("e"), lease }
     }
 
-    fn ask(script: &mut Script, at: u64, asked: ConcurrencyCall, revision: i64, body: Body) {
-        script.ok(at, at + 1, Call::Concurrency(Box::new(asked)), revision, body);
+    fn ask(script: &mut Script, at: u64, requested: ConcurrencyCall, revision: i64, body: Body) {
+        script.ok(at, at + 1, Call::Concurrency(Box::new(requested)), revision, body);
     }
 
     fn campaign(script: &mut Script, at: u64, lease: i64, revision: i64) {
-        let asked =
+        let requested =
             ConcurrencyCall::Campaign { contender: contender(lease), value: Blob::text("v") };
         let body = Body::Acquired { key: contender(lease).key(), create_revision: Some(revision) };
-        ask(script, at, asked, revision, body);
+        ask(script, at, requested, revision, body);
     }
 
     fn lock(script: &mut Script, at: u64, lease: i64, revision: i64) {
@@ -235,8 +235,8 @@ mod tests {
     }
 
     fn resign(script: &mut Script, revision: i64) {
-        let asked = ConcurrencyCall::Resign { contender: contender(1), create_revision: 2 };
-        ask(script, 20, asked, revision, Body::Concurrency);
+        let requested = ConcurrencyCall::Resign { contender: contender(1), create_revision: 2 };
+        ask(script, 20, requested, revision, Body::Concurrency);
     }
 
     #[test]
@@ -270,8 +270,8 @@ mod tests {
     #[test]
     fn a_resignation_without_effect_and_a_stale_leader_are_found() {
         let leader = |script: &mut Script, revision| {
-            let asked = ConcurrencyCall::Leader { name: Blob::text("e") };
-            ask(script, 40, asked, revision, Body::Leader(Box::new(first("v"))));
+            let requested = ConcurrencyCall::Leader { name: Blob::text("e") };
+            ask(script, 40, requested, revision, Body::Leader(Box::new(first("v"))));
         };
         let found = rules(|script| {
             campaign(script, 10, 1, 2);

@@ -37,29 +37,29 @@ fn txns(got: &TxnReply, expected: &TxnReply) -> Option<String> {
 /// Describes the first key that is missing, different or unexpected.
 fn ranges(got: &RangeReply, expected: &RangeReply) -> Option<String> {
     let find = |kvs: &'_ [KeyValue], key: &Blob| kvs.iter().position(|it| it.key == *key);
-    for wanted in &expected.kvs {
-        match find(&got.kvs, &wanted.key).map(|at| &got.kvs[at]) {
-            Some(found) if found == wanted => {}
-            Some(found) => return Some(values(found, wanted)),
-            None => return Some(format!("it lacks {}", describe::key_value(wanted))),
+    for required in &expected.kvs {
+        match find(&got.kvs, &required.key).map(|at| &got.kvs[at]) {
+            Some(found) if found == required => {}
+            Some(found) => return Some(values(found, required)),
+            None => return Some(format!("it lacks {}", describe::key_value(required))),
         }
     }
     let extra = got.kvs.iter().find(|found| find(&expected.kvs, &found.key).is_none())?;
     Some(format!("it shows {}, which is not there", describe::key_value(extra)))
 }
 
-fn values(found: &KeyValue, wanted: &KeyValue) -> String {
-    let lists = elements(&found.value, &wanted.value);
+fn values(found: &KeyValue, expected: &KeyValue) -> String {
+    let lists = elements(&found.value, &expected.value);
     let row = || {
-        let (found, wanted) = (describe::key_value(found), describe::key_value(wanted));
-        format!("it says {found} instead of {wanted}")
+        let (found, expected) = (describe::key_value(found), describe::key_value(expected));
+        format!("it says {found} instead of {expected}")
     };
     lists.map_or_else(row, |what| format!("its list {:?} {what}", found.key))
 }
 
 /// Describes how a list value differs from the expected one.
-pub(in crate::check) fn elements(found: &Blob, wanted: &Blob) -> Option<String> {
-    let (found, wanted) = (list(found)?, list(wanted)?);
+pub(in crate::check) fn elements(found: &Blob, expected: &Blob) -> Option<String> {
+    let (found, expected) = (list(found)?, list(expected)?);
     let show = |items: &[&[u8]]| {
         /// The most elements to print.
         const SHOWN_MAX: usize = 5;
@@ -67,13 +67,13 @@ pub(in crate::check) fn elements(found: &Blob, wanted: &Blob) -> Option<String> 
         let shown = shown.collect::<Vec<String>>().join(" ");
         match items.len() {
             1 => format!("element {shown}"),
-            many if many > SHOWN_MAX => format!("{many} elements, {shown} first"),
+            count if count > SHOWN_MAX => format!("{count} elements, {shown} first"),
             _ => format!("elements {shown}"),
         }
     };
-    let (lacks, adds) = (without(&wanted, &found), without(&found, &wanted));
+    let (lacks, adds) = (without(&expected, &found), without(&found, &expected));
     match (lacks.is_empty(), adds.is_empty()) {
-        (true, true) if found == wanted => None,
+        (true, true) if found == expected => None,
         (true, true) => Some("has its elements in another order, or some twice".to_owned()),
         (false, true) => Some(format!("lacks {}", show(&lacks))),
         (true, false) => Some(format!("has {}, which it should not", show(&adds))),
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
     use crate::check::script::kv;
 
-    fn said(got: &[(&str, &str)], expected: &[(&str, &str)]) -> String {
+    fn described(got: &[(&str, &str)], expected: &[(&str, &str)]) -> String {
         let body = |kvs: &[(&str, &str)]| {
             let kvs: Vec<KeyValue> =
                 kvs.iter().map(|(key, value)| kv(key, value, 2, 2, 1)).collect();
@@ -104,18 +104,20 @@ mod tests {
     fn a_missing_list_element_is_named() {
         let all = "[1 2 3 4 5 6 7 8 9]";
         assert_eq!(
-            said(&[("l", "[1 2 4 5 6 7 8 9]")], &[("l", all)]),
+            described(&[("l", "[1 2 4 5 6 7 8 9]")], &[("l", all)]),
             "its list \"l\" lacks element 3"
         );
         assert_eq!(
-            said(&[("l", "[1]")], &[("l", "[2 3]")]),
+            described(&[("l", "[1]")], &[("l", "[2 3]")]),
             "its list \"l\" lacks elements 2 3 and has element 1"
         );
         assert_eq!(
-            said(&[("l", "[2 1]")], &[("l", "[1 2]")]),
+            described(&[("l", "[2 1]")], &[("l", "[1 2]")]),
             "its list \"l\" has its elements in another order, or some twice"
         );
-        assert!(said(&[("l", "[1]")], &[("l", all)]).contains("lacks 8 elements, 2 3 4 5 6 first"));
+        assert!(
+            described(&[("l", "[1]")], &[("l", all)]).contains("lacks 8 elements, 2 3 4 5 6 first")
+        );
     }
 
     #[test]
@@ -125,11 +127,14 @@ mod tests {
         let mut other = all.clone();
         other[5].1 = "2";
         assert_eq!(
-            said(&other, &all),
+            described(&other, &all),
             "it says \"f\"=\"2\" created 2 modified 2 version 1 instead of \"f\"=\"1\" created 2 \
              modified 2 version 1"
         );
-        assert_eq!(said(&all[..6], &all), "it lacks \"g\"=\"1\" created 2 modified 2 version 1");
-        assert!(said(&all, &all[1..]).starts_with("it shows \"a\"=\"1\""));
+        assert_eq!(
+            described(&all[..6], &all),
+            "it lacks \"g\"=\"1\" created 2 modified 2 version 1"
+        );
+        assert!(described(&all, &all[1..]).starts_with("it shows \"a\"=\"1\""));
     }
 }

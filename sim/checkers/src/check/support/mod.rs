@@ -3,11 +3,11 @@
 
 pub(super) mod agreement;
 pub(super) mod ascending;
+pub(super) mod completion;
 pub(super) mod concurrency;
 mod contrast;
 pub(super) mod describe;
-pub(super) mod eras;
-pub(super) mod fate;
+pub(super) mod generations;
 pub(super) mod replay;
 pub(super) mod steps;
 pub(super) mod unrecorded;

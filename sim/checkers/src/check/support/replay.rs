@@ -17,7 +17,7 @@ use detsim_record::{
 };
 
 use super::ascending::Ascending;
-use super::fate::{Fate, fate, is_write};
+use super::completion::{Completion, completion, is_write};
 use crate::model::{Answer, Model, Refusal};
 
 /// Replays a log, using the revision that members reported after each entry.
@@ -59,12 +59,14 @@ impl<'a> Replay<'a> {
         let result = model.apply_command(&entry.command)?;
         let may_be_refused = match (&entry.command, &mut self.expired_since_auth) {
             (Command::LeaseExpired { id }, Some(expired)) => expired.insert(*id),
-            _ => matches!(operation.map(fate), Some(Fate::Failed | Fate::Unknown)),
+            _ => {
+                matches!(operation.map(completion), Some(Completion::Failed | Completion::Unknown))
+            }
         };
         let is_refused = may_be_refused
             && model.revision() != mark.revision()
             && self.recorded_revision(entry) == Some(mark.revision());
-        let is_quietly_failed = operation.map(fate) == Some(Fate::Failed)
+        let is_quietly_failed = operation.map(completion) == Some(Completion::Failed)
             && model.revision() == mark.revision()
             && self.recorded_revision(entry) == Some(mark.revision());
         if is_refused || is_quietly_failed {

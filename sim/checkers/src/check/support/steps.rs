@@ -9,7 +9,7 @@ use detsim_record::{
     Range, RangeReply, Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
-use super::fate::{Fate, fate};
+use super::completion::{Completion, completion};
 use super::unrecorded::is_partial;
 use crate::model::Span;
 
@@ -281,7 +281,7 @@ pub(in crate::check) fn deletions(call: &Call) -> Vec<&DeleteRange> {
 
 /// Whether the operation certainly had no effect.
 pub(in crate::check) fn had_no_effect(operation: &Operation) -> bool {
-    matches!(fate(operation), Fate::Failed | Fate::Refused(_))
+    matches!(completion(operation), Completion::Failed | Completion::Refused(_))
 }
 
 /// Keys that may be deleted: a delete request covers them, or they were put with a lease.

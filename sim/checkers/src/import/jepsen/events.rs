@@ -12,7 +12,7 @@ pub(super) struct Event {
     pub line: usize,
     /// The client as it is written; `None` if the event names none, so that it has one of its own.
     pub process: Option<String>,
-    pub kind: Kind,
+    pub kind: EventType,
     /// The name of `:f`.
     pub f: Option<String>,
     /// The key, if the event has one separate from its value.
@@ -31,20 +31,20 @@ impl Event {
 
 /// An event's `:type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum EventType {
     Invoke,
     Ok,
     Fail,
     Info,
 }
 
-impl Kind {
-    pub fn of(name: &str) -> Option<Kind> {
+impl EventType {
+    pub fn of(name: &str) -> Option<EventType> {
         match name {
-            "invoke" => Some(Kind::Invoke),
-            "ok" => Some(Kind::Ok),
-            "fail" => Some(Kind::Fail),
-            "info" => Some(Kind::Info),
+            "invoke" => Some(EventType::Invoke),
+            "ok" => Some(EventType::Ok),
+            "fail" => Some(EventType::Fail),
+            "info" => Some(EventType::Info),
             _ => None,
         }
     }
@@ -64,7 +64,7 @@ pub(super) struct Done {
     times: (u64, u64),
     pub end: End,
     /// The invocation's value.
-    pub asked: Edn,
+    pub requested: Edn,
     /// The completion's value, if it is `:ok`.
     pub answered: Option<Edn>,
 }
@@ -92,7 +92,7 @@ impl Done {
             returned: u64::MAX,
             times: (time, u64::MAX),
             end: End::Unknown,
-            asked: event.value.clone(),
+            requested: event.value.clone(),
             answered: None,
         }
     }
@@ -100,9 +100,9 @@ impl Done {
     fn complete(&mut self, event: Event, at: u64, time: u64) {
         self.key = self.key.take().or(event.key);
         (self.end, self.answered) = match event.kind {
-            Kind::Ok => (End::Done, Some(event.value)),
-            Kind::Fail => (End::Failed, None),
-            Kind::Info | Kind::Invoke => return,
+            EventType::Ok => (End::Done, Some(event.value)),
+            EventType::Fail => (End::Failed, None),
+            EventType::Info | EventType::Invoke => return,
         };
         (self.returned, self.times.1) = (at, time);
     }
@@ -111,7 +111,7 @@ impl Done {
 /// Pairs events, in the order of invocation. A file with only completions does not say when
 /// operations began.
 pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
-    let has_invocations = events.iter().any(|event| event.kind == Kind::Invoke);
+    let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
     // Each process's pending operation, with the `:f` of its invocation.
     let mut open: BTreeMap<String, (usize, Option<String>)> = BTreeMap::new();
     let mut last: BTreeMap<String, u64> = BTreeMap::new();
@@ -128,13 +128,13 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Done>, Wrong> {
             process.parse().unwrap_or_else(|_| *numbers.entry(process.clone()).or_insert(unused));
         let time = event.time.unwrap_or(at);
         let index = match (event.kind, open.remove(&process)) {
-            (Kind::Invoke, Some((before, _))) => {
+            (EventType::Invoke, Some((before, _))) => {
                 let before = done[before].line;
                 return wrong(format!(
                     "process {process} invokes while its operation of line {before} has not ended"
                 ));
             }
-            (Kind::Invoke, None) => {
+            (EventType::Invoke, None) => {
                 done.push(Done::begin(&event, number, at, time));
                 open.insert(process, (done.len() - 1, event.f));
                 continue;

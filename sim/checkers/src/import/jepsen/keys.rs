@@ -11,39 +11,42 @@ use crate::objects::End;
 pub(super) struct Keyed<'a> {
     pub done: &'a Done,
     pub key: String,
-    pub asked: Edn,
+    pub requested: Edn,
     /// The completion's value, if it is `:ok`.
     pub answered: Option<Edn>,
 }
 
 impl Keyed<'_> {
     /// What a read returned; nil unless it is `:ok`.
-    pub fn read(&self) -> Result<&Edn, Wrong> {
-        let answered = self.answered.as_ref().unwrap_or(&self.asked);
-        if !self.asked.is_default() && self.asked != *answered {
-            return Err(self.wrong(format!("a read with the argument `{}`", self.asked)));
+    pub(crate) fn read(&self) -> Result<&Edn, Wrong> {
+        let answered = self.answered.as_ref().unwrap_or(&self.requested);
+        if !self.requested.is_default() && self.requested != *answered {
+            return Err(self.wrong(format!("a read with the argument `{}`", self.requested)));
         }
         Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
     }
 
     /// What an update wrote. Its completion may supply that, repeat it, or only acknowledge.
-    pub fn written(&self) -> Result<&Edn, Wrong> {
+    pub(crate) fn written(&self) -> Result<&Edn, Wrong> {
         let is_acknowledgement = |value: &Edn| {
             matches!(value, Edn::Nil | Edn::Bool(true))
                 || value.name().is_some_and(|name| name.eq_ignore_ascii_case("ok"))
         };
         let function = &self.done.function;
-        match (&self.asked, &self.answered) {
+        match (&self.requested, &self.answered) {
             (Edn::Nil, None) if self.done.end == End::Unknown => {
                 Err(self.wrong(format!("a `:{function}` of unknown outcome and unknown value")))
             }
-            (asked, None) => Ok(asked),
-            (asked, Some(answered)) if asked == answered || is_acknowledgement(answered) => {
-                Ok(asked)
+            (requested, None) => Ok(requested),
+            (requested, Some(answered))
+                if requested == answered || is_acknowledgement(answered) =>
+            {
+                Ok(requested)
             }
             (Edn::Nil, Some(answered)) => Ok(answered),
-            (asked, Some(answered)) => {
-                Err(self.wrong(format!("a `:{function}` of `{asked}` that returns `{answered}`")))
+            (requested, Some(answered)) => {
+                Err(self
+                    .wrong(format!("a `:{function}` of `{requested}` that returns `{answered}`")))
             }
         }
     }
@@ -71,7 +74,7 @@ pub(super) fn of_one<'a>(done: &'a [Done], name: &str) -> Vec<Keyed<'a>> {
 }
 
 fn whole(done: &Done, key: String) -> Keyed<'_> {
-    Keyed { done, key, asked: done.asked.clone(), answered: done.answered.clone() }
+    Keyed { done, key, requested: done.requested.clone(), answered: done.answered.clone() }
 }
 
 /// The operations with their keys. If there are none, the only object is called `name`.
@@ -79,7 +82,7 @@ pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, 
     let has_field = done.iter().any(|done| done.key.is_some());
     let has_updates = done.iter().any(|done| !done.is_read());
     let mut telling = done.iter().filter(|done| !done.is_read() || !has_updates);
-    if !has_field && !telling.any(|done| tuple(done, &done.asked).is_some()) {
+    if !has_field && !telling.any(|done| tuple(done, &done.requested).is_some()) {
         return Ok(of_one(done, name));
     }
     let mut all = Vec::with_capacity(done.len());
@@ -103,15 +106,17 @@ pub(super) fn split<'a>(done: &'a [Done], name: &str) -> Result<Vec<Keyed<'a>>, 
 
 /// Takes the key from the invocation or the completion; `None` if neither has one, or they differ.
 fn independent(done: &Done) -> Option<Keyed<'_>> {
-    let asked = tuple(done, &done.asked);
+    let requested = tuple(done, &done.requested);
     let answered = done.answered.as_ref().and_then(|value| tuple(done, value));
-    let (key, asked, answered) = match (asked, answered) {
-        (Some((key, asked)), Some((same, answered))) if key == same => (key, asked, Some(answered)),
-        (Some((key, asked)), None) => (key, asked, done.answered.clone()),
-        (None, Some((key, answered))) if done.asked == Edn::Nil || done.asked == *key => {
+    let (key, requested, answered) = match (requested, answered) {
+        (Some((key, requested)), Some((same, answered))) if key == same => {
+            (key, requested, Some(answered))
+        }
+        (Some((key, requested)), None) => (key, requested, done.answered.clone()),
+        (None, Some((key, answered))) if done.requested == Edn::Nil || done.requested == *key => {
             (key, Edn::Nil, Some(answered))
         }
         _ => return None,
     };
-    Some(Keyed { done, key: key.to_string(), asked, answered })
+    Some(Keyed { done, key: key.to_string(), requested, answered })
 }

@@ -3,7 +3,7 @@
 
 use super::super::edn::{Edn, Reader};
 use super::Wrong;
-use super::events::{Event, Kind};
+use super::events::{Event, EventType};
 
 /// The event of a line, if it has a client's.
 fn event(text: &str, line: usize) -> Option<Result<Event, Wrong>> {
@@ -11,7 +11,7 @@ fn event(text: &str, line: usize) -> Option<Result<Event, Wrong>> {
     let (process, kind, rest) = loop {
         let (before, after) = rest.split_once(':')?;
         let word = after.split_whitespace().next()?;
-        if let Some(kind) = Kind::of(word) {
+        if let Some(kind) = EventType::of(word) {
             break (before.split_whitespace().next_back()?, kind, &after[word.len()..]);
         }
         rest = after;

@@ -3,7 +3,7 @@
 use super::super::edn::Edn;
 use super::super::unsupported::Unsupported;
 use super::FUNCTIONS;
-use super::events::{Event, Kind};
+use super::events::{Event, EventType};
 
 /// The fields that make an event.
 const FIELDS: [&str; 6] = ["type", "process", "f", "value", "key", "time"];
@@ -43,12 +43,12 @@ pub(super) fn event(
     let function = map.get("f").filter(|it| **it != Edn::Nil);
     let function = function.map(|it| it.name().map_or_else(|| it.to_string(), str::to_owned));
     let process = map.get("process").map(Edn::to_string);
-    let kind = map.get("type").and_then(Edn::name).and_then(Kind::of);
+    let kind = map.get("type").and_then(Edn::name).and_then(EventType::of);
     let time = map.get("time").and_then(Edn::integer);
     let event = Event {
         line,
         process,
-        kind: kind.unwrap_or(Kind::Info),
+        kind: kind.unwrap_or(EventType::Info),
         f: function,
         key: map.get("key").filter(|key| **key != Edn::Nil).cloned(),
         value: map.get("value").cloned().unwrap_or(Edn::Nil),
@@ -60,7 +60,7 @@ pub(super) fn event(
         // Jepsen numbers its clients. Other tools name them, so a name alone proves nothing.
         Some(name) => {
             let is_known = FUNCTIONS.contains(&event.function());
-            let is_request = is_known || matches!(kind, Some(Kind::Ok | Kind::Fail));
+            let is_request = is_known || matches!(kind, Some(EventType::Ok | EventType::Fail));
             if name.to_string().contains("nemesis") || !is_request {
                 return Ok(None);
             }
@@ -71,7 +71,7 @@ pub(super) fn event(
     if kind.is_none() {
         return Err("expected `:type` :invoke, :ok, :fail or :info");
     }
-    if event.kind == Kind::Invoke && event.function().is_empty() {
+    if event.kind == EventType::Invoke && event.function().is_empty() {
         return Err("expected an operation with `:f`");
     }
     for (key, _) in entries.iter().filter(|(_, value)| !value.is_default()) {

@@ -22,7 +22,7 @@ mod transactions;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use self::events::{Done, Event, Kind};
+use self::events::{Done, Event, EventType};
 use super::edn::{Edn, Reader};
 use super::unsupported::Unsupported;
 use super::{Assumptions, Convention, ImportError, Imported, Part, json};
@@ -96,8 +96,8 @@ fn of_events(
     mut unsupported: Unsupported<'_>,
     assumptions: &Assumptions,
 ) -> Result<Imported, Wrong> {
-    let has_invocations = events.iter().any(|event| event.kind == Kind::Invoke);
-    let beginnings = events.iter().filter(|it| it.kind == Kind::Invoke || !has_invocations);
+    let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
+    let beginnings = events.iter().filter(|it| it.kind == EventType::Invoke || !has_invocations);
     for event in beginnings.filter(|event| !FUNCTIONS.contains(&event.function())) {
         let supported = FUNCTIONS.join(", :");
         let what = format!("the function `:{}`; supported are :{supported}", event.function());

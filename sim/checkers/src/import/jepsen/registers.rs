@@ -13,17 +13,18 @@ use crate::objects::{Access, CellAccess, Effects};
 pub(super) fn parts(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> {
     let mut all = keys::split(done, "register")?;
     let texts: Vec<String> = all.iter().map(text).collect();
-    let are_versioned = all.iter().any(|it| match it.asked.list() {
+    let are_versioned = all.iter().any(|it| match it.requested.list() {
         // A compare-and-set from nil to a plain value has the same shape.
         Some([Edn::Nil, inner]) => it.done.function != "cas" || inner.is_collection(),
         _ => false,
     });
     let versions: Vec<Option<u64>> =
         all.iter_mut().map(|it| are_versioned.then(|| take_version(it))?).collect();
-    let has_collections = all.iter().any(|it| match (it.done.function.as_str(), it.asked.list()) {
-        ("cas", Some(pair)) => pair.iter().any(Edn::is_collection),
-        _ => !it.done.is_read() && it.asked.is_collection(),
-    });
+    let has_collections =
+        all.iter().any(|it| match (it.done.function.as_str(), it.requested.list()) {
+            ("cas", Some(pair)) => pair.iter().any(Edn::is_collection),
+            _ => !it.done.is_read() && it.requested.is_collection(),
+        });
     let mut accesses = Vec::with_capacity(all.len());
     for ((keyed, version), text) in all.iter().zip(versions).zip(texts) {
         let access = if keyed.done.is_read() {
@@ -59,7 +60,7 @@ fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
         *value = inner.clone();
         version
     };
-    take(&mut keyed.asked);
+    take(&mut keyed.requested);
     take(keyed.answered.as_mut()?)
 }
 
@@ -94,7 +95,7 @@ pub(super) fn strings(done: &[Done], initial: &str) -> Result<Vec<Part>, Wrong> 
 /// How an operation is displayed.
 fn text(keyed: &Keyed<'_>) -> String {
     let value = keyed.answered.as_ref().filter(|it| keyed.done.is_read() || it.is_collection());
-    format!("{} {}", keyed.done.function, value.unwrap_or(&keyed.asked))
+    format!("{} {}", keyed.done.function, value.unwrap_or(&keyed.requested))
 }
 
 fn access_of(

@@ -14,24 +14,24 @@ use crate::objects::{Access, CellAccess, Effects, End, Growth, History, Shape};
 
 /// One operation of a transaction.
 struct Step<'a> {
-    kind: Kind,
+    kind: MicroOpKind,
     key: &'a Edn,
     value: &'a Edn,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum MicroOpKind {
     Read,
     Write,
     Append,
 }
 
-impl Kind {
-    fn of(word: &Edn) -> Option<Kind> {
+impl MicroOpKind {
+    fn of(word: &Edn) -> Option<MicroOpKind> {
         match word.name()? {
-            "r" | "read" => Some(Kind::Read),
-            "w" | "write" => Some(Kind::Write),
-            "append" => Some(Kind::Append),
+            "r" | "read" => Some(MicroOpKind::Read),
+            "w" | "write" => Some(MicroOpKind::Write),
+            "append" => Some(MicroOpKind::Append),
             _ => None,
         }
     }
@@ -39,8 +39,9 @@ impl Kind {
 
 /// Whether a value is a transaction, regardless of the event's `:f`.
 pub(super) fn is_one(value: &Edn) -> bool {
-    let is_step =
-        |step: &Edn| step.list().is_some_and(|step| step.first().and_then(Kind::of).is_some());
+    let is_step = |step: &Edn| {
+        step.list().is_some_and(|step| step.first().and_then(MicroOpKind::of).is_some())
+    };
     value.list().is_some_and(|steps| steps.iter().any(is_step))
 }
 
@@ -49,20 +50,21 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
     let all = done.iter().map(steps).collect::<Result<Vec<_>, Wrong>>()?;
     let each =
         || done.iter().zip(&all).flat_map(|(done, steps)| steps.iter().map(move |it| (done, it)));
-    let of_kind = |kind: Kind| each().filter(move |(_, step)| step.kind == kind);
+    let of_kind = |kind: MicroOpKind| each().filter(move |(_, step)| step.kind == kind);
     let mut elements = BTreeSet::new();
-    for (done, step) in of_kind(Kind::Append).filter(|(done, _)| done.end != End::Failed) {
+    for (done, step) in of_kind(MicroOpKind::Append).filter(|(done, _)| done.end != End::Failed) {
         if !elements.insert((step.key.to_string(), step.value.to_string())) {
             return Err((done.line, format!("{} is appended to {} twice", step.value, step.key)));
         }
     }
-    let collection = |kind: Kind| of_kind(kind).find(|(_, step)| step.value.is_collection());
-    let are_lists = match (of_kind(Kind::Append).next(), of_kind(Kind::Write).next()) {
+    let collection = |kind: MicroOpKind| of_kind(kind).find(|(_, step)| step.value.is_collection());
+    let are_lists = match (of_kind(MicroOpKind::Append).next(), of_kind(MicroOpKind::Write).next())
+    {
         (Some(_), Some((done, _))) => {
             return Err((done.line, "`:w` in a history of `:append`".to_owned()));
         }
         (Some(_), None) => true,
-        (None, None) => collection(Kind::Read).is_some(),
+        (None, None) => collection(MicroOpKind::Read).is_some(),
         (None, Some(_)) => false,
     };
     let effects = if are_lists {
@@ -70,12 +72,14 @@ pub(super) fn part(done: &[Done], initial: String) -> Result<Part, Wrong> {
         let growths =
             growths.map(|(done, steps)| steps.iter().map(|it| growth(done, it)).collect());
         Effects::Growing(Shape::Lists, growths.collect::<Result<_, Wrong>>()?)
-    } else if let (Some((done, _)), None) = (collection(Kind::Read), collection(Kind::Write)) {
+    } else if let (Some((done, _)), None) =
+        (collection(MicroOpKind::Read), collection(MicroOpKind::Write))
+    {
         return Err((done.line, "a read of a collection, although `:w` writes none".to_owned()));
     } else {
         Effects::States(initial, all.iter().map(|it| it.iter().map(touch).collect()).collect())
     };
-    let shown = |done: &Done| done.answered.as_ref().unwrap_or(&done.asked).to_string();
+    let shown = |done: &Done| done.answered.as_ref().unwrap_or(&done.requested).to_string();
     let operations = done.iter().map(|done| done.operation(shown(done))).collect();
     Ok(Part { of: String::new(), evidence: Evidence::Values(History { operations, effects }) })
 }
@@ -86,14 +90,14 @@ fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
     if done.key.is_some() {
         return Err(wrong("a transaction with a `:key`".to_owned()));
     }
-    let asked = read(&done.asked).map_err(wrong)?;
-    let Some(answered) = &done.answered else { return Ok(asked) };
+    let requested = read(&done.requested).map_err(wrong)?;
+    let Some(answered) = &done.answered else { return Ok(requested) };
     let answered = read(answered).map_err(wrong)?;
-    let is_same = |(asked, answered): (&Step<'_>, &Step<'_>)| {
-        (asked.kind, asked.key) == (answered.kind, answered.key)
-            && (asked.kind == Kind::Read || asked.value == answered.value)
+    let is_same = |(requested, answered): (&Step<'_>, &Step<'_>)| {
+        (requested.kind, requested.key) == (answered.kind, answered.key)
+            && (requested.kind == MicroOpKind::Read || requested.value == answered.value)
     };
-    if answered.len() != asked.len() || !asked.iter().zip(&answered).all(is_same) {
+    if answered.len() != requested.len() || !requested.iter().zip(&answered).all(is_same) {
         let what = "a transaction that completes with other operations than it was invoked with";
         return Err(wrong(what.to_owned()));
     }
@@ -102,11 +106,11 @@ fn steps(done: &Done) -> Result<Vec<Step<'_>>, Wrong> {
 
 fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
     let step = |step| match Edn::list(step) {
-        Some([kind, key, value]) if let Some(kind) = Kind::of(kind) => {
+        Some([kind, key, value]) if let Some(kind) = MicroOpKind::of(kind) => {
             Ok(Step { kind, key, value })
         }
-        Some([kind, key]) if Kind::of(kind) == Some(Kind::Read) => {
-            Ok(Step { kind: Kind::Read, key, value: &Edn::Nil })
+        Some([kind, key]) if MicroOpKind::of(kind) == Some(MicroOpKind::Read) => {
+            Ok(Step { kind: MicroOpKind::Read, key, value: &Edn::Nil })
         }
         _ => Err(format!("`{step}` in a transaction; supported are :r, :w and :append")),
     };
@@ -117,12 +121,12 @@ fn read(value: &Edn) -> Result<Vec<Step<'_>>, String> {
 fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
     let (key, value) = (step.key.to_string(), step.value);
     Ok(match (step.kind, value) {
-        (Kind::Append | Kind::Write, value) => Growth::Add(key, value.to_string()),
-        (Kind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),
-        (Kind::Read, Edn::List(items)) if !is_abridged(items) => {
+        (MicroOpKind::Append | MicroOpKind::Write, value) => Growth::Add(key, value.to_string()),
+        (MicroOpKind::Read, Edn::Nil) => Growth::Read(key, Vec::new()),
+        (MicroOpKind::Read, Edn::List(items)) if !is_abridged(items) => {
             Growth::Read(key, items.iter().map(Edn::to_string).collect())
         }
-        (Kind::Read, _) => {
+        (MicroOpKind::Read, _) => {
             return Err((done.line, format!("a read of {key} that is not a whole list")));
         }
     })
@@ -130,6 +134,7 @@ fn growth(done: &Done, step: &Step<'_>) -> Result<Growth, Wrong> {
 
 fn touch(step: &Step<'_>) -> CellAccess {
     let value = step.value.to_string();
-    let access = if step.kind == Kind::Read { Access::Read(value) } else { Access::Write(value) };
+    let access =
+        if step.kind == MicroOpKind::Read { Access::Read(value) } else { Access::Write(value) };
     CellAccess { key: step.key.to_string(), access, version: None }
 }

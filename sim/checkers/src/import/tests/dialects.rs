@@ -9,7 +9,7 @@ use crate::import::{Assumptions, Dissent, Evidence, Imported, dissent, parse};
 
 /// A sequential history of `:ok` operations: function, invocation's value, completion's value.
 fn sequence(of: &[(&str, &str, &str)]) -> String {
-    let ok = |&(function, asked, answered)| (0, function, asked, "ok", answered);
+    let ok = |&(function, requested, answered)| (0, function, requested, "ok", answered);
     events(&of.iter().map(ok).collect::<Vec<_>>())
 }
 
@@ -109,8 +109,8 @@ fn a_violation_that_another_tool_overlooks_gets_a_note() {
         (&[append, ("txn", "[[:r 1 nil]]", "[[:r 1 nil]]")], "Elle accepts"),
         (&[add, empty, ("read", "nil", "#{1}")], "`set-full` allows"),
     ] {
-        let said = disputed(&sequence(history));
-        assert!(matches!(&said, Some(Dissent::Note(note)) if note.contains(tool)), "{said:?}");
+        let given = disputed(&sequence(history));
+        assert!(matches!(&given, Some(Dissent::Note(note)) if note.contains(tool)), "{given:?}");
     }
     for history in [[write, ("read", "nil", "0")], [write, ("read", "nil", "2")], [add, empty]] {
         assert_eq!(disputed(&sequence(&history)), None, "{history:?}");
@@ -129,8 +129,8 @@ fn a_violation_that_depends_on_an_unrecorded_fact_is_undecided() {
     for (history, fact) in
         [(&*from_zero, "--initial '0'"), (&by_client, "`:time`"), (by_session, "no invocations")]
     {
-        let said = disputed(history);
-        assert!(matches!(&said, Some(Dissent::Undecided(why)) if why.contains(fact)), "{said:?}");
+        let given = disputed(history);
+        assert!(matches!(&given, Some(Dissent::Undecided(why)) if why.contains(fact)), "{given:?}");
     }
     for (initial, is_valid) in [("0", true), ("nil", false)] {
         let known = Assumptions { initial: Some(initial.to_owned()), ..Assumptions::default() };

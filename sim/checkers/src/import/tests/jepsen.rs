@@ -66,10 +66,10 @@ fn a_broken_edn_history_is_refused_with_its_line() {
 
 /// A sequential history from tuples of process, function, input, completion type and output.
 pub(super) fn events(of: &[(u32, &str, &str, &str, &str)]) -> String {
-    let event = |(index, (process, function, asked, kind, recorded)): (usize, &_)| {
+    let event = |(index, (process, function, requested, kind, recorded)): (usize, &_)| {
         let (from, to) = (10 * index, 10 * index + 5);
         format!(
-            "{{:type :invoke, :process {process}, :f :{function}, :value {asked}, :time {from}}}\n\
+            "{{:type :invoke, :process {process}, :f :{function}, :value {requested}, :time {from}}}\n\
              {{:type :{kind}, :process {process}, :f :{function}, :value {recorded}, :time {to}}}\n"
         )
     };
@@ -351,8 +351,9 @@ fn appends_extend_strings() {
                 "{{:process {process}, :type :{kind}, :f :{function}, :key \"k\", :value {value}}}\n"
             )
         };
-        let both = |process, function, asked, recorded| {
-            event(process, "invoke", function, asked) + &event(process, "ok", function, recorded)
+        let both = |process, function, requested, recorded| {
+            event(process, "invoke", function, requested)
+                + &event(process, "ok", function, recorded)
         };
         let appends = event(0, "invoke", "append", "\"a\"") + &both(1, "append", "\"b\"", "\"b\"");
         appends + &event(0, "ok", "append", "\"a\"") + &both(2, "get", "nil", recorded)

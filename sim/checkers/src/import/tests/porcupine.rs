@@ -88,8 +88,8 @@ fn porcupine_arrays_and_lines_are_read_alike() {
     assert_eq!(Format::of("[{:type :invoke}]"), Some(Format::Edn));
     assert_eq!(Format::of("[]"), Some(Format::Edn));
     assert_eq!(rules(&imported(&array)), [found_nothing("")]);
-    let spoiled = imported(&array.replace("\"ModRevision\":2", "\"ModRevision\":3"));
-    assert_eq!(rules(&spoiled)[0].1.len(), 1);
+    let corrupted = imported(&array.replace("\"ModRevision\":2", "\"ModRevision\":3"));
+    assert_eq!(rules(&corrupted)[0].1.len(), 1);
 }
 
 #[test]

@@ -23,7 +23,7 @@ use detsim_campaign::{USAGE, Usage, binary, output};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
 /// the other checks, but fails the command even if they pass.
-pub fn check(command: &Check) -> Result<u8, Usage> {
+pub(crate) fn check(command: &Check) -> Result<u8, Usage> {
     // Zeroing huge pages costs more than checking a short history. If this call fails, only that
     // time is lost.
     #[cfg(target_os = "linux")]

@@ -2,10 +2,10 @@
 
 use super::super::ast::{Action, Address, AlarmOf, Direction, Sides, StartAction, Target, Targets};
 use super::super::flags::host_name;
-use super::super::value::{Kind, Parameter, Value, meant, parameter, words};
+use super::super::value::{Parameter, Value, ValueType, meant, parameter, words};
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
-use crate::fault::{ClockFault, CrashTrigger, DiskFault, MessageClass, Side, Trap};
+use crate::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, MessageClass, Side};
 use crate::fault::{FileDamage, Missing, OperationTime};
 
 /// The words that begin an action.
@@ -30,7 +30,7 @@ pub const WORDS: [&str; 17] = [
 ];
 
 /// Parameters of `cut`.
-const CLASS: [Parameter; 1] = [parameter("class", Kind::Text, "which messages are lost")];
+const CLASS: [Parameter; 1] = [parameter("class", ValueType::Text, "which messages are lost")];
 
 /// The message classes by keyword.
 pub const CLASSES: [(&str, MessageClass); 6] = [
@@ -44,13 +44,13 @@ pub const CLASSES: [(&str, MessageClass); 6] = [
 
 /// Parameters of `link`.
 pub const QUALITY: [Parameter; 7] = [
-    parameter("latency", Kind::Span, "message latency"),
-    parameter("loss", Kind::Percent, "share of messages that are retransmitted"),
-    parameter("duplicate", Kind::Percent, "share of messages that are duplicated"),
-    parameter("reorder", Kind::Percent, "share of messages that are reordered"),
-    parameter("tail", Kind::Percent, "probability that latency doubles, applied repeatedly"),
-    parameter("bandwidth", Kind::Size, "bytes per second"),
-    parameter(USUAL, Kind::Switch, "the link's baseline, which `heal` keeps"),
+    parameter("latency", ValueType::Span, "message latency"),
+    parameter("loss", ValueType::Percent, "share of messages that are retransmitted"),
+    parameter("duplicate", ValueType::Percent, "share of messages that are duplicated"),
+    parameter("reorder", ValueType::Percent, "share of messages that are reordered"),
+    parameter("tail", ValueType::Percent, "probability that latency doubles, applied repeatedly"),
+    parameter("bandwidth", ValueType::Size, "bytes per second"),
+    parameter(USUAL, ValueType::Switch, "the link's baseline, which `heal` keeps"),
 ];
 
 /// Marks a link quality as the link's baseline rather than a fault.
@@ -58,9 +58,13 @@ pub const USUAL: &str = "usual";
 
 /// Parameters of a slow disk.
 const SLOW_DISK: [Parameter; 3] = [
-    parameter("sync-latency", Kind::Span, "sync latency"),
-    parameter("tail", Kind::Percent, "probability that sync latency doubles, applied repeatedly"),
-    parameter("bandwidth", Kind::Size, "bytes per second that are read or written"),
+    parameter("sync-latency", ValueType::Span, "sync latency"),
+    parameter(
+        "tail",
+        ValueType::Percent,
+        "probability that sync latency doubles, applied repeatedly",
+    ),
+    parameter("bandwidth", ValueType::Size, "bytes per second that are read or written"),
 ];
 
 /// Disk faults that are one word.
@@ -115,14 +119,14 @@ pub const CRASH_TRIGGER_WORDS: &[&str] = &words(&CRASH_TRIGGERS);
 const DISK_WORDS: &[&str] = CRASH_TRIGGER_WORDS.split_at(4).0;
 
 /// Parameters of `kill-at`.
-const TRAP: [Parameter; 7] = [
-    parameter("never", Kind::Switch, "cancels a pending kill"),
-    parameter("before", Kind::Words(CRASH_TRIGGER_WORDS), "kill before this event"),
-    parameter("within", Kind::Words(DISK_WORDS), "kill halfway through this event"),
-    parameter("after", Kind::Words(CRASH_TRIGGER_WORDS), "kill after this event"),
-    parameter("count", Kind::Count, "the nth time from now"),
-    parameter("power", Kind::Switch, "the host loses power too"),
-    parameter("back", Kind::Duration, "restart after this delay"),
+const CRASH_POINT: [Parameter; 7] = [
+    parameter("never", ValueType::Switch, "cancels a pending kill"),
+    parameter("before", ValueType::Words(CRASH_TRIGGER_WORDS), "kill before this event"),
+    parameter("within", ValueType::Words(DISK_WORDS), "kill halfway through this event"),
+    parameter("after", ValueType::Words(CRASH_TRIGGER_WORDS), "kill after this event"),
+    parameter("count", ValueType::Count, "the nth time from now"),
+    parameter("power", ValueType::Switch, "the host loses power too"),
+    parameter("back", ValueType::Duration, "restart after this delay"),
 ];
 
 impl Scope {
@@ -134,7 +138,7 @@ impl Scope {
             "kill" => Action::Kill(self.targets(cursor)?),
             "kill-at" => {
                 let targets = self.targets(cursor)?;
-                Action::KillAt(targets, trap(cursor)?)
+                Action::KillAt(targets, crash_point(cursor)?)
             }
             "power-loss" => Action::PowerLoss(self.targets(cursor)?),
             "pause" => Action::Pause(self.targets(cursor)?),
@@ -178,7 +182,7 @@ impl Scope {
             }
             "processor" => {
                 let targets = self.targets(cursor)?;
-                let step = [parameter("step", Kind::Duration, "how long a step takes")];
+                let step = [parameter("step", ValueType::Duration, "how long a step takes")];
                 match cursor.settings(&step)?.duration("step") {
                     Some(step) => Action::Processor(targets, step),
                     None => return Err(cursor.unexpected()),
@@ -198,7 +202,8 @@ impl Scope {
             return Err((column, super::Problem::Invalid(what)));
         };
         let column = cursor.column();
-        let settings = cursor.settings(&[parameter("to", Kind::Text, "what it resolves to")])?;
+        let settings =
+            cursor.settings(&[parameter("to", ValueType::Text, "what it resolves to")])?;
         let Some(to) = settings.text("to") else { return Err(cursor.unexpected()) };
         let address = match (self.find_target(to).filter(Target::is_one), to.parse()) {
             (Some(target), _) => Address::Of(target),
@@ -300,9 +305,9 @@ fn disk_fault(cursor: &mut Cursor) -> Parsed<DiskFault> {
 }
 
 /// `after=sync count=3`, `before=appends`, `never`.
-fn trap(cursor: &mut Cursor) -> Parsed<Option<Trap>> {
+fn crash_point(cursor: &mut Cursor) -> Parsed<Option<CrashPoint>> {
     let column = cursor.column();
-    let settings = cursor.settings(&TRAP)?;
+    let settings = cursor.settings(&CRASH_POINT)?;
     if settings.0.is_empty() {
         return Err(cursor.unexpected());
     }
@@ -314,8 +319,8 @@ fn trap(cursor: &mut Cursor) -> Parsed<Option<Trap>> {
         meant(&CRASH_TRIGGERS, word)
     };
     let sides = [("before", Side::Before), ("within", Side::Within), ("after", Side::After)];
-    let mut said = sides.into_iter().filter(|(word, _)| settings.has(word));
-    let found = match (said.next(), said.next(), settings.has("never")) {
+    let mut given = sides.into_iter().filter(|(word, _)| settings.has(word));
+    let found = match (given.next(), given.next(), settings.has("never")) {
         (Some((word, side)), None, false) => of(word).map(|occasion| (side, occasion)),
         _ => None,
     };
@@ -323,7 +328,7 @@ fn trap(cursor: &mut Cursor) -> Parsed<Option<Trap>> {
     let (power, back) = (settings.has("power"), settings.duration("back"));
     match found {
         Some((side, occasion)) if count > 0 => {
-            Ok(Some(Trap { side, occasion, count, power, back }))
+            Ok(Some(CrashPoint { side, occasion, count, power, back }))
         }
         _ => {
             let what = "a kill takes one of `after=sync count=3`, `before=appends`, `never`";
@@ -341,9 +346,9 @@ fn clock_fault(cursor: &mut Cursor) -> Parsed<ClockFault> {
         return Ok(ClockFault::FreezeWall);
     }
     let settings = cursor.settings(&[
-        parameter("jump", Kind::Text, "how far the wall clock jumps"),
-        parameter("drift", Kind::Text, "how much faster both clocks run"),
-        parameter("wall-drift", Kind::Text, "how much faster the wall clock alone runs"),
+        parameter("jump", ValueType::Text, "how far the wall clock jumps"),
+        parameter("drift", ValueType::Text, "how much faster both clocks run"),
+        parameter("wall-drift", ValueType::Text, "how much faster the wall clock alone runs"),
     ])?;
     let fault = match settings.0.as_slice() {
         [] => return Err(cursor.unexpected()),

@@ -4,7 +4,7 @@
 use super::super::ast::{Answer, Request, Restore, Statement};
 use super::super::error::{Problem, nearest};
 use super::super::lexer::TokenKind;
-use super::super::value::{Kind, Parameter, meant, parameter, words};
+use super::super::value::{Parameter, ValueType, meant, parameter, words};
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
 use crate::fault::BackupDamage;
@@ -17,20 +17,20 @@ pub const BACKUP_DAMAGE: [(&str, BackupDamage); 3] = [
 ];
 
 /// The path of an external snapshot.
-const FILE: Parameter = parameter("file", Kind::Text, "a snapshot that etcdctl saved");
+const FILE: Parameter = parameter("file", ValueType::Text, "a snapshot that etcdctl saved");
 
 /// Parameters of `restore`.
 const RESTORE: [Parameter; 10] = [
-    parameter("from", Kind::Text, "the saved snapshot"),
-    parameter("token", Kind::Text, "the new cluster's token"),
-    parameter("initial-cluster", Kind::Text, "the new cluster's members"),
-    parameter("initial-advertise-peer-urls", Kind::Text, "where its peers reach the member"),
-    parameter("name", Kind::Text, "the member's name"),
-    parameter("data-dir", Kind::Text, "where the data goes"),
-    parameter("wal-dir", Kind::Text, "where the log goes"),
-    parameter("bump-revision", Kind::Count, "amount to add to the revision"),
-    parameter("mark-compacted", Kind::Switch, "marks earlier revisions compacted"),
-    parameter("skip-hash-check", Kind::Switch, "skips the integrity check"),
+    parameter("from", ValueType::Text, "the saved snapshot"),
+    parameter("token", ValueType::Text, "the new cluster's token"),
+    parameter("initial-cluster", ValueType::Text, "the new cluster's members"),
+    parameter("initial-advertise-peer-urls", ValueType::Text, "where its peers reach the member"),
+    parameter("name", ValueType::Text, "the member's name"),
+    parameter("data-dir", ValueType::Text, "where the data goes"),
+    parameter("wal-dir", ValueType::Text, "where the log goes"),
+    parameter("bump-revision", ValueType::Count, "amount to add to the revision"),
+    parameter("mark-compacted", ValueType::Switch, "marks earlier revisions compacted"),
+    parameter("skip-hash-check", ValueType::Switch, "skips the integrity check"),
 ];
 
 impl Scope {
@@ -66,7 +66,7 @@ impl Scope {
             let expect = self.status_answers(cursor)?;
             return Ok(Statement::Inspect { backup, expect });
         }
-        Ok(Statement::Spoil { backup, damage: damage(cursor)? })
+        Ok(Statement::CorruptBackup { backup, damage: damage(cursor)? })
     }
 
     /// `monday file=backup.db`.

@@ -1,10 +1,11 @@
 //! Parses budgets: `p99 put < 20ms`, `outage < 2s`, `errors all < 1%`, `throughput put > 50/s`.
 
 use super::super::budget::{Budget, Limit, MAX, RequestClass};
-use super::super::value::{Kind, Parameter, Value, meant, parameter, words};
+use super::super::value::{Parameter, Value, ValueType, meant, parameter, words};
 use super::cursor::{Cursor, Parsed};
 
-const LAST: Parameter = parameter("last", Kind::Duration, "how much of the recent past counts");
+const LAST: Parameter =
+    parameter("last", ValueType::Duration, "how much of the recent past counts");
 
 /// Parses a budget, if one is next.
 pub(super) fn budget(cursor: &mut Cursor) -> Parsed<Option<Budget>> {
@@ -13,13 +14,13 @@ pub(super) fn budget(cursor: &mut Cursor) -> Parsed<Option<Budget>> {
         Limit::Outage { below: cursor.duration()? }
     } else if cursor.takes("errors") {
         let of = class(cursor, "<")?;
-        let Value::Percent(below) = cursor.value(Kind::Percent)? else {
+        let Value::Percent(below) = cursor.value(ValueType::Percent)? else {
             unreachable!("a percentage reads as a percentage")
         };
         Limit::Errors { of, below }
     } else if cursor.takes("throughput") {
         let of = class(cursor, ">")?;
-        let Value::Rate(above) = cursor.value(Kind::Rate)? else {
+        let Value::Rate(above) = cursor.value(ValueType::Rate)? else {
             unreachable!("a rate reads as a rate")
         };
         Limit::Throughput { of, above }
@@ -38,7 +39,7 @@ fn percentile(cursor: &mut Cursor) -> Parsed<Option<u32>> {
     let share = match (word, number) {
         ("max", _) => MAX,
         ("median", _) => MAX / 2,
-        (_, Some(number)) => match Kind::Percent.read(&format!("{number}%")) {
+        (_, Some(number)) => match ValueType::Percent.read(&format!("{number}%")) {
             Some(Value::Percent(share @ 1..=MAX)) => share,
             _ => return cursor.invalid("a percentile is above p0 and at most p100, like `p99.9`"),
         },

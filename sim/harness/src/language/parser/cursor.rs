@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::super::error::{Problem, nearest};
 use super::super::lexer::{Token, TokenKind};
-use super::super::value::{Kind, Parameter, Settings, Value};
+use super::super::value::{Parameter, Settings, Value, ValueType};
 
 /// An error's column and reason; the file and line are added by the caller.
 pub type ParseError = (u32, Problem);
@@ -52,10 +52,10 @@ impl Cursor {
 
     /// Removes the named setting from anywhere before the next semicolon. Returns its column and
     /// value.
-    pub fn pull(&mut self, wanted: &str) -> Option<(u32, String)> {
+    pub fn pull(&mut self, expected: &str) -> Option<(u32, String)> {
         let mut rest = self.tokens.iter().enumerate().skip(self.at);
         let (at, _) = rest.find(|(_, token)| match &token.kind {
-            TokenKind::Setting { name, .. } => name == wanted,
+            TokenKind::Setting { name, .. } => name == expected,
             kind => *kind == TokenKind::Semicolon,
         })?;
         match &self.tokens[at].kind {
@@ -160,7 +160,7 @@ impl Cursor {
     }
 
     /// Takes a positional value of this kind.
-    pub fn value(&mut self, kind: Kind) -> Parsed<Value> {
+    pub fn value(&mut self, kind: ValueType) -> Parsed<Value> {
         if let Some(value) = self.peek_word().and_then(|word| kind.read(word)) {
             self.advance();
             return Ok(value);
@@ -171,7 +171,7 @@ impl Cursor {
 
     /// Takes a duration.
     pub fn duration(&mut self) -> Parsed<Duration> {
-        match self.value(Kind::Duration)? {
+        match self.value(ValueType::Duration)? {
             Value::Duration(duration) => Ok(duration),
             _ => unreachable!("a duration reads as a duration"),
         }
@@ -207,11 +207,12 @@ impl Cursor {
             Some(TokenKind::Word(word)) => (word.clone(), true),
             _ => (String::new(), false),
         };
-        let known =
-            parameters.iter().find(|it| it.name == name && (it.kind == Kind::Switch) == is_word);
+        let known = parameters
+            .iter()
+            .find(|it| it.name == name && (it.kind == ValueType::Switch) == is_word);
         let Some(parameter) = known else {
             for parameter in parameters {
-                let sign = if parameter.kind == Kind::Switch { "" } else { "=" };
+                let sign = if parameter.kind == ValueType::Switch { "" } else { "=" };
                 self.would_take(&format!("`{}{sign}`", parameter.name), [parameter.name]);
             }
             return match self.peek() {
@@ -223,12 +224,12 @@ impl Cursor {
             Some(TokenKind::Setting { value, .. }) => match parameter.kind.read(value) {
                 Some(value) => value,
                 None => {
-                    let wanted = parameter.kind.describe();
+                    let expected = parameter.kind.describe();
                     let meant = match parameter.kind {
-                        Kind::Words(legal) => meant(value, legal),
+                        ValueType::Words(legal) => meant(value, legal),
                         _ => String::new(),
                     };
-                    let what = format!("`{name}=` takes {wanted}, found `{value}`{meant}");
+                    let what = format!("`{name}=` takes {expected}, found `{value}`{meant}");
                     return self.invalid(what);
                 }
             },

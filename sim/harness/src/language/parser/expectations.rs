@@ -5,19 +5,23 @@ use std::time::Duration;
 use super::super::ast::{Expect, Target, Targets};
 use super::super::error::{Problem, nearest};
 use super::super::lexer::TokenKind;
-use super::super::value::{Kind, Parameter, Settings};
+use super::super::value::{Parameter, Settings, ValueType};
 use super::cursor::{Cursor, Parsed};
 use super::{Scope, WITHIN, budgets};
 
-const FOR: Parameter =
-    Parameter { name: "for", kind: Kind::Duration, default: "", meaning: "how long it must hold" };
+const FOR: Parameter = Parameter {
+    name: "for",
+    kind: ValueType::Duration,
+    default: "",
+    meaning: "how long it must hold",
+};
 const CODE: Parameter =
-    Parameter { name: "code", kind: Kind::Count, default: "", meaning: "the exit code" };
+    Parameter { name: "code", kind: ValueType::Count, default: "", meaning: "the exit code" };
 const LOG: Parameter =
-    Parameter { name: "log", kind: Kind::Text, default: "", meaning: "a text in the log" };
+    Parameter { name: "log", kind: ValueType::Text, default: "", meaning: "a text in the log" };
 const BELOW: Parameter = Parameter {
     name: "below",
-    kind: Kind::Count,
+    kind: ValueType::Count,
     default: "",
     meaning: "exclusive upper bound on the term",
 };

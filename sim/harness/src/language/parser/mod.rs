@@ -22,7 +22,7 @@ use super::error::{Problem, SyntaxError, nearest};
 use super::flags;
 use super::lexer::{self, TokenKind};
 use super::statements::{WORDS, equivalent_keyword};
-use super::value::{Entry, Kind, Parameter, meant, words};
+use super::value::{Entry, Parameter, ValueType, meant, words};
 use crate::capability::Capability;
 use crate::seed::RandomSource;
 use cursor::{Cursor, Parsed};
@@ -95,6 +95,10 @@ struct Scope {
 }
 
 /// Parses a script. `file` is only used in errors.
+///
+/// # Errors
+///
+/// With each line that cannot be read.
 pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, Vec<SyntaxError>> {
     let mut scope = Scope {
         vocabulary,
@@ -516,13 +520,17 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 }
 
 /// How long something may take.
-const WITHIN: Parameter =
-    Parameter { name: "within", kind: Kind::Duration, default: "", meaning: "how long to wait" };
+const WITHIN: Parameter = Parameter {
+    name: "within",
+    kind: ValueType::Duration,
+    default: "",
+    meaning: "how long to wait",
+};
 
 /// The sources of randomness to reseed.
 const OF: Parameter = Parameter {
     name: "of",
-    kind: Kind::Words(&words(&RandomSource::ALL)),
+    kind: ValueType::Words(&words(&RandomSource::ALL)),
     default: "",
     meaning: "the sources of randomness to reseed",
 };
@@ -544,7 +552,7 @@ fn number(cursor: &mut Cursor) -> Parsed<u64> {
             Ok(number)
         }
         None => {
-            cursor.would_take(&Kind::Count.describe(), []);
+            cursor.would_take(&ValueType::Count.describe(), []);
             Err(cursor.unexpected())
         }
     }

@@ -7,34 +7,34 @@ use detsim_record::{AuthCall, Blob, ConcurrencyCall, Contender, DowngradeAction,
 use super::super::ast::{AlarmOf, Answer, Compare, Extent, Operation, Request, SORTS, Target};
 use super::super::error::Problem;
 use super::super::lexer::TokenKind;
-use super::super::value::{self, Kind, Parameter, Settings, Value, words};
+use super::super::value::{self, Parameter, Settings, Value, ValueType, words};
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
 
-const fn parameter(name: &'static str, kind: Kind) -> Parameter {
+const fn parameter(name: &'static str, kind: ValueType) -> Parameter {
     value::parameter(name, kind, "")
 }
 
-const PREFIX: Parameter = parameter("prefix", Kind::Switch);
-const TO: Parameter = parameter("to", Kind::Text);
-const PREV_KV: Parameter = parameter("prev-kv", Kind::Switch);
-const SERIALIZABLE: Parameter = parameter("serializable", Kind::Switch);
-const LEASE: Parameter = parameter("lease", Kind::Integer);
-const REV: Parameter = parameter("rev", Kind::Integer);
+const PREFIX: Parameter = parameter("prefix", ValueType::Switch);
+const TO: Parameter = parameter("to", ValueType::Text);
+const PREV_KV: Parameter = parameter("prev-kv", ValueType::Switch);
+const SERIALIZABLE: Parameter = parameter("serializable", ValueType::Switch);
+const LEASE: Parameter = parameter("lease", ValueType::Integer);
+const REV: Parameter = parameter("rev", ValueType::Integer);
 
 /// Range options other than the keys, in canonical order.
 const RANGE: [Parameter; 11] = [
-    parameter("serializable", Kind::Switch),
+    parameter("serializable", ValueType::Switch),
     REV,
-    parameter("limit", Kind::Integer),
-    parameter("count-only", Kind::Switch),
-    parameter("keys-only", Kind::Switch),
-    parameter("sort", Kind::Words(&words(&SORTS))),
-    parameter("descending", Kind::Switch),
-    parameter("min-mod", Kind::Integer),
-    parameter("max-mod", Kind::Integer),
-    parameter("min-create", Kind::Integer),
-    parameter("max-create", Kind::Integer),
+    parameter("limit", ValueType::Integer),
+    parameter("count-only", ValueType::Switch),
+    parameter("keys-only", ValueType::Switch),
+    parameter("sort", ValueType::Words(&words(&SORTS))),
+    parameter("descending", ValueType::Switch),
+    parameter("min-mod", ValueType::Integer),
+    parameter("max-mod", ValueType::Integer),
+    parameter("min-create", ValueType::Integer),
+    parameter("max-create", ValueType::Integer),
 ];
 
 /// The requests allowed in a transaction; `(` opens a nested transaction.
@@ -75,7 +75,8 @@ impl Scope {
             "compact" => compact(cursor)?,
             "lease-grant" => {
                 let id = cursor.integer("a lease's id")?;
-                let ttl = cursor.settings(&[parameter("ttl", Kind::Duration)])?.duration("ttl");
+                let ttl =
+                    cursor.settings(&[parameter("ttl", ValueType::Duration)])?.duration("ttl");
                 let ttl_s = ttl.filter(|ttl| ttl.subsec_nanos() == 0).map(|ttl| ttl.as_secs());
                 match ttl_s {
                     Some(ttl_s) => Request::LeaseGrant { id, ttl_s: ttl_s as i64 },
@@ -86,15 +87,15 @@ impl Scope {
             "lease-keep-alive" => Request::LeaseKeepAlive { id: cursor.integer("a lease's id")? },
             "lease-time-to-live" => {
                 let id = cursor.integer("a lease's id")?;
-                let keys = cursor.settings(&[parameter("keys", Kind::Switch)])?.has("keys");
+                let keys = cursor.settings(&[parameter("keys", ValueType::Switch)])?.has("keys");
                 Request::LeaseTimeToLive { id, keys }
             }
             "lease-list" => Request::LeaseList,
             "member-add" => {
                 let member = self.member(cursor)?;
                 let settings = cursor.settings(&[
-                    parameter("learner", Kind::Switch),
-                    parameter("urls", Kind::Text),
+                    parameter("learner", ValueType::Switch),
+                    parameter("urls", ValueType::Text),
                 ])?;
                 let urls = self.urls(cursor, &settings)?;
                 Request::MemberAdd { member, learner: settings.has("learner"), urls }
@@ -102,7 +103,7 @@ impl Scope {
             "member-remove" => Request::MemberRemove { member: self.member(cursor)? },
             "member-update" => {
                 let member = self.member(cursor)?;
-                let settings = cursor.settings(&[parameter("urls", Kind::Text)])?;
+                let settings = cursor.settings(&[parameter("urls", ValueType::Text)])?;
                 match self.urls(cursor, &settings)? {
                     Some(urls) => Request::MemberUpdate { member, urls },
                     None => return Err(cursor.unexpected()),
@@ -173,18 +174,18 @@ impl Scope {
     fn answer(&self, cursor: &mut Cursor) -> Parsed<Answer> {
         let words = ["ok", "fail", "unknown", "error", "any", "none", "succeeded", "not-succeeded"];
         let parameters = [
-            parameter("value", Kind::Text),
-            parameter("count", Kind::Count),
-            parameter("keys", Kind::Text),
-            parameter("events", Kind::Text),
-            parameter("revision", Kind::Count),
-            parameter("hash", Kind::Text),
-            parameter("ttl", Kind::Duration),
-            parameter("nospace", Kind::Text),
-            parameter("corrupt", Kind::Text),
-            parameter("cluster-version", Kind::Text),
+            parameter("value", ValueType::Text),
+            parameter("count", ValueType::Count),
+            parameter("keys", ValueType::Text),
+            parameter("events", ValueType::Text),
+            parameter("revision", ValueType::Count),
+            parameter("hash", ValueType::Text),
+            parameter("ttl", ValueType::Duration),
+            parameter("nospace", ValueType::Text),
+            parameter("corrupt", ValueType::Text),
+            parameter("cluster-version", ValueType::Text),
         ];
-        let wanted = "ok, fail, unknown, error, any, none, succeeded, not-succeeded, value=, \
+        let expected = "ok, fail, unknown, error, any, none, succeeded, not-succeeded, value=, \
                       count=, keys=, events=, revision=, hash=, ttl=, nospace=, corrupt= or \
                       cluster-version=";
         match cursor.setting(&parameters)? {
@@ -196,7 +197,7 @@ impl Scope {
             Some((_, Value::Duration(ttl))) => return Ok(Answer::Ttl(ttl.as_secs() as i64)),
             _ => {}
         }
-        let word = cursor.one_of(wanted, &words)?;
+        let word = cursor.one_of(expected, &words)?;
         let text = match cursor.peek() {
             Some(TokenKind::Quoted(text)) if matches!(word, "fail" | "unknown" | "error") => {
                 text.clone()
@@ -294,7 +295,7 @@ fn key_request(word: &str, cursor: &mut Cursor) -> Parsed<Request> {
     Ok(match word {
         "put" => {
             let value = cursor.free("a value")?;
-            let size = parameter("size", Kind::Size);
+            let size = parameter("size", ValueType::Size);
             let settings = cursor.settings(&[size, LEASE, PREV_KV])?;
             let size = settings.number("size").unwrap_or(0);
             let lease = settings.integer("lease").unwrap_or(0);
@@ -322,7 +323,7 @@ const WATCHES: Duration = Duration::from_secs(1);
 
 fn watch(cursor: &mut Cursor) -> Parsed<Request> {
     let key = cursor.free("a key")?;
-    let settings = cursor.settings(&[PREFIX, TO, REV, parameter("for", Kind::Duration)])?;
+    let settings = cursor.settings(&[PREFIX, TO, REV, parameter("for", ValueType::Duration)])?;
     let extent = extent(cursor, &settings)?;
     let revision = settings.integer("rev");
     Ok(Request::Watch { key, extent, revision, lasts: settings.duration("for").unwrap_or(WATCHES) })
@@ -348,7 +349,7 @@ fn compact(cursor: &mut Cursor) -> Parsed<Request> {
             None
         }
     };
-    let physical = cursor.settings(&[parameter("physical", Kind::Switch)])?.has("physical");
+    let physical = cursor.settings(&[parameter("physical", ValueType::Switch)])?.has("physical");
     Ok(Request::Compact { revision, physical })
 }
 
@@ -406,7 +407,7 @@ fn users(word: &str, cursor: &mut Cursor) -> Parsed<Request> {
 /// `anna password=word`.
 fn with_password(cursor: &mut Cursor) -> Parsed<(String, String)> {
     let user = cursor.free("a user")?;
-    let settings = cursor.settings(&[parameter("password", Kind::Text)])?;
+    let settings = cursor.settings(&[parameter("password", ValueType::Text)])?;
     Ok((user, settings.text("password").unwrap_or_default().to_owned()))
 }
 

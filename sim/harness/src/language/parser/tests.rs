@@ -1,6 +1,6 @@
 //! Tests of parsing, printing and error messages.
 
-use super::super::value::{Entry, Kind, Parameter};
+use super::super::value::{Entry, Parameter, ValueType};
 use super::{Vocabulary, parse};
 
 const VOCABULARY: Vocabulary = Vocabulary {
@@ -9,8 +9,8 @@ const VOCABULARY: Vocabulary = Vocabulary {
         needs: &[],
         meaning: "",
         parameters: &[
-            Parameter { name: "clients", kind: Kind::Count, default: "4", meaning: "" },
-            Parameter { name: "rate", kind: Kind::Rate, default: "100/s", meaning: "" },
+            Parameter { name: "clients", kind: ValueType::Count, default: "4", meaning: "" },
+            Parameter { name: "rate", kind: ValueType::Rate, default: "100/s", meaning: "" },
         ],
     }],
     nemeses: &[Entry {
@@ -18,10 +18,10 @@ const VOCABULARY: Vocabulary = Vocabulary {
         needs: &[],
         meaning: "",
         parameters: &[
-            Parameter { name: "every", kind: Kind::Span, default: "5s", meaning: "" },
+            Parameter { name: "every", kind: ValueType::Span, default: "5s", meaning: "" },
             Parameter {
                 name: "shape",
-                kind: Kind::Words(&["leader", "halves"]),
+                kind: ValueType::Words(&["leader", "halves"]),
                 default: "leader",
                 meaning: "",
             },
@@ -29,7 +29,7 @@ const VOCABULARY: Vocabulary = Vocabulary {
     }],
     options: &[Parameter {
         name: "client-timeout",
-        kind: Kind::Duration,
+        kind: ValueType::Duration,
         default: "5s",
         meaning: "",
     }],
@@ -263,7 +263,7 @@ fn foreign_keywords_and_dashed_flags_get_suggestions() {
         "test:2:7: expected an action, found `isolate`; did you mean `cut leader | rest`?",
     );
     refused("zebra", "test:2:1: expected a statement (`detsim list statements`), found `zebra`");
-    for (said, column) in [
+    for (given, column) in [
         ("start n1 --snapshot-count=1000", 10),
         ("start n1 --snapshot-count 1000", 10),
         ("member n4 --snapshot-count=1000", 11),
@@ -272,7 +272,7 @@ fn foreign_keywords_and_dashed_flags_get_suggestions() {
             "test:2:{column}: expected a flag without dashes, found `--snapshot-count`; did you mean \
              `snapshot-count=1000`?"
         );
-        refused(said, &reported);
+        refused(given, &reported);
     }
 }
 
@@ -437,8 +437,8 @@ fn repeats_are_indented_and_unrolled() {
     check(text, canonical);
     let script = parse("test", text, VOCABULARY).expect("it is legal");
     let steps = script.steps();
-    let said: Vec<String> = steps[1..].iter().map(|step| step.statement.to_string()).collect();
-    assert_eq!(said, ["put k1 v", "wait 1s", "wait 2s", "put k2 v", "wait 1s", "wait 2s"]);
+    let given: Vec<String> = steps[1..].iter().map(|step| step.statement.to_string()).collect();
+    assert_eq!(given, ["put k1 v", "wait 1s", "wait 2s", "put k2 v", "wait 1s", "wait 2s"]);
     assert!(!steps[0].is_pinned && steps[1..].iter().all(|step| step.is_pinned));
     assert_eq!(steps[4].location().as_deref(), Some("line 3, round 2 of 2"));
 }

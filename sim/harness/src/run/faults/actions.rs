@@ -1,13 +1,14 @@
 //! Performs the actions of statements, `at` lines and nemeses: resolves their targets, applies them
-//! to the world, records the incident, and returns the fully resolved action for the plan.
+//! to the world, records the nemesis event, and returns the fully resolved action for the plan.
+//! Long because it has every action.
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Incident, MemberIndex};
+use detsim_record::{MemberIndex, NemesisEvent};
 
 use super::active_faults::ActiveFault;
 use crate::fault::Fault;
-use crate::fault::Subject;
+use crate::fault::FaultTarget;
 use crate::fault::{DiskFault, End, LinkQuality, NetworkFault};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
@@ -93,7 +94,7 @@ impl Runner<'_> {
             if let Some(moment) = moment {
                 members.iter().for_each(|&member| self.begin_member_fault(moment, member));
             }
-            self.incident(members, done.to_string());
+            self.nemesis_event(members, done.to_string());
             self.note_fault(done);
         }
         Ok(done)
@@ -108,7 +109,7 @@ impl Runner<'_> {
                         to,
                         class: *class,
                     }))?;
-                    runner.begin_subject_fault(ActiveFault::Cut(*class), Subject::Link(from, to));
+                    runner.begin_fault_on(ActiveFault::Cut(*class), FaultTarget::Link(from, to));
                     Ok(())
                 })?
                 .map(|sides| Action::Cut(sides, *class)),
@@ -116,19 +117,19 @@ impl Runner<'_> {
                 .links(sides, |runner, from, to| {
                     runner.world.inject(Fault::Network(NetworkFault::Heal { from, to }))?;
                     let is_cut = |it| matches!(it, ActiveFault::Cut(_));
-                    runner.active_faults.end(Subject::Link(from, to), is_cut);
+                    runner.active_faults.end(FaultTarget::Link(from, to), is_cut);
                     Ok(())
                 })?
                 .map(|sides| Action::Heal(Some(sides))),
             Action::Reset(sides) => self
                 .links(sides, |runner, from, to| {
-                    runner.begin_subject_fault(ActiveFault::Connection, Subject::Link(from, to));
+                    runner.begin_fault_on(ActiveFault::Connection, FaultTarget::Link(from, to));
                     runner.world.inject(Fault::Network(NetworkFault::Reset { from, to }))
                 })?
                 .map(Action::Reset),
             Action::HalfOpen(sides) => self
                 .links(sides, |runner, from, to| {
-                    runner.begin_subject_fault(ActiveFault::HalfOpen, Subject::Link(from, to));
+                    runner.begin_fault_on(ActiveFault::HalfOpen, FaultTarget::Link(from, to));
                     runner.world.inject(Fault::Network(NetworkFault::HalfOpen { from, to }))
                 })?
                 .map(Action::HalfOpen),
@@ -150,9 +151,9 @@ impl Runner<'_> {
                         to,
                         quality,
                     }))?;
-                    let link = Subject::Link(from, to);
+                    let link = FaultTarget::Link(from, to);
                     if is_bad {
-                        runner.begin_subject_fault(ActiveFault::Quality, link);
+                        runner.begin_fault_on(ActiveFault::Quality, link);
                     } else {
                         runner.active_faults.end(link, |it| it == ActiveFault::Quality);
                     }
@@ -165,17 +166,17 @@ impl Runner<'_> {
 
     fn act_on_hosts(&mut self, action: &Action, source: Source) -> Result<Option<Action>, Stop> {
         Ok(match action {
-            Action::KillAt(targets, trap) => {
-                let (trap, aimed) = (*trap, action.clone());
+            Action::KillAt(targets, crash_point) => {
+                let (crash_point, aimed) = (*crash_point, action.clone());
                 self.each(targets, Source::Fault, |runner, member| {
-                    match trap {
+                    match crash_point {
                         Some(_) if source == Source::Statement => {
                             runner.omissions.awaits(member, action);
                         }
                         Some(_) => {}
                         None => runner.omissions.stop_awaiting(member),
                     }
-                    runner.act_trap(member, trap)
+                    runner.arm_crash_point(member, crash_point)
                 })?
                 .map(|targets| aimed.aimed_at(targets))
             }
@@ -215,10 +216,10 @@ impl Runner<'_> {
     }
 
     /// Records what happened.
-    pub(in crate::run) fn incident(&mut self, members: Vec<MemberIndex>, what: String) {
+    pub(in crate::run) fn nemesis_event(&mut self, members: Vec<MemberIndex>, what: String) {
         let at = self.world.now();
-        let marks = self.active_faults.take_marks(self.world);
-        self.history.incidents.push(Incident { at, members, what, marks });
+        let fault_events = self.active_faults.take_events(self.world);
+        self.history.nemesis_events.push(NemesisEvent { at, members, what, fault_events });
     }
 
     /// Updates `healed`, the time at which the last fault ended.
@@ -367,7 +368,7 @@ impl Runner<'_> {
         launch: Launch,
     ) -> Result<(), WorldError> {
         if launch.wipe || self.members[index].is_blank {
-            self.begin_in_era(index, &launch);
+            self.begin_in_generation(index, &launch);
         }
         // A process that has failed leaves the errors that are still to come to the next one.
         let mut disk_errors = self.pending_disk_errors(index);
@@ -390,7 +391,7 @@ impl Runner<'_> {
         self.active_faults.started(index);
         let now = self.world.now();
         if launch.wipe {
-            self.active_faults.end(Subject::Member(index), ActiveFault::is_damage);
+            self.active_faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         }
         let member = &mut self.members[index];
         if launch.wipe {
@@ -428,9 +429,10 @@ impl Runner<'_> {
         settings.compaction_sleep_ms = settings.compaction_sleep_ms.max(sleep.as_millis() as u64);
         if launch.flag("force-new-cluster") == Some("true") {
             self.active_faults.forced(index);
-            let era = self.members[index].era;
+            let generation = self.members[index].generation;
             for (other, member) in MemberIndex::enumerate(&mut self.members) {
-                if other != index && member.era == era && member.is_in_configuration() {
+                if other != index && member.generation == generation && member.is_in_configuration()
+                {
                     (member.role, member.is_leaving) = (Role::Removed, true);
                 }
             }
@@ -441,7 +443,7 @@ impl Runner<'_> {
     pub(in crate::run) fn note_start(&mut self, member: MemberIndex, wipe: bool) {
         let targets = vec![Target::Name(self.members[member].name.clone())];
         let start = Action::Start(StartAction { wipe, ..StartAction::plain(targets) });
-        self.incident(vec![member], start.to_string());
+        self.nemesis_event(vec![member], start.to_string());
     }
 
     fn act_restart(
@@ -586,7 +588,7 @@ impl Action {
         match self {
             Action::Disk(_, fault) => Action::Disk(targets, fault),
             Action::Clock(_, fault) => Action::Clock(targets, fault),
-            Action::KillAt(_, trap) => Action::KillAt(targets, trap),
+            Action::KillAt(_, crash_point) => Action::KillAt(targets, crash_point),
             Action::Processor(_, step) => Action::Processor(targets, step),
             other => other,
         }

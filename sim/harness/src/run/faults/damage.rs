@@ -1,5 +1,5 @@
-//! Faults of single members (traps, disks, clocks) and the healing of all faults. Also tracks
-//! whether each member's data can still be trusted.
+//! Faults of single members (crash points, disks, clocks) and the healing of all faults. Also
+//! tracks whether each member's data can still be trusted.
 //!
 //! A member that has lost synced data counts as permanently failed: scheduled faults and healing
 //! restart it only as a new member on an empty disk. A member with damage that its checksums detect
@@ -12,66 +12,68 @@ use detsim_record::{MemberIndex, PerMember, Severity, Time};
 use super::active_faults::ActiveFault;
 use crate::check::bounds::JOIN_PER_PEER;
 use crate::fault::Fault;
-use crate::fault::Subject;
-use crate::fault::{ClockFault, CrashTrigger, DiskFault, NetworkFault, Trap};
+use crate::fault::FaultTarget;
+use crate::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, NetworkFault};
 use crate::language::ast::Flag;
 use crate::run::member::{Damage, Role, launch};
 use crate::run::runner::{Runner, Stop};
 use crate::world::WorldError;
 
 impl Runner<'_> {
-    /// Arms a trap, or disarms it with `None`.
-    pub(super) fn act_trap(
+    /// Arms a crash point, or disarms it with `None`.
+    pub(super) fn arm_crash_point(
         &mut self,
         index: MemberIndex,
-        trap: Option<Trap>,
+        crash_point: Option<CrashPoint>,
     ) -> Result<bool, WorldError> {
         let member = &self.members[index];
-        // A disk trap can be armed before the process starts.
-        let can = match trap {
-            Some(trap) => member.is_up || !matches!(trap.occasion, CrashTrigger::Send(_)),
-            None => member.trap.is_some(),
+        // A disk crash point can be armed before the process starts.
+        let can = match crash_point {
+            Some(crash_point) => {
+                member.is_up || !matches!(crash_point.occasion, CrashTrigger::Send(_))
+            }
+            None => member.crash_point.is_some(),
         };
         if !can {
             return Ok(false);
         }
-        self.world.inject(Fault::CrashPoint(index, trap))?;
-        self.members[index].trap = trap;
-        match trap {
-            Some(_) => self.begin_member_fault(ActiveFault::Trap, index),
-            None => self.end_member_fault(ActiveFault::Trap, index),
+        self.world.inject(Fault::CrashPoint(index, crash_point))?;
+        self.members[index].crash_point = crash_point;
+        match crash_point {
+            Some(_) => self.begin_member_fault(ActiveFault::CrashPoint, index),
+            None => self.end_member_fault(ActiveFault::CrashPoint, index),
         }
         Ok(true)
     }
 
-    /// Handles a trap that has killed a process or cut its power.
-    pub(in crate::run) fn trapped(&mut self, member: MemberIndex) {
+    /// Handles a crash point that has killed a process or cut its power.
+    pub(in crate::run) fn crashed(&mut self, member: MemberIndex) {
         self.in_fault = true;
         self.went_down(member);
         self.in_fault = false;
-        let (trap, what) = self.take_trap(member);
-        if trap.is_some_and(|trap| trap.power) {
+        let (crash_point, what) = self.take_crash_point(member);
+        if crash_point.is_some_and(|crash_point| crash_point.power) {
             self.note_lost_power(member);
         }
         let what = format!("{what} {}", self.members[member].name);
-        self.incident(vec![member], what);
+        self.nemesis_event(vec![member], what);
         self.faults.any = true;
         self.note_healed();
-        if let Some(back) = trap.and_then(|trap| trap.back) {
+        if let Some(back) = crash_point.and_then(|crash_point| crash_point.back) {
             self.returning.push((self.world.now().after(back), member));
         }
     }
 
-    /// Removes a trap that has fired. Also returns its keyword: `kill` or `power-loss`.
-    pub(in crate::run) fn take_trap(
+    /// Removes a crash point that has fired. Also returns its keyword: `kill` or `power-loss`.
+    pub(in crate::run) fn take_crash_point(
         &mut self,
         member: MemberIndex,
-    ) -> (Option<Trap>, &'static str) {
-        let trap = self.members[member].trap.take();
+    ) -> (Option<CrashPoint>, &'static str) {
+        let crash_point = self.members[member].crash_point.take();
         self.omissions.stop_awaiting(member);
-        self.end_member_fault(ActiveFault::Trap, member);
-        let is_power = trap.is_some_and(|trap| trap.power);
-        (trap, if is_power { "power-loss" } else { "kill" })
+        self.end_member_fault(ActiveFault::CrashPoint, member);
+        let is_power = crash_point.is_some_and(|crash_point| crash_point.power);
+        (crash_point, if is_power { "power-loss" } else { "kill" })
     }
 
     /// Records a power loss, which loses any synced data that a disk fault left volatile.
@@ -104,7 +106,7 @@ impl Runner<'_> {
         fault: ClockFault,
     ) -> Result<(), WorldError> {
         self.world.inject(Fault::Clock(member, fault))?;
-        let before = self.world.effect_counts(Subject::Member(member));
+        let before = self.world.effect_counts(FaultTarget::Member(member));
         self.active_faults.clock(member, fault, before);
         Ok(())
     }
@@ -114,7 +116,7 @@ impl Runner<'_> {
         index: MemberIndex,
         fault: &DiskFault,
     ) -> Result<(), WorldError> {
-        let before = self.world.effect_counts(Subject::Member(index));
+        let before = self.world.effect_counts(FaultTarget::Member(index));
         let pending = self.pending_disk_errors(index);
         self.world.inject(Fault::Disk(index, fault.clone()))?;
         let member = &mut self.members[index];
@@ -183,7 +185,7 @@ impl Runner<'_> {
         moved.damaged = was.damaged;
         moved.role = was.role;
         moved.identity = identity;
-        moved.era = was.era;
+        moved.generation = was.generation;
         moved.added_to = was.added_to;
         let left = &mut self.members[from];
         left.role = Role::Outside;
@@ -215,15 +217,15 @@ impl Runner<'_> {
                 self.world.inject(Fault::Processor(member, Duration::ZERO))?;
                 self.end_member_fault(ActiveFault::Processor, member);
             }
-            self.act_trap(member, None)?;
-            // These marks belong to the `heal` incident, not to the resume or start below.
-            let ended = self.active_faults.take_marks(self.world);
+            self.arm_crash_point(member, None)?;
+            // These marks belong to the `heal` nemesis event, not to the resume or start below.
+            let ended = self.active_faults.take_events(self.world);
             if self.act_resume(member)? {
                 let what = format!("resume {}", self.members[member].name);
-                self.incident(vec![member], what);
+                self.nemesis_event(vec![member], what);
             }
             self.restart_after_fault(member)?;
-            self.active_faults.restore_marks(ended);
+            self.active_faults.restore_events(ended);
         }
         self.allow_for_joining();
         Ok(())
@@ -273,7 +275,7 @@ impl Runner<'_> {
                     (member.is_intact, member.damage) = (true, None);
                     let what = format!("{} serves after damage to its files", member.name);
                     self.end_member_fault(ActiveFault::Damage, index);
-                    self.incident(vec![index], what);
+                    self.nemesis_event(vec![index], what);
                     continue;
                 }
                 let name = &self.members[index].name;

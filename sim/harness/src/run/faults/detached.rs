@@ -48,43 +48,43 @@ impl Runner<'_> {
             Some(lookup) => lookup,
             None => self.call_with_lookup(&concrete.request, &LookupResult::default())?,
         };
-        let asked = PendingRequest { operation: concrete.clone(), via, is_question };
-        self.send_apart(asked, call);
+        let requested = PendingRequest { operation: concrete.clone(), via, is_question };
+        self.send_apart(requested, call);
         Ok(Some(concrete))
     }
 
-    fn send_apart(&mut self, asked: PendingRequest, call: Call) {
-        let (via, timeout) = (asked.via, asked.operation.timeout);
+    fn send_apart(&mut self, requested: PendingRequest, call: Call) {
+        let (via, timeout) = (requested.via, requested.operation.timeout);
         let (traffic, mut context) = self.traffic();
         let op = traffic.invoke_detached(via, call, timeout, &mut context);
-        self.asked.insert(op, asked);
+        self.requested.insert(op, requested);
     }
 
     /// Handles the completion of a detached operation or its lookup.
-    pub(in crate::run) fn answered(&mut self, asked: PendingRequest, outcome: &Outcome) {
-        if !asked.is_question {
-            self.note_configuration(asked.via, &asked.operation.request, outcome);
-            self.note_added(asked.via, &asked.operation.request, outcome);
+    pub(in crate::run) fn answered(&mut self, requested: PendingRequest, outcome: &Outcome) {
+        if !requested.is_question {
+            self.note_configuration(requested.via, &requested.operation.request, outcome);
+            self.note_added(requested.via, &requested.operation.request, outcome);
             let (word, text) = match outcome {
                 Outcome::Ok(_) => ("succeeds", ""),
                 Outcome::Fail(text) => ("fails: ", text.as_str()),
                 Outcome::Unknown(text) => ("may have failed: ", text.as_str()),
             };
-            let what = format!("{} {word}{text}", asked.operation);
-            return self.incident(vec![asked.via], what);
+            let what = format!("{} {word}{text}", requested.operation);
+            return self.nemesis_event(vec![requested.via], what);
         }
         let Outcome::Ok(reply) = outcome else { return };
         if let Body::Alarms(active) = &reply.body {
             for entry in active {
-                let asked = PendingRequest { is_question: false, ..asked.clone() };
-                self.send_apart(asked, Call::AlarmDisarm(*entry));
+                let requested = PendingRequest { is_question: false, ..requested.clone() };
+                self.send_apart(requested, Call::AlarmDisarm(*entry));
             }
             return;
         }
         if let Ok(call) =
-            self.call_with_lookup(&asked.operation.request, &LookupResult::from(reply))
+            self.call_with_lookup(&requested.operation.request, &LookupResult::from(reply))
         {
-            self.send_apart(PendingRequest { is_question: false, ..asked }, call);
+            self.send_apart(PendingRequest { is_question: false, ..requested }, call);
         }
     }
 
@@ -107,9 +107,9 @@ impl Runner<'_> {
 
     /// Updates the configuration of `via`'s cluster from a linearizable member list.
     pub(in crate::run) fn learn_members(&mut self, via: MemberIndex, listed: &[MemberEntry]) {
-        let era = self.members[via].era;
+        let generation = self.members[via].generation;
         for index in self.members.indices() {
-            if self.members[index].next_era() != era {
+            if self.members[index].next_generation() != generation {
                 continue;
             }
             let entry = listed.iter().find(|entry| self.is_entry_of(entry, index));
@@ -174,7 +174,9 @@ impl Runner<'_> {
 
     /// Whether a detached membership change is in flight.
     pub(super) fn is_changing(&self) -> bool {
-        self.asked.values().any(|asked| asked.operation.request.reconfigures().is_some())
+        self.requested
+            .values()
+            .any(|requested| requested.operation.request.reconfigures().is_some())
     }
 
     fn voters(&self) -> impl Iterator<Item = MemberIndex> {

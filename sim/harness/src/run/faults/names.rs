@@ -11,7 +11,7 @@ use super::active_faults::ActiveFault;
 use crate::capability::Capability;
 use crate::fault::End;
 use crate::fault::Fault;
-use crate::fault::Subject;
+use crate::fault::FaultTarget;
 use crate::language::ast::{Action, Address};
 use crate::language::flags::host_name;
 use crate::run::runner::{Runner, Stop};
@@ -56,10 +56,10 @@ impl Runner<'_> {
         let is_name = |it: ActiveFault| it == ActiveFault::Name;
         let before: BTreeSet<(End, End)> = self.active_faults.links(is_name).collect();
         for &(from, to) in before.difference(&links) {
-            self.active_faults.end(Subject::Link(from, to), is_name);
+            self.active_faults.end(FaultTarget::Link(from, to), is_name);
         }
         for &(from, to) in links.difference(&before) {
-            self.begin_subject_fault(ActiveFault::Name, Subject::Link(from, to));
+            self.begin_fault_on(ActiveFault::Name, FaultTarget::Link(from, to));
             self.faults.any = true;
         }
     }

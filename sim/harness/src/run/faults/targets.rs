@@ -107,12 +107,12 @@ impl Runner<'_> {
                 self.drawn(followers, 1)
             }
             Target::Minority => {
-                let many = (inside.len().max(1) - 1) / 2;
-                self.drawn(inside, many)
+                let count = (inside.len().max(1) - 1) / 2;
+                self.drawn(inside, count)
             }
             Target::Majority => {
-                let many = inside.len() / 2 + 1;
-                self.drawn(inside, many)
+                let count = inside.len() / 2 + 1;
+                self.drawn(inside, count)
             }
             Target::Any => {
                 let up = inside.into_iter().filter(|member| self.members[*member].is_up).collect();
@@ -125,10 +125,10 @@ impl Runner<'_> {
         })
     }
 
-    /// A random subset of `many` members, in ascending order.
-    fn drawn(&mut self, mut members: Vec<MemberIndex>, many: usize) -> Vec<MemberIndex> {
+    /// A random subset of `count` members, in ascending order.
+    fn drawn(&mut self, mut members: Vec<MemberIndex>, count: usize) -> Vec<MemberIndex> {
         self.target_stream.shuffle(&mut members);
-        members.truncate(many);
+        members.truncate(count);
         members.sort_unstable();
         members
     }

@@ -110,22 +110,26 @@ pub fn longest_outage(history: &History, measured: &Range<Time>) -> Option<Outag
     use RequestClass::{Get, Txn, Write};
     let period = &(period(history, measured.end).start.min(measured.start)..measured.end);
     let of = |classes: &[RequestClass]| {
-        let is_asked = |it: &&Operation| classes.iter().any(|class| is_of(*class, &it.call));
+        let is_requested = |it: &&Operation| classes.iter().any(|class| is_of(*class, &it.call));
         let within = history.operations.iter().filter(|it| period.start < it.completed);
-        longest_wait(&within.filter(is_asked).collect::<Vec<&Operation>>(), period, measured.start)
+        longest_wait(
+            &within.filter(is_requested).collect::<Vec<&Operation>>(),
+            period,
+            measured.start,
+        )
     };
     of(&[Write]).max(of(&[Write, Get, Txn]))
 }
 
 /// The longest time from a request, or from a success while it waited, to the next success, among
 /// those that end after `after`.
-fn longest_wait(asked: &[&Operation], period: &Range<Time>, after: Time) -> Option<Outage> {
+fn longest_wait(requested: &[&Operation], period: &Range<Time>, after: Time) -> Option<Outage> {
     let mut ends: Vec<Time> =
-        asked.iter().filter(|it| has_succeeded(it)).map(|it| it.completed).collect();
-    ends.push(asked.iter().map(|it| it.completed.min(period.end)).max()?);
+        requested.iter().filter(|it| has_succeeded(it)).map(|it| it.completed).collect();
+    ends.push(requested.iter().map(|it| it.completed.min(period.end)).max()?);
     ends.sort_unstable();
     // Requests are in the order of invocation, so the first that has not ended only moves on.
-    let mut waiting = asked.iter().peekable();
+    let mut waiting = requested.iter().peekable();
     let (mut since, mut longest) = (period.start, None);
     for end in ends {
         while waiting.next_if(|it| it.completed <= since).is_some() {}

@@ -78,14 +78,14 @@ impl Runner<'_> {
             Request::AlarmDisarm(Some(disarmed)) => {
                 Call::AlarmDisarm(self.alarm_entry(disarmed, known)?)
             }
-            Request::Concurrency(asked) => {
-                let mut asked = asked.clone();
+            Request::Concurrency(requested) => {
+                let mut requested = requested.clone();
                 if let ConcurrencyCall::Proclaim { contender, create_revision, .. }
-                | ConcurrencyCall::Resign { contender, create_revision } = &mut asked
+                | ConcurrencyCall::Resign { contender, create_revision } = &mut requested
                 {
                     *create_revision = self.leader_revision(contender)?;
                 }
-                Call::Concurrency(Box::new(asked))
+                Call::Concurrency(Box::new(requested))
             }
             other => plain_call(other),
         })
@@ -172,7 +172,7 @@ fn plain_call(request: &Request) -> Call {
         Request::Login { user, password } => {
             Call::Authenticate { user: user.clone(), password: password.clone() }
         }
-        Request::Auth(asked) => Call::Auth(Box::new(asked.clone())),
+        Request::Auth(requested) => Call::Auth(Box::new(requested.clone())),
         Request::Save { backup } => Call::Snapshot { into: backup.clone() },
         other => unreachable!("`{other}` needs something to be known"),
     }

@@ -103,8 +103,8 @@ impl Runner<'_> {
             Expect::TermBelow(term) => self.expect_term_below(*term)?,
             Expect::ReadsSucceed => self.expect_reads_succeed()?,
             Expect::Budget(budget) => self.expect_budget(budget)?,
-            Expect::Finding(what) => self.wanted.push(what.clone()),
-            Expect::Checked(what) => self.wanted_checks.push(what.clone()),
+            Expect::Finding(what) => self.expected.push(what.clone()),
+            Expect::Checked(what) => self.expected_checks.push(what.clone()),
         }
         Ok(concrete)
     }
@@ -112,17 +112,21 @@ impl Runner<'_> {
     /// Remarks on a condition that held because it could not have failed.
     pub(in crate::run) fn note_vacuous(&mut self, concrete: &Expect) -> Result<(), Stop> {
         if let Some(why) = self.why_vacuous(concrete)? {
-            let said = format!("expect {concrete}");
-            self.omissions.leave_out(&said, &format!("tested nothing: {why}"));
+            let given = format!("expect {concrete}");
+            self.omissions.leave_out(&given, &format!("tested nothing: {why}"));
         }
         Ok(())
     }
 
     /// Why a condition, with its targets resolved, could not have failed, if so.
     fn why_vacuous(&mut self, expect: &Expect) -> Result<Option<&'static str>, Stop> {
-        let mut has_none = |targets: &[Target], is_it: fn(&Member) -> bool| -> Result<bool, Stop> {
-            Ok(!self.indices_of(targets)?.into_iter().any(|member| is_it(&self.members[member])))
-        };
+        let mut has_none =
+            |targets: &[Target], predicate: fn(&Member) -> bool| -> Result<bool, Stop> {
+                Ok(!self
+                    .indices_of(targets)?
+                    .into_iter()
+                    .any(|member| predicate(&self.members[member])))
+            };
         Ok(match expect {
             Expect::NoLeader { among, .. } if has_none(among, |it| it.is_up)? => {
                 Some("none of these members ran")
@@ -234,9 +238,9 @@ impl Runner<'_> {
         };
         let exit = self.history.exits[index].clone();
         if code.is_some_and(|code| code != exit.code) {
-            let wanted = code.unwrap_or_default();
+            let expected = code.unwrap_or_default();
             let what = format!(
-                "{name} exits with code {} instead of {wanted}: \"{}\"",
+                "{name} exits with code {} instead of {expected}: \"{}\"",
                 exit.code, exit.reason
             );
             return Err(self.unmet("exit-code", what));
@@ -384,9 +388,9 @@ impl Runner<'_> {
         within: Duration,
         what: &str,
     ) -> Result<(), Stop> {
-        let mut wanted = Vec::new();
+        let mut expected = Vec::new();
         for name in names {
-            wanted.push(self.index_of(name)?);
+            expected.push(self.index_of(name)?);
         }
         let until = self.world.now().after(self.time_limit(within));
         loop {
@@ -398,7 +402,7 @@ impl Runner<'_> {
             };
             let is_there =
                 |member: &MemberIndex| found.iter().any(|entry| self.is_entry_of(entry, *member));
-            if found.len() == wanted.len() && wanted.iter().all(is_there) {
+            if found.len() == expected.len() && expected.iter().all(is_there) {
                 return Ok(());
             }
             if self.world.now() >= until {

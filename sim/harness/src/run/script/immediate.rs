@@ -40,7 +40,8 @@ impl Runner<'_> {
 
     /// Why a repair that is always possible changes nothing, if so.
     fn nothing_to_repair(&self, action: &Action) -> Option<&'static str> {
-        let lacks = |is_it| !self.members.indices().any(|it| self.active_faults.has_any(it, is_it));
+        let lacks =
+            |predicate| !self.members.indices().any(|it| self.active_faults.has_any(it, predicate));
         let is_cut = |it| matches!(it, ActiveFault::Cut(_));
         match action {
             Action::Heal(None) if !self.faults.any => Some("no fault was injected"),

@@ -40,16 +40,17 @@ impl Runner<'_> {
         self.omissions.expects();
         let members = self.idle_hosts(targets)?;
         let named = self.named(&members);
-        let said = Statement::DefragmentOffline { targets: named.clone(), expect: expect.to_vec() };
+        let given =
+            Statement::DefragmentOffline { targets: named.clone(), expect: expect.to_vec() };
         for &member in &members {
             self.begin_member_fault(ActiveFault::Operation, member);
         }
-        self.incident(members.clone(), said.to_string());
+        self.nemesis_event(members.clone(), given.to_string());
         for member in members {
             let result = self.defragment_host(member)?;
             if let Some((answer, found)) = unmet(expect, &result) {
                 let name = &self.members[member].name;
-                let what = format!("`{said}` on {name}: expected {answer}, found {found}");
+                let what = format!("`{given}` on {name}: expected {answer}, found {found}");
                 return Err(self.unmet("defragment", what));
             }
         }
@@ -70,27 +71,27 @@ impl Runner<'_> {
         traffic.note(Call::Snapshot { into: backup.to_owned() }, now, body, context);
         self.history.imported = self.history.imported.max(imported.revision);
         let what = format!("backup {backup} is {file}, at revision {}", imported.revision);
-        self.incident(Vec::new(), what);
+        self.nemesis_event(Vec::new(), what);
         Ok(())
     }
 
     /// Checks the status of a saved snapshot.
     pub(in crate::run) fn inspect(&mut self, backup: &str, expect: &[Answer]) -> Result<(), Stop> {
         self.omissions.expects();
-        let said = Statement::Inspect { backup: backup.to_owned(), expect: expect.to_vec() };
+        let given = Statement::Inspect { backup: backup.to_owned(), expect: expect.to_vec() };
         let status = self.backups()?.backup_status(backup)?;
         let actual = match &status {
             Ok(status) => status.to_string(),
             Err(exit) => format!("fail {:?}", exit.reason),
         };
-        self.incident(Vec::new(), format!("backup {backup} status: {actual}"));
+        self.nemesis_event(Vec::new(), format!("backup {backup} status: {actual}"));
         let expect = if expect.is_empty() { &[Answer::Ok] } else { expect };
         for answer in expect {
             let holds = match (answer, &status) {
                 (Answer::Any, _) | (Answer::Ok, Ok(_)) => true,
                 (Answer::Fail(text), Err(exit)) => exit.reason.contains(text.as_str()),
                 (Answer::Revision(revision), Ok(status)) => status.revision == *revision,
-                (Answer::Count(many), Ok(status)) => i128::from(status.keys) == i128::from(*many),
+                (Answer::Count(count), Ok(status)) => i128::from(status.keys) == i128::from(*count),
                 (Answer::Hash(other), Ok(status)) => self
                     .backups()?
                     .backup_status(other)?
@@ -98,7 +99,7 @@ impl Runner<'_> {
                 _ => false,
             };
             if !holds {
-                let what = format!("`{said}`: expected {answer}, found {actual}");
+                let what = format!("`{given}`: expected {answer}, found {actual}");
                 return Err(self.unmet("backup", what));
             }
         }

@@ -21,8 +21,8 @@ pub struct Omissions {
 
 impl Omissions {
     /// Records that a statement was reached.
-    pub fn reach(&mut self, said: &Statement) {
-        if matches!(said, Statement::Expect(_) | Statement::Converge { .. }) {
+    pub fn reach(&mut self, given: &Statement) {
+        if matches!(given, Statement::Expect(_) | Statement::Converge { .. }) {
             self.expects();
         }
     }
@@ -38,25 +38,25 @@ impl Omissions {
     }
 
     /// Records that a statement was not carried out.
-    pub fn leave_out(&mut self, said: &dyn Display, why: &str) {
-        let remark = format!("`{said}` {why}");
+    pub fn leave_out(&mut self, given: &dyn Display, why: &str) {
+        let remark = format!("`{given}` {why}");
         if !self.left_out.contains(&remark) {
             self.left_out.push(remark);
         }
     }
 
     /// Records that a statement or `at` line had no effect.
-    pub fn did_nothing(&mut self, said: &Statement) {
-        let (Statement::Do(action) | Statement::At(_, action)) = said else { return };
-        self.leave_out(said, &format!("did nothing: {}", why_idle(action)));
+    pub fn did_nothing(&mut self, given: &Statement) {
+        let (Statement::Do(action) | Statement::At(_, action)) = given else { return };
+        self.leave_out(given, &format!("did nothing: {}", why_idle(action)));
     }
 
-    /// Records that a trap was armed.
+    /// Records that a crash point was armed.
     pub fn awaits(&mut self, member: MemberIndex, action: &Action) {
         self.awaited.push((member, action.to_string()));
     }
 
-    /// Records that a trap fired or was disarmed.
+    /// Records that a crash point fired or was disarmed.
     pub fn stop_awaiting(&mut self, member: MemberIndex) {
         self.awaited.retain(|(whose, _)| *whose != member);
     }
@@ -65,8 +65,8 @@ impl Omissions {
     /// `judged` is the number of `checked` lines, if checkers ran.
     pub fn remarks(self, unanswered: &[&str], judged: Option<usize>) -> Vec<String> {
         let mut remarks = self.left_out;
-        for (_, said) in self.awaited {
-            let remark = format!("`{said}` never happened");
+        for (_, given) in self.awaited {
+            let remark = format!("`{given}` never happened");
             if !remarks.contains(&remark) {
                 remarks.push(remark);
             }

@@ -230,8 +230,8 @@ impl Runner<'_> {
             return Ok(Err(Ended { op: None, outcome: Outcome::Fail(what) }));
         }
         // Use a new client id when switching to another cluster.
-        let era = self.members[via].era;
-        if std::mem::replace(&mut self.asked_era, era) != era {
+        let generation = self.members[via].generation;
+        if std::mem::replace(&mut self.last_generation, generation) != generation {
             self.traffic.renew_script();
         }
         let (traffic, mut context) = self.traffic();
@@ -303,7 +303,7 @@ impl Runner<'_> {
         match outcome {
             Outcome::Ok(reply) => {
                 let Ok(index) = self.index_of(name) else { return };
-                let added_to = self.members[via].era;
+                let added_to = self.members[via].generation;
                 let member = &mut self.members[index];
                 member.role = role;
                 if let (Request::MemberAdd { .. }, Body::Members { added, .. }) =
@@ -333,15 +333,15 @@ pub(super) fn compare(
 ) -> Result<(), String> {
     let holds = match (answer, outcome) {
         (Answer::Any, _) | (Answer::Ok, Outcome::Ok(_)) => true,
-        (Answer::Fail(wanted), Outcome::Fail(text))
-        | (Answer::Unknown(wanted), Outcome::Unknown(text))
-        | (Answer::Error(wanted), Outcome::Fail(text) | Outcome::Unknown(text)) => {
-            text.contains(wanted.as_str())
+        (Answer::Fail(expected), Outcome::Fail(text))
+        | (Answer::Unknown(expected), Outcome::Unknown(text))
+        | (Answer::Error(expected), Outcome::Fail(text) | Outcome::Unknown(text)) => {
+            text.contains(expected.as_str())
         }
         (Answer::Alarm(_), Outcome::Ok(Reply { body: Body::Alarms(active), .. })) => {
             alarm.is_some_and(|alarm| active.contains(&alarm))
         }
-        (wanted, Outcome::Ok(reply)) => compare_reply(wanted, reply),
+        (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
         _ => false,
     };
     if holds { Ok(()) } else { Err(show(outcome)) }
@@ -358,9 +358,9 @@ fn cancellation(message: &WatchMessage) -> Option<String> {
 /// Like `compare`, for the events of a watch.
 fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Result<(), String> {
     let holds = match answer {
-        Answer::Events(wanted) => received == wanted,
+        Answer::Events(expected) => received == expected,
         Answer::None => received.is_empty(),
-        Answer::Count(many) => received.len() as i64 == *many,
+        Answer::Count(count) => received.len() as i64 == *count,
         _ => return compare(answer, None, outcome),
     };
     match outcome {
@@ -371,20 +371,20 @@ fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Re
     }
 }
 
-fn compare_reply(wanted: &Answer, reply: &Reply) -> bool {
-    match wanted {
+fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
+    match expected {
         Answer::Value(value) => {
             let kvs = keys(&reply.body);
             matches!(kvs.as_slice(), [kv] if kv.value == Blob::text(value))
         }
-        Answer::ClusterVersion(wanted) => {
-            matches!(&reply.body, Body::Downgrade { version } if version == wanted)
+        Answer::ClusterVersion(expected) => {
+            matches!(&reply.body, Body::Downgrade { version } if version == expected)
         }
         Answer::None => count(&reply.body) == 0,
-        Answer::Count(many) => count(&reply.body) == *many,
-        Answer::Keys(wanted) => {
+        Answer::Count(total) => count(&reply.body) == *total,
+        Answer::Keys(expected) => {
             let found = keys(&reply.body).into_iter().map(|kv| &kv.key);
-            found.eq(&wanted.iter().map(|key| Blob::text(key)).collect::<Vec<Blob>>())
+            found.eq(&expected.iter().map(|key| Blob::text(key)).collect::<Vec<Blob>>())
         }
         Answer::Ttl(seconds) => match &reply.body {
             Body::LeaseGrant { ttl_s, .. }
@@ -441,8 +441,10 @@ fn show(outcome: &Outcome) -> String {
             let shown = kvs.iter().take(5).map(|kv| format!("{:?}={:?}", kv.key, kv.value));
             let shown: Vec<String> = shown.collect();
             let revision = reply.header.revision;
-            let many = count(&reply.body);
-            format!("ok revision={revision} count={many} {}", shown.join(" ")).trim_end().to_owned()
+            let total = count(&reply.body);
+            format!("ok revision={revision} count={total} {}", shown.join(" "))
+                .trim_end()
+                .to_owned()
         }
     }
 }

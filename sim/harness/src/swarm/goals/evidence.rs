@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, Call, Committed, FaultKind, LastingFault, Mark, MemberIndex, OpId, Operation, Outcome,
-    RaftRole, RaftState, Reply, RunRecord, Time, Txn, TxnOp, WatchMessage, lasting_faults,
+    Applied, Call, Committed, FaultEvent, FaultKind, LastingFault, MemberIndex, OpId, Operation,
+    Outcome, RaftRole, RaftState, Reply, RunRecord, Time, Txn, TxnOp, WatchMessage, lasting_faults,
 };
 
 /// One member's time as leader of a term.
@@ -48,7 +48,7 @@ impl<'a> Evidence<'a> {
         let committed = run.internals.committed.iter();
         let committed = committed.filter_map(|entry| Some((entry.op?, entry.at)));
         let leads = run.internals.raft.iter().filter(|state| state.role == RaftRole::Leader);
-        let lasting = lasting_faults(&run.history.incidents);
+        let lasting = lasting_faults(&run.history.nemesis_events);
         let faults = |kind| lasting.iter().filter(|it| it.fault.kind == kind).copied().collect();
         Evidence {
             run,
@@ -66,14 +66,14 @@ impl<'a> Evidence<'a> {
     }
 
     /// When the first matching operation was invoked.
-    pub fn invocation(&self, mut is_it: impl FnMut(&Operation) -> bool) -> Option<Time> {
-        Some(self.operations().find(|operation| is_it(operation))?.invoked)
+    pub fn invocation(&self, mut predicate: impl FnMut(&Operation) -> bool) -> Option<Time> {
+        Some(self.operations().find(|operation| predicate(operation))?.invoked)
     }
 
     /// When the first matching successful operation was invoked.
-    pub fn success(&self, mut is_it: impl FnMut(&Operation, &Reply) -> bool) -> Option<Time> {
+    pub fn success(&self, mut predicate: impl FnMut(&Operation, &Reply) -> bool) -> Option<Time> {
         self.invocation(|operation| match &operation.outcome {
-            Some(Outcome::Ok(reply)) => is_it(operation, reply),
+            Some(Outcome::Ok(reply)) => predicate(operation, reply),
             _ => false,
         })
     }
@@ -89,18 +89,18 @@ impl<'a> Evidence<'a> {
     }
 
     /// When a client got the first matching watch message.
-    pub fn watch_message(&self, is_it: fn(&WatchMessage) -> bool) -> Option<Time> {
-        Some(self.run.history.watched.iter().find(|watched| is_it(&watched.message))?.at)
+    pub fn watch_message(&self, predicate: fn(&WatchMessage) -> bool) -> Option<Time> {
+        Some(self.run.history.watched.iter().find(|watched| predicate(&watched.message))?.at)
     }
 
     /// When the first matching entry was committed.
-    pub fn commit(&self, is_it: impl Fn(&Committed) -> bool) -> Option<Time> {
-        Some(self.run.internals.committed.iter().find(|entry| is_it(entry))?.at)
+    pub fn commit(&self, predicate: impl Fn(&Committed) -> bool) -> Option<Time> {
+        Some(self.run.internals.committed.iter().find(|entry| predicate(entry))?.at)
     }
 
     /// The first matching change from one leader to the next.
-    pub fn succession(&self, is_it: impl Fn(&Leadership, &Leadership) -> bool) -> Option<Time> {
-        Some(self.leaderships.windows(2).find(|pair| is_it(&pair[0], &pair[1]))?[1].from)
+    pub fn succession(&self, predicate: impl Fn(&Leadership, &Leadership) -> bool) -> Option<Time> {
+        Some(self.leaderships.windows(2).find(|pair| predicate(&pair[0], &pair[1]))?[1].from)
     }
 
     /// When the entry of an operation was committed, if it was.
@@ -125,9 +125,11 @@ impl<'a> Evidence<'a> {
     }
 
     /// The first matching change of a member's raft state, within one incarnation.
-    pub fn raft_step(&self, is_it: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
+    pub fn raft_step(&self, predicate: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
         pairs(&self.run.internals.raft, |state| state.member)
-            .find(|(before, after)| before.incarnation == after.incarnation && is_it(before, after))
+            .find(|(before, after)| {
+                before.incarnation == after.incarnation && predicate(before, after)
+            })
             .map(|(_, after)| after.at)
     }
 
@@ -138,9 +140,9 @@ impl<'a> Evidence<'a> {
     }
 
     /// The first matching pair of consecutive `Applied` records of a member.
-    pub fn application(&self, is_it: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
+    pub fn application(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
         pairs(&self.run.internals.applied, |applied| applied.member)
-            .find(|(before, after)| is_it(before, after))
+            .find(|(before, after)| predicate(before, after))
             .map(|(_, after)| after.at)
     }
 }
@@ -202,9 +204,9 @@ fn leaderships(run: &RunRecord) -> Vec<Leadership> {
 
 /// The time and member of every process termination.
 fn downs(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex)> {
-    run.history.incidents.iter().flat_map(|incident| {
-        incident.marks.iter().filter_map(|mark| match mark {
-            Mark::Ended(member) => Some((incident.at, *member)),
+    run.history.nemesis_events.iter().flat_map(|event| {
+        event.fault_events.iter().filter_map(|fault_event| match fault_event {
+            FaultEvent::Ended(member) => Some((event.at, *member)),
             _ => None,
         })
     })

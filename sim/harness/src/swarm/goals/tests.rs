@@ -1,8 +1,8 @@
 //! Tests on small hand-written records: each goal is reached by its condition, not by near misses.
 
 use detsim_record::{
-    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, Incident, MemberIndex,
-    MemberName, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
+    Blob, ClientId, Committed, Effect, Fault, FaultKind, Header, History, MemberIndex, MemberName,
+    NemesisEvent, OpId, Put, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;
@@ -17,17 +17,17 @@ fn run() -> RunRecord {
     RunRecord { history, ..RunRecord::of("swarm", 1) }
 }
 
-fn incident(run: &mut RunRecord, at: u64, mark: Mark) {
-    let incident = Incident::plain(ms(at), vec![MemberIndex(0)], "for a reader");
-    run.history.incidents.push(Incident { marks: vec![mark], ..incident });
+fn nemesis_event(run: &mut RunRecord, at: u64, fault_event: FaultEvent) {
+    let event = NemesisEvent::plain(ms(at), vec![MemberIndex(0)], "for a reader");
+    run.history.nemesis_events.push(NemesisEvent { fault_events: vec![fault_event], ..event });
 }
 
 /// Adds a fault on the first member between two times.
 fn fault(run: &mut RunRecord, kind: FaultKind, (from, to): (u64, u64)) {
     let fault =
         Fault { id: 0, kind, members: vec![MemberIndex(0)], links: Vec::new(), rate_ppm: None };
-    incident(run, from, Mark::Begins(fault));
-    incident(run, to, Mark::ends(0, Effect::new()));
+    nemesis_event(run, from, FaultEvent::Begins(fault));
+    nemesis_event(run, to, FaultEvent::ends(0, Effect::new()));
 }
 
 fn raft(run: &mut RunRecord, at: u64, member: usize, (term, role): (u64, RaftRole), last: u64) {
@@ -67,7 +67,15 @@ fn put() -> Call {
 fn committed(run: &mut RunRecord, at: u64, command: Command, op: Option<OpId>) {
     let index = run.internals.committed.len() as u64 + 1;
     let at = ms(at);
-    run.internals.committed.push(Committed { at, cluster: 1, era: 0, index, term: 2, command, op });
+    run.internals.committed.push(Committed {
+        at,
+        cluster: 1,
+        generation: 0,
+        index,
+        term: 2,
+        command,
+        op,
+    });
 }
 
 fn has(run: &RunRecord, goal: &str) -> bool {
@@ -110,7 +118,7 @@ fn a_replaced_leader_is_stale_until_it_steps_down() {
 fn a_killed_leader_does_not_count_as_a_second_leader() {
     let mut run = run();
     raft(&mut run, 10, 0, (2, RaftRole::Leader), 1);
-    incident(&mut run, 50, Mark::Ended(MemberIndex(0)));
+    nemesis_event(&mut run, 50, FaultEvent::Ended(MemberIndex(0)));
     raft(&mut run, 100, 1, (3, RaftRole::Leader), 1);
     assert!(!has(&run, "two-leaders"));
 }

@@ -15,7 +15,7 @@ use super::recipe::{self, Recipe, Token};
 use crate::seed::{Draw, Stream};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
-use crate::workload::{Clients, wake_within, whom};
+use crate::workload::{Clients, targets, wake_within};
 
 /// Retries of an operation before the contender abandons its session.
 const REPEATS_MAX: u32 = 5;
@@ -42,7 +42,7 @@ pub(super) struct ContenderConfig {
 
 /// A contender's current or next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ContenderStep {
     /// Opens a session.
     Grant,
     /// Creates its key.
@@ -64,7 +64,7 @@ enum Stage {
 /// A contender. Its session is shared with its renewer.
 pub(super) struct Contender {
     generator: ValueGenerator,
-    stage: Stage,
+    stage: ContenderStep,
     /// The name of the lock or election.
     name: String,
     /// The value of the contender's key.
@@ -86,7 +86,7 @@ impl Contender {
     pub fn new(config: &ContenderConfig, slot: usize) -> Contender {
         Contender {
             generator: ValueGenerator::new(&config.prefix, slot),
-            stage: Stage::Grant,
+            stage: ContenderStep::Grant,
             name: String::new(),
             value: Blob::default(),
             token: None,
@@ -118,7 +118,7 @@ impl Contender {
             return;
         }
         let call = self.call(config, clients.stream(slot));
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         if matches!(call, Call::Watch(_)) {
             self.has_watch = true;
             wake_within(slot, config.wait_timeout, clients);
@@ -152,10 +152,12 @@ impl Contender {
                 self.begin_again();
             }
         }
-        let is_watching = matches!(self.stage, Stage::Wait { watches: true, .. });
+        let is_watching = matches!(self.stage, ContenderStep::Wait { watches: true, .. });
         let (low, high) = match self.lease {
             _ if !is_settled => AFTER_FAILURE,
-            Some(held) if self.is_careless && matches!(self.stage, Stage::Hold { left: 1 }) => {
+            Some(held)
+                if self.is_careless && matches!(self.stage, ContenderStep::Hold { left: 1 }) =>
+            {
                 let ttl = Duration::from_secs(held.ttl_s as u64);
                 (ttl, ttl + TOO_LONG)
             }
@@ -166,7 +168,7 @@ impl Contender {
     }
 
     fn begin_again(&mut self) {
-        self.stage = Stage::Grant;
+        self.stage = ContenderStep::Grant;
         (self.token, self.lease, self.is_lost) = (None, None, false);
         (self.repeats, self.has_patience) = (0, true);
     }
@@ -174,21 +176,21 @@ impl Contender {
     fn call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         let lease = self.lease.map_or(0, |held| held.id);
         match (self.stage, &self.token) {
-            (Stage::Enter, _) => {
+            (ContenderStep::Enter, _) => {
                 recipe::enter(config.recipe, &self.name, lease, self.value.clone())
             }
-            (Stage::Look, Some(token)) => recipe::predecessor(&self.name, token),
-            (Stage::Wait { revision, watches }, Some(token)) => match &self.before {
+            (ContenderStep::Look, Some(token)) => recipe::predecessor(&self.name, token),
+            (ContenderStep::Wait { revision, watches }, Some(token)) => match &self.before {
                 Some(key) if watches => recipe::await_change(key, revision),
                 _ => recipe::predecessor(&self.name, token),
             },
-            (Stage::Confirm, Some(token)) => Call::Range(recipe::get(&token.key)),
-            (Stage::Hold { .. }, Some(token)) => {
+            (ContenderStep::Confirm, Some(token)) => Call::Range(recipe::get(&token.key)),
+            (ContenderStep::Hold { .. }, Some(token)) => {
                 let token = token.clone();
                 self.write(&token, lease, config.recipe, stream)
             }
-            (Stage::Leave, Some(token)) => recipe::leave(config.recipe, token),
-            (Stage::Revoke, _) => Call::LeaseRevoke { id: lease },
+            (ContenderStep::Leave, Some(token)) => recipe::leave(config.recipe, token),
+            (ContenderStep::Revoke, _) => Call::LeaseRevoke { id: lease },
             _ => self.grant(config, stream),
         }
     }
@@ -242,45 +244,49 @@ impl Contender {
             _ => None,
         };
         match (self.stage, body) {
-            (Stage::Grant, _) => {
+            (ContenderStep::Grant, _) => {
                 self.lease = granted(call, outcome).filter(|_| body.is_some());
                 if self.lease.is_some() {
-                    self.stage = Stage::Enter;
+                    self.stage = ContenderStep::Enter;
                 }
                 return self.lease.is_some();
             }
-            (Stage::Enter, Some((Body::Txn(reply), revision))) => {
+            (ContenderStep::Enter, Some((Body::Txn(reply), revision))) => {
                 self.entered(reply, revision, config, stream);
             }
-            (Stage::Look | Stage::Wait { .. }, _) if !self.has_patience => {
-                self.stage = Stage::Leave;
+            (ContenderStep::Look | ContenderStep::Wait { .. }, _) if !self.has_patience => {
+                self.stage = ContenderStep::Leave;
             }
-            (Stage::Look | Stage::Wait { .. }, Some((Body::Range(reply), revision))) => {
+            (
+                ContenderStep::Look | ContenderStep::Wait { .. },
+                Some((Body::Range(reply), revision)),
+            ) => {
                 self.met(reply.kvs.first(), revision, config, stream);
             }
-            (Stage::Wait { watches: true, .. }, _) => self.stage = Stage::Look,
-            (Stage::Confirm, Some((Body::Range(reply), _))) => {
+            (ContenderStep::Wait { watches: true, .. }, _) => self.stage = ContenderStep::Look,
+            (ContenderStep::Confirm, Some((Body::Range(reply), _))) => {
                 let own = self.token.as_ref().map(|token| token.create_revision);
                 if reply.kvs.first().map(|kv| kv.create_revision) == own {
-                    self.stage = Stage::Hold { left: 1 + stream.below(config.writes.max(1)) };
+                    self.stage =
+                        ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) };
                 } else {
                     self.begin_again();
                 }
             }
-            (Stage::Hold { left }, _) => {
+            (ContenderStep::Hold { left }, _) => {
                 let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded);
                 match left {
                     _ if is_stopped => self.begin_again(),
-                    0 | 1 => self.stage = Stage::Leave,
-                    left => self.stage = Stage::Hold { left: left - 1 },
+                    0 | 1 => self.stage = ContenderStep::Leave,
+                    left => self.stage = ContenderStep::Hold { left: left - 1 },
                 }
             }
-            (Stage::Leave, Some(_)) => {
+            (ContenderStep::Leave, Some(_)) => {
                 (self.token, self.has_patience) = (None, true);
                 let stays = stream.below(2) == 0 && !self.is_careless;
-                self.stage = if stays { Stage::Enter } else { Stage::Revoke };
+                self.stage = if stays { ContenderStep::Enter } else { ContenderStep::Revoke };
             }
-            (Stage::Revoke, Some(_)) => self.begin_again(),
+            (ContenderStep::Revoke, Some(_)) => self.begin_again(),
             _ => return false,
         }
         true
@@ -302,7 +308,7 @@ impl Contender {
         let create_revision = first(0).map_or(revision, |kv| kv.create_revision);
         let owns = first(1).is_some_and(|kv| kv.key == key);
         (self.token, self.before) = (Some(Token { key, create_revision }), None);
-        self.stage = Stage::Look;
+        self.stage = ContenderStep::Look;
         if owns {
             self.met(None, revision, config, stream);
         }
@@ -319,10 +325,12 @@ impl Contender {
         self.stage = match before {
             Some(kv) => {
                 self.before = Some(kv.key.clone());
-                Stage::Wait { revision, watches: stream.below(3) != 0 }
+                ContenderStep::Wait { revision, watches: stream.below(3) != 0 }
             }
-            None if self.before.is_some() && config.recipe == Recipe::Lock => Stage::Confirm,
-            None => Stage::Hold { left: 1 + stream.below(config.writes.max(1)) },
+            None if self.before.is_some() && config.recipe == Recipe::Lock => {
+                ContenderStep::Confirm
+            }
+            None => ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) },
         };
     }
 }

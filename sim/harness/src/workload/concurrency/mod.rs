@@ -19,36 +19,36 @@ use self::contender::{Contender, ContenderConfig};
 use self::observer::Observer;
 use self::recipe::Recipe;
 use super::lease::is_gone;
-use super::{Clients, Workload, wake_within, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Workload, targets, wake_within};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 
 const CLIENTS: Parameter = Parameter {
     name: "clients",
-    kind: Kind::Count,
+    kind: ValueType::Count,
     default: "4",
     meaning: "number of contending clients",
 };
 const TTL: Parameter = Parameter {
     name: "ttl",
-    kind: Kind::Span,
+    kind: ValueType::Span,
     default: "2s..5s",
     meaning: "TTL of a session's lease, in whole seconds",
 };
 const PAUSE: Parameter = Parameter {
     name: "pause",
-    kind: Kind::Span,
+    kind: ValueType::Span,
     default: "10ms..200ms",
     meaning: "how long a client pauses between operations",
 };
 const WAIT_TIMEOUT: Parameter = Parameter {
     name: "patience",
-    kind: Kind::Span,
+    kind: ValueType::Span,
     default: "3s..15s",
     meaning: "how long a client watches for its turn before it gives up",
 };
 const CARELESS: Parameter = Parameter {
     name: "careless",
-    kind: Kind::Percent,
+    kind: ValueType::Percent,
     default: "15%",
     meaning: "share of sessions that are not kept alive while their holders continue",
 };
@@ -61,10 +61,15 @@ pub const LOCK: Entry = Entry {
               fence",
     parameters: &[
         CLIENTS,
-        Parameter { name: "locks", kind: Kind::Count, default: "2", meaning: "number of locks" },
+        Parameter {
+            name: "locks",
+            kind: ValueType::Count,
+            default: "2",
+            meaning: "number of locks",
+        },
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "lock",
             meaning: "prefix of keys and values",
         },
@@ -73,7 +78,7 @@ pub const LOCK: Entry = Entry {
         WAIT_TIMEOUT,
         Parameter {
             name: "writes",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "6",
             meaning: "maximum uses of the lock before it is released",
         },
@@ -90,19 +95,19 @@ pub const ELECTION: Entry = Entry {
         CLIENTS,
         Parameter {
             name: "observers",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "2",
             meaning: "how many clients observe",
         },
         Parameter {
             name: "elections",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "1",
             meaning: "number of elections",
         },
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "elect",
             meaning: "prefix of keys and values",
         },
@@ -111,7 +116,7 @@ pub const ELECTION: Entry = Entry {
         WAIT_TIMEOUT,
         Parameter {
             name: "writes",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "maximum proclamations before a leader resigns",
         },
@@ -191,7 +196,7 @@ impl ConcurrencyWorkload {
 fn keep(contender: &Contender, slot: usize, clients: &mut dyn Clients) {
     match contender.kept() {
         Some(held) => {
-            let member = whom(slot, clients);
+            let member = targets(slot, clients);
             clients.invoke(slot, member, Call::LeaseKeepAlive { id: held.id });
         }
         None => clients.wake(slot, clients.now().after(IDLE)),

@@ -8,7 +8,7 @@ use detsim_record::{Call, Outcome, Watch};
 use super::contender::ContenderConfig;
 use super::recipe;
 use crate::seed::Draw;
-use crate::workload::{Clients, wake_within, whom};
+use crate::workload::{Clients, targets, wake_within};
 
 /// How long its watches stay open.
 const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
@@ -18,7 +18,7 @@ const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_s
 pub(super) struct Observer {
     /// The election to watch next, and the revision at which it was read.
     seen: Option<(String, i64)>,
-    asked: String,
+    requested: String,
     has_watch: bool,
 }
 
@@ -44,11 +44,11 @@ impl Observer {
             }
             None => {
                 let number = clients.stream(slot).below(config.contests.max(1));
-                self.asked = format!("{}{number}", config.prefix);
-                Call::Range(recipe::contenders(&self.asked, 1))
+                self.requested = format!("{}{number}", config.prefix);
+                Call::Range(recipe::contenders(&self.requested, 1))
             }
         };
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 
@@ -64,7 +64,7 @@ impl Observer {
             && let Outcome::Ok(reply) = outcome
             && clients.stream(slot).below(2) == 0
         {
-            self.seen = Some((self.asked.clone(), reply.header.revision));
+            self.seen = Some((self.requested.clone(), reply.header.revision));
         }
         wake_within(slot, config.pause, clients);
     }

@@ -17,7 +17,7 @@ const PROGRESS_MS: u64 = 300;
 
 /// An informer's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Stage {
+enum InformerPhase {
     /// Fetches the first page, or the one after this key at this revision.
     List(Option<(Blob, i64)>),
     /// Is up to date through this revision.
@@ -28,7 +28,7 @@ enum Stage {
 #[derive(Debug)]
 pub(super) struct Informer {
     resource: Blob,
-    stage: Stage,
+    stage: InformerPhase,
     is_open: bool,
     /// The watch was cancelled because history is compacted.
     is_expired: bool,
@@ -41,7 +41,7 @@ impl Informer {
     pub fn new(resource: &str) -> Informer {
         Informer {
             resource: Blob::text(resource),
-            stage: Stage::List(None),
+            stage: InformerPhase::List(None),
             is_open: false,
             is_expired: false,
             lists_whole: false,
@@ -56,12 +56,12 @@ impl Informer {
     /// The next request.
     pub fn call(&mut self, config: &KubernetesConfig, stream: &mut Stream) -> Call {
         match &self.stage {
-            Stage::List(after) => {
+            InformerPhase::List(after) => {
                 let after = after.as_ref().map(|(last, revision)| (last, *revision));
                 let limit = if self.lists_whole { 0 } else { config.page };
                 requests::page(&self.resource, limit, after)
             }
-            Stage::Watch(revision) => {
+            InformerPhase::Watch(revision) => {
                 self.is_open = true;
                 let asks = stream.below(2) == 0;
                 Call::Watch(Watch {
@@ -79,7 +79,7 @@ impl Informer {
 
     /// Processes a watch message.
     pub fn watched(&mut self, message: &WatchMessage) {
-        let Stage::Watch(revision) = &mut self.stage else { return };
+        let InformerPhase::Watch(revision) = &mut self.stage else { return };
         if let Some(event) = message.events.last() {
             *revision = (*revision).max(event.kv.mod_revision);
         } else if message.progress {
@@ -96,7 +96,7 @@ impl Informer {
         if std::mem::take(&mut self.is_open) {
             // Occasionally relist without a reason.
             if std::mem::take(&mut self.is_expired) || stream.below(8) == 0 {
-                self.stage = Stage::List(None);
+                self.stage = InformerPhase::List(None);
             }
             return if matches!(outcome, Outcome::Ok(_)) { AT_ONCE } else { AFTER_FAILURE };
         }
@@ -104,18 +104,18 @@ impl Informer {
             Outcome::Ok(reply) => {
                 let Body::Range(body) = &reply.body else { return AFTER_FAILURE };
                 let revision = match &self.stage {
-                    Stage::List(Some((_, revision))) => *revision,
+                    InformerPhase::List(Some((_, revision))) => *revision,
                     _ => reply.header.revision,
                 };
                 self.lists_whole = false;
                 self.stage = match body.kvs.last().filter(|_| body.more) {
-                    Some(last) => Stage::List(Some((last.key.clone(), revision))),
-                    None => Stage::Watch(revision),
+                    Some(last) => InformerPhase::List(Some((last.key.clone(), revision))),
+                    None => InformerPhase::Watch(revision),
                 };
                 AT_ONCE
             }
             Outcome::Fail(text) if Refusal::from_text(text) == Some(Refusal::Compacted) => {
-                (self.stage, self.lists_whole) = (Stage::List(None), true);
+                (self.stage, self.lists_whole) = (InformerPhase::List(None), true);
                 AT_ONCE
             }
             Outcome::Fail(_) | Outcome::Unknown(_) => AFTER_FAILURE,
@@ -139,7 +139,7 @@ mod tests {
         };
         let mut stream = crate::seed::Streams::new(1).stream("informer");
         let mut informer = Informer::new("/r0/");
-        informer.stage = Stage::List(Some((Blob::text("/r0/3"), 7)));
+        informer.stage = InformerPhase::List(Some((Blob::text("/r0/3"), 7)));
         let limits = |informer: &mut Informer, stream: &mut Stream| {
             let Call::Range(range) = informer.call(&config, stream) else { panic!("it lists") };
             (range.limit, range.revision)
@@ -155,6 +155,6 @@ mod tests {
             body: Body::Range(RangeReply::default()),
         };
         informer.completed(&Outcome::Ok(reply), &mut stream);
-        assert_eq!((informer.lists_whole, &informer.stage), (false, &Stage::Watch(9)));
+        assert_eq!((informer.lists_whole, &informer.stage), (false, &InformerPhase::Watch(9)));
     }
 }

@@ -20,8 +20,8 @@ use self::candidate::Candidate;
 use self::compactor::Compactor;
 use self::informer::Informer;
 use self::writer::Writer;
-use super::{Clients, Pace, Workload, wake_within, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, targets, wake_within};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -31,73 +31,73 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "writers",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "clients that create, change and delete objects",
         },
         Parameter {
             name: "rate",
-            kind: Kind::Rate,
+            kind: ValueType::Rate,
             default: "60/s",
             meaning: "operations per second of all writers together",
         },
         Parameter {
             name: "informers",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "clients that list and watch a resource",
         },
         Parameter {
             name: "resources",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "2",
             meaning: "number of resources",
         },
         Parameter {
             name: "objects",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "20",
             meaning: "maximum objects per resource",
         },
         Parameter {
             name: "page",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "5",
             meaning: "objects per list page",
         },
         Parameter {
             name: "open",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "1s..8s",
             meaning: "how long a watch is open before the informer reopens it",
         },
         Parameter {
             name: "compactors",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "2",
             meaning: "clients that race to compact",
         },
         Parameter {
             name: "compact",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "2s..3s",
             meaning: "how long a compactor waits between rounds",
         },
         Parameter {
             name: "candidates",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "2",
             meaning: "clients that elect a leader by a record",
         },
         Parameter {
             name: "ttl",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "4s..10s",
             meaning: "how long events live, in whole seconds",
         },
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "/registry/",
             meaning: "prefix of keys and values",
         },
@@ -228,7 +228,7 @@ impl Workload for Kubernetes {
                 call
             }
         };
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 

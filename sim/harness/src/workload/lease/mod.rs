@@ -17,8 +17,8 @@ use detsim_record::{Txn, TxnOp};
 use self::life::{Act, Pause, Step};
 use super::generator::ValueGenerator;
 use super::pool::Pool;
-use super::{Clients, Workload, is_refusal, is_repeatable, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Workload, is_refusal, is_repeatable, targets};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::model::Refusal;
 use crate::seed::{Draw, Stream};
 
@@ -30,37 +30,37 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "clients",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "number of clients",
         },
         Parameter {
             name: "keys",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "how many keys each client has",
         },
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "l",
             meaning: "prefix of keys and values",
         },
         Parameter {
             name: "ttl",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "2s..10s",
             meaning: "lease TTL, in whole seconds; short ones are likelier",
         },
         Parameter {
             name: "renewals",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "6",
             meaning: "maximum renewals of a lease, about one per third of its TTL",
         },
         Parameter {
             name: "pause",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "10ms..200ms",
             meaning: "how long a client pauses between other operations",
         },
@@ -272,7 +272,7 @@ impl Workload for LeaseWorkload {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let step = self.slots[slot].step.clone().expect("a slot that waits has a step");
         let call = self.call(slot, &step.act, clients.stream(slot));
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 

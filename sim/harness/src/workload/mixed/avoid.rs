@@ -20,7 +20,7 @@ pub(super) struct Avoid {
 impl Avoid {
     /// Parses the values of `avoid=`.
     pub(super) fn of(words: &[String]) -> Avoid {
-        let has = |word: &str| words.iter().any(|said| said == word);
+        let has = |word: &str| words.iter().any(|given| given == word);
         Avoid { past_in_txn: has("past-in-txn"), keys_only: has("keys-only") }
     }
 

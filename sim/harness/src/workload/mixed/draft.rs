@@ -12,7 +12,7 @@ use crate::workload::pool::Pool;
 
 /// A kind of operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum OperationKind {
     Get,
     SerializableGet,
     List,
@@ -34,34 +34,35 @@ enum Kind {
     Leases,
 }
 
-const READS: [(u64, Kind); 6] = [
-    (34, Kind::Get),
-    (12, Kind::SerializableGet),
-    (16, Kind::List),
-    (10, Kind::SerializableList),
-    (22, Kind::Historic),
-    (6, Kind::Reading),
+const READS: [(u64, OperationKind); 6] = [
+    (34, OperationKind::Get),
+    (12, OperationKind::SerializableGet),
+    (16, OperationKind::List),
+    (10, OperationKind::SerializableList),
+    (22, OperationKind::Historic),
+    (6, OperationKind::Reading),
 ];
 
-const WRITES: [(u64, Kind); 8] = [
-    (48, Kind::Put),
-    (6, Kind::Attach),
-    (10, Kind::Delete),
-    (3, Kind::DeleteSeveral),
-    (5, Kind::Swap),
-    (11, Kind::SwapLater),
-    (13, Kind::Several),
-    (4, Kind::Nested),
+const WRITES: [(u64, OperationKind); 8] = [
+    (48, OperationKind::Put),
+    (6, OperationKind::Attach),
+    (10, OperationKind::Delete),
+    (3, OperationKind::DeleteSeveral),
+    (5, OperationKind::Swap),
+    (11, OperationKind::SwapLater),
+    (13, OperationKind::Several),
+    (4, OperationKind::Nested),
 ];
 
-const DELETES: [(u64, Kind); 2] = [(3, Kind::Delete), (1, Kind::DeleteSeveral)];
+const DELETES: [(u64, OperationKind); 2] =
+    [(3, OperationKind::Delete), (1, OperationKind::DeleteSeveral)];
 
-const LEASES: [(u64, Kind); 5] = [
-    (30, Kind::Grant),
-    (20, Kind::Revoke),
-    (20, Kind::KeepAlive),
-    (20, Kind::TimeToLive),
-    (10, Kind::Leases),
+const LEASES: [(u64, OperationKind); 5] = [
+    (30, OperationKind::Grant),
+    (20, OperationKind::Revoke),
+    (20, OperationKind::KeepAlive),
+    (20, OperationKind::TimeToLive),
+    (10, OperationKind::Leases),
 ];
 
 /// The share of each kind of operation, per 10,000; the rest are writes.
@@ -130,34 +131,38 @@ impl Draft<'_> {
         self.of_kind(*kind)
     }
 
-    fn of_kind(&mut self, kind: Kind) -> Next {
+    fn of_kind(&mut self, kind: OperationKind) -> Next {
         let txn = |txn| Call::Txn(Box::new(txn));
         Next::Call(match kind {
-            Kind::Get => Call::Range(self.get()),
-            Kind::SerializableGet => Call::Range(Range { serializable: true, ..self.get() }),
-            Kind::List => Call::Range(self.list()),
-            Kind::SerializableList => Call::Range(Range { serializable: true, ..self.list() }),
-            Kind::Historic => Call::Range(self.historic()),
-            Kind::Put => Call::Put(self.put()),
-            Kind::Attach => Call::Put(self.attach()),
-            Kind::Delete => Call::DeleteRange(self.delete()),
-            Kind::DeleteSeveral => Call::DeleteRange(self.delete_several()),
-            Kind::Swap => {
+            OperationKind::Get => Call::Range(self.get()),
+            OperationKind::SerializableGet => {
+                Call::Range(Range { serializable: true, ..self.get() })
+            }
+            OperationKind::List => Call::Range(self.list()),
+            OperationKind::SerializableList => {
+                Call::Range(Range { serializable: true, ..self.list() })
+            }
+            OperationKind::Historic => Call::Range(self.historic()),
+            OperationKind::Put => Call::Put(self.put()),
+            OperationKind::Attach => Call::Put(self.attach()),
+            OperationKind::Delete => Call::DeleteRange(self.delete()),
+            OperationKind::DeleteSeveral => Call::DeleteRange(self.delete_several()),
+            OperationKind::Swap => {
                 let key = self.known_key();
                 txn(self.swap(key))
             }
-            Kind::SwapLater => {
+            OperationKind::SwapLater => {
                 let key = self.pool.key(self.stream);
                 return Next::SwapAfter(Range { key, ..Range::default() });
             }
-            Kind::Several => txn(self.several()),
-            Kind::Nested => txn(self.nested()),
-            Kind::Reading => txn(self.reading()),
-            Kind::Grant => self.grant(),
-            Kind::Revoke => self.revoke(),
-            Kind::KeepAlive => self.keep_alive(),
-            Kind::TimeToLive => self.time_to_live(),
-            Kind::Leases => Call::LeaseLeases,
+            OperationKind::Several => txn(self.several()),
+            OperationKind::Nested => txn(self.nested()),
+            OperationKind::Reading => txn(self.reading()),
+            OperationKind::Grant => self.grant(),
+            OperationKind::Revoke => self.revoke(),
+            OperationKind::KeepAlive => self.keep_alive(),
+            OperationKind::TimeToLive => self.time_to_live(),
+            OperationKind::Leases => Call::LeaseLeases,
         })
     }
 }

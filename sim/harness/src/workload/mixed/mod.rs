@@ -21,8 +21,8 @@ use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
 use super::generator::ValueGenerator;
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, is_refusal, is_repeatable, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, is_refusal, is_repeatable, targets};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::model::Refusal;
 use crate::seed::Draw;
 
@@ -34,69 +34,74 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "clients",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "8",
             meaning: "number of clients",
         },
         Parameter {
             name: "rate",
-            kind: Kind::Rate,
+            kind: ValueType::Rate,
             default: "200/s",
             meaning: "operations per second of all clients together",
         },
-        Parameter { name: "keys", kind: Kind::Count, default: "16", meaning: "number of keys" },
+        Parameter {
+            name: "keys",
+            kind: ValueType::Count,
+            default: "16",
+            meaning: "number of keys",
+        },
         ZIPF,
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "m",
             meaning: "prefix of keys and values",
         },
         Parameter {
             name: "value",
-            kind: Kind::Size,
+            kind: ValueType::Size,
             default: "16",
             meaning: "minimum value size in bytes",
         },
         Parameter {
             name: "reads",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "45%",
             meaning: "share of operations that read, a fifth of them at past revisions",
         },
         Parameter {
             name: "leases",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "6%",
             meaning: "share of operations that grant, revoke, renew or inspect leases",
         },
         Parameter {
             name: "compactions",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "0.5%",
             meaning: "share of operations that compact",
         },
         Parameter {
             name: "deletes",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "0%",
             meaning: "share of operations that delete, in addition to writes that do",
         },
         Parameter {
             name: "streams",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "0%",
             meaning: "share of range reads that are streamed (since 3.7)",
         },
         Parameter {
             name: "invalid",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "1%",
             meaning: "share of deliberately invalid operations; all remaining operations write",
         },
         Parameter {
             name: "avoid",
-            kind: Kind::Words(avoid::WORDS),
+            kind: ValueType::Words(avoid::WORDS),
             default: "nothing",
             meaning: "requests that are left out; against etcd those that it is known to answer wrongly",
         },
@@ -249,7 +254,7 @@ impl Workload for Mixed {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let call = self.next(slot, clients);
         self.anonymous_writes += usize::from(is_faceless(&call));
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 

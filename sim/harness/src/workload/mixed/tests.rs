@@ -192,7 +192,7 @@ fn every_kind_of_transaction_occurs() {
 #[test]
 fn every_refusal_is_provoked_and_most_requests_are_served() {
     let history = play("mixed", &[], 8_000, 0).history;
-    for wanted in [
+    for expected in [
         Refusal::EmptyKey,
         Refusal::KeyNotFound,
         Refusal::ValueProvided,
@@ -205,8 +205,8 @@ fn every_refusal_is_provoked_and_most_requests_are_served() {
         Refusal::LeaseExists,
         Refusal::LeaseTtlTooLarge,
     ] {
-        let found = history.operations.iter().filter(|op| refusal(op) == Some(wanted)).count();
-        assert!(found > 0, "{wanted:?} is never provoked");
+        let found = history.operations.iter().filter(|op| refusal(op) == Some(expected)).count();
+        assert!(found > 0, "{expected:?} is never provoked");
     }
     let refused = history.operations.iter().filter(|op| refusal(op).is_some()).count();
     assert!((100..800).contains(&refused), "{refused} of 8000 are refused");

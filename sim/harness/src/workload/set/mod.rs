@@ -10,8 +10,8 @@ use detsim_record::{Blob, Call, Operation, Outcome, Put, Range, Txn, TxnOp};
 
 use super::generator::prefix_end;
 use super::seen::{Seen, get};
-use super::{Clients, Pace, Workload, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, targets};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::seed::Draw;
 
 /// The workload's name and parameters.
@@ -22,38 +22,38 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "clients",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "5",
             meaning: "number of clients",
         },
         Parameter {
             name: "rate",
-            kind: Kind::Rate,
+            kind: ValueType::Rate,
             default: "60/s",
             meaning: "requests per second of all clients together",
         },
-        Parameter { name: "prefix", kind: Kind::Text, default: "s", meaning: "key prefix" },
+        Parameter { name: "prefix", kind: ValueType::Text, default: "s", meaning: "key prefix" },
         Parameter {
             name: "elements",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "100",
             meaning: "elements of a set before the next one begins",
         },
         Parameter {
             name: "reads",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "35%",
             meaning: "share of operations that read",
         },
         Parameter {
             name: "local",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "10%",
             meaning: "share of reads that are serializable",
         },
         Parameter {
             name: "as",
-            kind: Kind::Words(&["keys", "list"]),
+            kind: ValueType::Words(&["keys", "list"]),
             default: "keys,list",
             meaning: "what sets are, in turn: a key for each element, or one list",
         },
@@ -69,14 +69,14 @@ enum Form {
 
 /// Which set is read.
 #[derive(Clone, Copy, Debug)]
-enum Wanted {
+enum SetRead {
     InUse,
     Full,
     Everything,
 }
 
-const WANTED: [(u64, Wanted); 3] =
-    [(70, Wanted::InUse), (27, Wanted::Full), (3, Wanted::Everything)];
+const SET_READS: [(u64, SetRead); 3] =
+    [(70, SetRead::InUse), (27, SetRead::Full), (3, SetRead::Everything)];
 
 #[derive(Default)]
 struct Slot {
@@ -135,13 +135,13 @@ impl Sets {
         let stream = clients.stream(slot);
         let serializable = stream.chance_per_10k(self.local_per_10k);
         let in_use = self.elements / self.capacity;
-        let set = match stream.weigh(&WANTED) {
-            Wanted::Everything => {
+        let set = match stream.weigh(&SET_READS) {
+            SetRead::Everything => {
                 let key = Blob::text(&self.prefix);
                 let range_end = prefix_end(&key);
                 return Call::Range(Range { key, range_end, serializable, ..Range::default() });
             }
-            Wanted::Full if in_use > 0 => stream.below(in_use),
+            SetRead::Full if in_use > 0 => stream.below(in_use),
             _ => in_use,
         };
         let key = self.name(set);
@@ -189,7 +189,7 @@ impl Workload for Sets {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let is_read = clients.stream(slot).chance_per_10k(self.reads_per_10k);
         let call = if is_read { self.read(slot, clients) } else { self.add(slot) };
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 
@@ -209,7 +209,7 @@ impl Workload for Sets {
                 success: vec![TxnOp::Put(Put { key, value, ..Put::default() })],
                 failure: Vec::new(),
             }));
-            let member = whom(slot, clients);
+            let member = targets(slot, clients);
             return clients.invoke(slot, member, call);
         }
         self.pace.rest(slot, clients);

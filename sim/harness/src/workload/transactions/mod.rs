@@ -13,39 +13,43 @@ use detsim_record::{Blob, Operation, Outcome};
 
 use self::draft::{Draft, Step};
 use super::seen::Seen;
-use super::{Clients, Pace, Workload, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, targets};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::seed::Draw;
 
-const CLIENTS: Parameter =
-    Parameter { name: "clients", kind: Kind::Count, default: "6", meaning: "number of clients" };
+const CLIENTS: Parameter = Parameter {
+    name: "clients",
+    kind: ValueType::Count,
+    default: "6",
+    meaning: "number of clients",
+};
 const RATE: Parameter = Parameter {
     name: "rate",
-    kind: Kind::Rate,
+    kind: ValueType::Rate,
     default: "100/s",
     meaning: "requests per second of all clients together",
 };
 const KEYS: Parameter = Parameter {
     name: "keys",
-    kind: Kind::Count,
+    kind: ValueType::Count,
     default: "3",
     meaning: "how many keys are in use at a time",
 };
 const OPS: Parameter = Parameter {
     name: "ops",
-    kind: Kind::Count,
+    kind: ValueType::Count,
     default: "4",
     meaning: "maximum reads and writes per transaction",
 };
 const FORMS: Parameter = Parameter {
     name: "forms",
-    kind: Kind::Words(&["two-phase", "native"]),
+    kind: ValueType::Words(&["two-phase", "native"]),
     default: "two-phase,native",
     meaning: "how transactions are done",
 };
 const LOCAL: Parameter = Parameter {
     name: "local",
-    kind: Kind::Percent,
+    kind: ValueType::Percent,
     default: "10%",
     meaning: "share of read-only transactions that are serializable",
 };
@@ -59,13 +63,13 @@ pub const APPEND: Entry = Entry {
         CLIENTS,
         RATE,
         KEYS,
-        Parameter { name: "prefix", kind: Kind::Text, default: "a", meaning: "key prefix" },
+        Parameter { name: "prefix", kind: ValueType::Text, default: "a", meaning: "key prefix" },
         OPS,
         FORMS,
         LOCAL,
         Parameter {
             name: "appends",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "32",
             meaning: "attempts to append to a key before it makes room for a new one",
         },
@@ -83,7 +87,7 @@ pub const WR: Entry = Entry {
         KEYS,
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "t",
             meaning: "prefix of keys and values",
         },
@@ -241,7 +245,7 @@ impl Workload for Transactions {
                 call
             }
         };
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 
@@ -257,7 +261,7 @@ impl Workload for Transactions {
         if let (Some(micros), Outcome::Ok(_)) = (under_way.take(), outcome) {
             let draft = Draft { written: self.written, prefix: &self.prefix, seen };
             let call = draft.guarded(&micros);
-            let member = whom(slot, clients);
+            let member = targets(slot, clients);
             return clients.invoke(slot, member, call);
         }
         self.pace.rest(slot, clients);

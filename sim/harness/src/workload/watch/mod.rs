@@ -15,8 +15,8 @@ use self::compactor::Compactor;
 use self::watcher::{Watcher, WatcherConfig};
 use self::writer::Writer;
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, wake_within, whom};
-use crate::language::value::{Entry, Kind, Parameter, Settings};
+use super::{Clients, Pace, Workload, targets, wake_within};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
 use crate::seed::Draw;
 
 /// The workload's name and parameters.
@@ -27,93 +27,98 @@ pub const ENTRY: Entry = Entry {
     parameters: &[
         Parameter {
             name: "writers",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "clients that write",
         },
         Parameter {
             name: "watchers",
-            kind: Kind::Count,
+            kind: ValueType::Count,
             default: "4",
             meaning: "clients that watch, each one watch after another",
         },
         Parameter {
             name: "rate",
-            kind: Kind::Rate,
+            kind: ValueType::Rate,
             default: "100/s",
             meaning: "writes per second of all writers together",
         },
-        Parameter { name: "keys", kind: Kind::Count, default: "16", meaning: "number of keys" },
+        Parameter {
+            name: "keys",
+            kind: ValueType::Count,
+            default: "16",
+            meaning: "number of keys",
+        },
         ZIPF,
         Parameter {
             name: "prefix",
-            kind: Kind::Text,
+            kind: ValueType::Text,
             default: "w",
             meaning: "prefix of keys and values",
         },
         Parameter {
             name: "large",
-            kind: Kind::Size,
+            kind: ValueType::Size,
             default: "8KB",
             meaning: "bytes of the largest values, which one write in sixteen has",
         },
         Parameter {
             name: "open",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "200ms..3s",
             meaning: "how long a watch is open, one in eight four times as long",
         },
         Parameter {
             name: "slow",
-            kind: Kind::Size,
+            kind: ValueType::Size,
             default: "16KB",
             meaning: "bytes per second that a slow watcher reads; one watch in six is slow",
         },
         Parameter {
             name: "whole",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "5%",
             meaning: "share of new watches that start at the first revision",
         },
         Parameter {
             name: "invalid",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "1%",
             meaning: "share of deliberately invalid watches",
         },
         Parameter {
             name: "shared",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "30%",
             meaning: "share of the other watches that are multiplexed, on two streams per member",
         },
         Parameter {
             name: "slow-shared",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "0%",
             meaning: "share of slow watches that are multiplexed on one stream per member",
         },
         Parameter {
             name: "slow-beside",
-            kind: Kind::Percent,
+            kind: ValueType::Percent,
             default: "0%",
             meaning: "share of the other slow watches that are multiplexed with fast ones",
         },
         Parameter {
-            name: "insist",
-            kind: Kind::Percent,
+            name: "require-leader",
+            kind: ValueType::Percent,
             default: "0%",
             meaning: "share of watches that require a leader (`hasleader`)",
         },
         Parameter {
             name: "compact",
-            kind: Kind::Span,
+            kind: ValueType::Span,
             default: "",
             meaning: "interval at which an extra client compacts; no compaction if unset",
         },
         Parameter {
             name: "avoid",
-            kind: Kind::Words(&["nothing", "previous"]),
+            kind: ValueType::Words(&["nothing", "previous"]),
             default: "nothing",
             meaning: "what no watch asks for; against etcd what it is known to answer wrongly",
         },
@@ -162,7 +167,7 @@ impl WatchWorkload {
                 shared_per_10k: number("shared") as u32,
                 slow_shared_per_10k: number("slow-shared") as u32,
                 slow_beside_per_10k: number("slow-beside") as u32,
-                require_leader_per_10k: number("insist") as u32,
+                require_leader_per_10k: number("require-leader") as u32,
                 avoids_previous: settings.words("avoid").iter().any(|word| word == "previous"),
             },
             compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
@@ -212,7 +217,7 @@ impl Workload for WatchWorkload {
                 call
             }
         };
-        let member = whom(slot, clients);
+        let member = targets(slot, clients);
         clients.invoke(slot, member, call);
     }
 

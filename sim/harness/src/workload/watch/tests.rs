@@ -36,7 +36,7 @@ fn is_same_request(a: &Watch, b: &Watch) -> bool {
 #[test]
 fn every_kind_of_watch_occurs() {
     let parameters =
-        [("rate", "50/s"), ("invalid", "5%"), ("insist", "20%"), ("slow-beside", "100%")];
+        [("rate", "50/s"), ("invalid", "5%"), ("require-leader", "20%"), ("slow-beside", "100%")];
     let history = play("watch", &parameters, 12_000, 0).history;
     let all: Vec<_> = watches(&history, WRITERS + WATCHERS).into_iter().flatten().collect();
     let some = |what: &str, test: &dyn Fn(&Watch) -> bool| {
@@ -83,17 +83,19 @@ fn a_watch_resumes_after_the_last_complete_revision() {
     let (mut after_events, mut after_breaks) = (0, 0);
     for of_slot in watches(&history, WRITERS + WATCHERS) {
         for pair in of_slot.windows(2) {
-            let [(before, asked, messages), (_, next, _)] = pair else { panic!("two") };
+            let [(before, requested, messages), (_, next, _)] = pair else { panic!("two") };
             let is_broken = matches!(before.outcome, Some(Outcome::Fail(_)));
             let known = messages.iter().rev().find_map(|message| match message.events.last() {
                 Some(event) if message.fragment => Some(event.kv.mod_revision),
                 Some(event) => Some(event.kv.mod_revision + 1),
                 None if message.progress => Some(message.revision + 1),
-                None if message.created && asked.start_revision == 0 => Some(message.revision + 1),
+                None if message.created && requested.start_revision == 0 => {
+                    Some(message.revision + 1)
+                }
                 None => None,
             });
-            let expected = known.unwrap_or(asked.start_revision);
-            let goes_on = is_same_request(asked, next) && next.start_revision == expected;
+            let expected = known.unwrap_or(requested.start_revision);
+            let goes_on = is_same_request(requested, next) && next.start_revision == expected;
             assert!(goes_on || !is_broken, "{next:?} after {messages:?}");
             let has_events = messages.iter().any(|message| !message.events.is_empty());
             after_events += usize::from(goes_on && has_events && !is_broken);
@@ -110,10 +112,10 @@ fn a_compacted_watch_resumes_at_the_compact_revision() {
     let mut resumed = 0;
     for of_slot in watches(&history, WRITERS + WATCHERS + 1) {
         for pair in of_slot.windows(2) {
-            let [(_, asked, messages), (_, next, _)] = pair else { panic!("two") };
+            let [(_, requested, messages), (_, next, _)] = pair else { panic!("two") };
             if let Some(last) = messages.last().filter(|last| last.compact_revision > 0) {
                 assert_eq!(next.start_revision, last.compact_revision);
-                assert!(is_same_request(asked, next));
+                assert!(is_same_request(requested, next));
                 resumed += 1;
             }
         }

@@ -11,7 +11,7 @@ use crate::workload::pool::Pool;
 const TXN_KEYS_MAX: u64 = 6;
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum WriteKind {
     Put,
     Delete,
     DeleteFew,
@@ -19,12 +19,12 @@ enum Kind {
     Txn,
 }
 
-const KINDS: [(u64, Kind); 5] = [
-    (56, Kind::Put),
-    (14, Kind::Delete),
-    (5, Kind::DeleteFew),
-    (1, Kind::DeleteAll),
-    (24, Kind::Txn),
+const KINDS: [(u64, WriteKind); 5] = [
+    (56, WriteKind::Put),
+    (14, WriteKind::Delete),
+    (5, WriteKind::DeleteFew),
+    (1, WriteKind::DeleteAll),
+    (24, WriteKind::Txn),
 ];
 
 /// A slot that writes.
@@ -42,14 +42,14 @@ impl Writer {
     /// The next write, which is always valid.
     pub fn call(&mut self, pool: &Pool, stream: &mut Stream) -> Call {
         match stream.weigh(&KINDS) {
-            Kind::Put => {
+            WriteKind::Put => {
                 let key = pool.key(stream);
                 Call::Put(self.put(key, stream))
             }
-            Kind::Delete => Call::DeleteRange(delete((pool.key(stream), Blob::default()))),
-            Kind::DeleteFew => Call::DeleteRange(delete(pool.few(stream))),
-            Kind::DeleteAll => Call::DeleteRange(delete(pool.all())),
-            Kind::Txn => self.txn(pool, stream),
+            WriteKind::Delete => Call::DeleteRange(delete((pool.key(stream), Blob::default()))),
+            WriteKind::DeleteFew => Call::DeleteRange(delete(pool.few(stream))),
+            WriteKind::DeleteAll => Call::DeleteRange(delete(pool.all())),
+            WriteKind::Txn => self.txn(pool, stream),
         }
     }
 

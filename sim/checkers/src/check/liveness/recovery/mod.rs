@@ -22,10 +22,10 @@ use crate::check::bounds::TERMS_MAX;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::describe;
-use crate::check::support::fate::{
-    Fate, TOO_LARGE, fate, is_client_timeout, is_no_space_error, is_timeout,
+use crate::check::support::completion::{
+    Completion, TOO_LARGE, completion, is_client_timeout, is_no_space_error, is_timeout,
 };
+use crate::check::support::describe;
 use crate::model::Model;
 
 /// The rules about a quiet period as a whole.
@@ -129,8 +129,8 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
     else {
         return None;
     };
-    let is_answer = match fate(operation) {
-        Fate::Refused(_) => true,
+    let is_answer = match completion(operation) {
+        Completion::Refused(_) => true,
         _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
         _ => !Model::covers(&operation.call) && !is_timeout(outcome),
     };
@@ -189,8 +189,8 @@ impl Recovery<'_> {
     fn unasked(&self, report: &mut Report) {
         let operations = self.history.operations.iter();
         let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
-        let asked: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
-        for &member in self.period.survivors.iter().filter(|member| !asked.contains(member)) {
+        let requested: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
+        for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {
             report.not_checked(format!(
                 "recovery: whether {} serves, because it got no request after recovery was due",
                 describe::member(self.history, member)

@@ -13,7 +13,7 @@ use detsim_record::{
 };
 
 use crate::check::bounds::row_bytes;
-use crate::check::support::fate::{Fate, fate, is_no_space_error};
+use crate::check::support::completion::{Completion, completion, is_no_space_error};
 use crate::check::support::steps::{deletions, each_attempt};
 use crate::model::Span;
 
@@ -30,7 +30,7 @@ impl SpaceEstimate {
         let left = left.map(|(since, revision)| {
             let replaced = replaced(history, revision);
             let is_gone = |put: &Operation, key: &Blob| {
-                matches!(fate(put), Fate::Answered(_)) && put.completed <= replaced[key]
+                matches!(completion(put), Completion::Answered(_)) && put.completed <= replaced[key]
             };
             (since, bytes(history, is_gone))
         });
@@ -48,7 +48,9 @@ fn bytes(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 
     let mut bytes: u64 = 0;
     for operation in &history.operations {
         let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);
-        if is_refused || !matches!(fate(operation), Fate::Answered(_) | Fate::Unknown) {
+        if is_refused
+            || !matches!(completion(operation), Completion::Answered(_) | Completion::Unknown)
+        {
             continue;
         }
         each_attempt(&operation.call, &mut |attempt| {
@@ -71,7 +73,7 @@ fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
         });
     }
     for operation in answered(history) {
-        let is_by_then = matches!(fate(operation), Fate::Answered(reply)
+        let is_by_then = matches!(completion(operation), Completion::Answered(reply)
             if reply.header.revision <= revision);
         let spans = match &operation.call {
             _ if !is_by_then => continue,

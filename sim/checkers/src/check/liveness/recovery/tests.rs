@@ -4,7 +4,7 @@ use detsim_record::{Alarm, AlarmEntry, Applied, Body, Command, Committed};
 
 use super::*;
 use crate::check::script::{Script, get, put, us};
-use crate::check::support::fate::NO_SPACE;
+use crate::check::support::completion::NO_SPACE;
 
 fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     super::check(history, internals, &Health::of(history, internals, &[]))

@@ -22,14 +22,14 @@ use detsim_record::words;
 use detsim_record::{Blob, CheckReport, ClientId, History, Operation, Time};
 
 use self::graph::{EdgeReason, Graph, Kinds, OutEdge};
-use self::nodes::{Node, Read, nodes, version_name};
+use self::nodes::{Read, Vertex, nodes, version_name};
 use self::order::Order;
 use self::versions::{Versions, versions};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
-use crate::check::support::fate::is_one_cluster;
 use crate::check::support::steps::{DeletableKeys, is_recorded};
 use crate::model::Span;
 
@@ -111,7 +111,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
 
 /// Reports and returns pairs of operations that read the same version of a key and both wrote it.
 fn lost_updates(
-    nodes: &[Node<'_>],
+    nodes: &[Vertex<'_>],
     immortal: &BTreeSet<&Blob>,
     report: &mut Report,
 ) -> Vec<BTreeSet<usize>> {
@@ -148,7 +148,7 @@ fn lost_updates(
 
 /// Enumerates the dependencies between operations without building a graph.
 struct Dependencies<'n, 'a> {
-    nodes: &'n [Node<'a>],
+    nodes: &'n [Vertex<'a>],
     versions: &'n Versions<'a>,
     immortal: BTreeSet<&'a Blob>,
     /// Keys that scans did not see.
@@ -240,7 +240,7 @@ impl<'a> Dependencies<'_, 'a> {
 /// Keys missing from each scan: all that existed at the scan's revision, and the first one created
 /// after it.
 fn absences<'a>(
-    nodes: &[Node<'a>],
+    nodes: &[Vertex<'a>],
     versions: &Versions<'a>,
     immortal: &BTreeSet<&'a Blob>,
 ) -> Vec<(usize, &'a Blob)> {
@@ -307,7 +307,7 @@ fn shortest<'a>(
     best
 }
 
-fn report_cycle(nodes: &[Node<'_>], name: &str, cycle: &[OutEdge<'_>], report: &mut Report) {
+fn report_cycle(nodes: &[Vertex<'_>], name: &str, cycle: &[OutEdge<'_>], report: &mut Report) {
     let operation = |index: usize| nodes[index].operation;
     let steps = cycle.iter().enumerate().map(|(at, edge)| {
         let to = operation(cycle[(at + 1) % cycle.len()].from);

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use detsim_record::{Blob, Call, History, KeyValue, Operation, Range, RangeReply};
 
 use crate::check::report::{Evidence, Violation};
+use crate::check::support::completion::{Completion, completion, is_serializable_read};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_serializable_read};
 use crate::check::support::steps::{Step, Taken, compared_version, is_whole, taken};
 use crate::model::Span;
 
@@ -39,7 +39,7 @@ pub(super) struct Scan<'a> {
 
 /// An operation.
 #[derive(Clone, Debug)]
-pub(super) struct Node<'a> {
+pub(super) struct Vertex<'a> {
     pub operation: &'a Operation,
     pub reads: Vec<Read<'a>>,
     pub scans: Vec<Scan<'a>>,
@@ -51,7 +51,7 @@ pub(super) struct Node<'a> {
     pub is_current: bool,
 }
 
-impl Node<'_> {
+impl Vertex<'_> {
     /// Whether the operation has any known read, scan or write.
     pub fn is_known(&self) -> bool {
         !(self.reads.is_empty() && self.scans.is_empty() && self.writes.is_empty())
@@ -59,7 +59,7 @@ impl Node<'_> {
 }
 
 /// Derives each operation's reads and writes from its reply, and reports internal inconsistencies.
-pub(super) fn nodes<'a>(history: &'a History, violations: &mut Vec<Violation>) -> Vec<Node<'a>> {
+pub(super) fn nodes<'a>(history: &'a History, violations: &mut Vec<Violation>) -> Vec<Vertex<'a>> {
     let mut memory = Memory::default();
     history.operations.iter().map(|operation| memory.node(operation, violations)).collect()
 }
@@ -106,13 +106,13 @@ impl<'a, T> Sorted<'a, T> {
 }
 
 impl<'a> Memory<'a> {
-    fn node(&mut self, operation: &'a Operation, violations: &mut Vec<Violation>) -> Node<'a> {
+    fn node(&mut self, operation: &'a Operation, violations: &mut Vec<Violation>) -> Vertex<'a> {
         let is_historic = matches!(&operation.call, Call::Range(range) if range.revision != 0);
         self.before.0.clear();
         self.own.0.clear();
         self.cleared.clear();
         let mut reader = Reader {
-            node: Node {
+            node: Vertex {
                 operation,
                 reads: Vec::new(),
                 scans: Vec::new(),
@@ -124,7 +124,7 @@ impl<'a> Memory<'a> {
             memory: self,
             mismatch: None,
         };
-        if let Fate::Answered(reply) = fate(operation) {
+        if let Completion::Answered(reply) = completion(operation) {
             reader.node.is_over = true;
             reader.take(&taken(&operation.call, reply));
         }
@@ -138,7 +138,7 @@ impl<'a> Memory<'a> {
 }
 
 struct Reader<'m, 'a> {
-    node: Node<'a>,
+    node: Vertex<'a>,
     is_historic: bool,
     memory: &'m mut Memory<'a>,
     mismatch: Option<String>,

@@ -5,7 +5,7 @@
 use detsim_record::{Call, Outcome, Time};
 
 use super::Dependencies;
-use super::nodes::Node;
+use super::nodes::Vertex;
 
 /// The result of trying revision order.
 pub(super) struct Order {
@@ -46,7 +46,7 @@ impl Order {
 }
 
 /// Each operation's rank: by revision, with the write first, then by invocation time.
-fn ranks(nodes: &[Node<'_>]) -> Vec<usize> {
+fn ranks(nodes: &[Vertex<'_>]) -> Vec<usize> {
     let mut order: Vec<(i64, bool, Time, usize)> = nodes
         .iter()
         .enumerate()
@@ -65,7 +65,7 @@ fn ranks(nodes: &[Node<'_>]) -> Vec<usize> {
 }
 
 /// The revision that an operation wrote, or else saw.
-fn revision(node: &Node<'_>) -> i64 {
+fn revision(node: &Vertex<'_>) -> i64 {
     if let Some(write) = node.writes.first() {
         return write.version;
     }

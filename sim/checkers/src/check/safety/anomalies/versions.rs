@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{Blob, History, KeyValue, Operation};
 
-use super::nodes::{Node, Read, Write};
+use super::nodes::{Read, Vertex, Write};
 use crate::check::report::{Evidence, Violation};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate};
 use crate::check::support::steps::{
     Attempt, DeletableKeys, attempts, compared_version, each_attempt, growing_lists, had_no_effect,
     items, list, taken,
@@ -36,7 +36,7 @@ type Index<'a> = BTreeMap<(&'a Blob, &'a Blob), Vec<(usize, Attempt<'a>)>>;
 /// Finds all versions and their writers, and completes the nodes of writers that were not answered.
 pub(super) fn versions<'a>(
     history: &'a History,
-    nodes: &mut [Node<'a>],
+    nodes: &mut [Vertex<'a>],
     mortal: &DeletableKeys<'_>,
     violations: &mut Vec<Violation>,
 ) -> Versions<'a> {
@@ -48,7 +48,7 @@ pub(super) fn versions<'a>(
         }
     }
     for (index, operation) in history.operations.iter().enumerate() {
-        if let Fate::Answered(reply) = fate(operation) {
+        if let Completion::Answered(reply) = completion(operation) {
             for step in taken(&operation.call, reply).steps {
                 let (kvs, is_stripped) = step.kvs();
                 for kv in kvs {
@@ -152,7 +152,7 @@ impl<'a> Table<'a, '_> {
     }
 
     /// Finds the writers of versions that no acknowledged write accounts for.
-    fn attribute(&mut self, nodes: &mut [Node<'a>]) {
+    fn attribute(&mut self, nodes: &mut [Vertex<'a>]) {
         let orphans: Vec<(&'a Blob, i64)> = self
             .versions
             .iter()
@@ -175,7 +175,7 @@ impl<'a> Table<'a, '_> {
             }
         }
         for (position, operation) in self.history.operations.iter().enumerate() {
-            let is_open = fate(operation) == Fate::Unknown;
+            let is_open = completion(operation) == Completion::Unknown;
             each_attempt(&operation.call, &mut |attempt| {
                 let put = attempt.put;
                 if put.ignore_value && is_open {
@@ -209,7 +209,7 @@ impl<'a> Table<'a, '_> {
         &self,
         candidates: &[(usize, Attempt<'a>)],
     ) -> Result<Option<(usize, Attempt<'a>)>, ()> {
-        let is_open = |index: usize| fate(self.operation(index)) == Fate::Unknown;
+        let is_open = |index: usize| completion(self.operation(index)) == Completion::Unknown;
         let mut open = candidates.iter().filter(|(index, _)| is_open(*index));
         match (open.next(), open.next()) {
             (None, _) => Err(()),
@@ -221,7 +221,7 @@ impl<'a> Table<'a, '_> {
     /// Records a version's writer, and attributes every put of its branch to the same revision.
     fn adopt(
         &mut self,
-        nodes: &mut [Node<'a>],
+        nodes: &mut [Vertex<'a>],
         index: usize,
         attempt: &Attempt<'a>,
         key: &'a Blob,

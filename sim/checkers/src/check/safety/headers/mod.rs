@@ -13,16 +13,16 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, Header, History, Incident, Mark, MemberIndex, Operation, Outcome, PerMember,
-    Time,
+    Call, CheckReport, FaultEvent, Header, History, MemberIndex, NemesisEvent, Operation, Outcome,
+    PerMember, Time,
 };
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::ascending::Ascending;
+use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::describe;
-use crate::check::support::fate::{is_linearizable_read, is_write};
 use crate::check::support::steps::{Step, is_recorded, taken};
 
 /// An operation that was answered, with the header of its reply.
@@ -63,27 +63,32 @@ fn answered(operation: &Operation) -> Option<Answered<'_>> {
     }
 }
 
-/// Whether an incident separates two process lifetimes.
-fn is_boundary(incident: &Incident) -> bool {
-    let is_one = |mark: &Mark| matches!(mark, Mark::Started(_) | Mark::Ended(_));
-    is_new_past(incident) || incident.marks.iter().any(is_one)
+/// Whether a nemesis event separates two process lifetimes.
+fn is_boundary(event: &NemesisEvent) -> bool {
+    let is_one = |fault_event: &FaultEvent| {
+        matches!(fault_event, FaultEvent::Started(_) | FaultEvent::Ended(_))
+    };
+    is_new_past(event) || event.fault_events.iter().any(is_one)
 }
 
-/// Whether an incident wipes or replaces a member's data.
-fn is_new_past(incident: &Incident) -> bool {
-    incident.marks.iter().any(|mark| {
+/// Whether a nemesis event wipes or replaces a member's data.
+fn is_new_past(event: &NemesisEvent) -> bool {
+    event.fault_events.iter().any(|fault_event| {
         matches!(
-            mark,
-            Mark::Wiped(_) | Mark::Restored(_) | Mark::Elsewhere(_) | Mark::Copied { .. }
+            fault_event,
+            FaultEvent::Wiped(_)
+                | FaultEvent::Restored(_)
+                | FaultEvent::Elsewhere(_)
+                | FaultEvent::Copied { .. }
         )
     })
 }
 
-fn moments(history: &History, member: MemberIndex, is_one: fn(&Incident) -> bool) -> Vec<Time> {
+fn moments(history: &History, member: MemberIndex, is_one: fn(&NemesisEvent) -> bool) -> Vec<Time> {
     let concerns =
-        |incident: &&Incident| incident.members.is_empty() || incident.members.contains(&member);
-    let incidents = history.incidents.iter().filter(concerns);
-    incidents.filter(|incident| is_one(incident)).map(|incident| incident.at).collect()
+        |event: &&NemesisEvent| event.members.is_empty() || event.members.contains(&member);
+    let nemesis_events = history.nemesis_events.iter().filter(concerns);
+    nemesis_events.filter(|event| is_one(event)).map(|event| event.at).collect()
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
@@ -153,10 +158,10 @@ fn identities(history: &History, answered: &[Answered<'_>], report: &mut Report)
 
 /// The host of a member at time `by`, following copies of its data directory.
 fn moved(history: &History, member: MemberIndex, by: Time) -> MemberIndex {
-    let before = history.incidents.iter().take_while(|incident| incident.at <= by);
-    let marks = before.flat_map(|incident| &incident.marks);
-    marks.fold(member, |host, mark| match mark {
-        Mark::Copied { from, to } if *from == host => *to,
+    let before = history.nemesis_events.iter().take_while(|event| event.at <= by);
+    let fault_events = before.flat_map(|event| &event.fault_events);
+    fault_events.fold(member, |host, fault_event| match fault_event {
+        FaultEvent::Copied { from, to } if *from == host => *to,
         _ => host,
     })
 }
@@ -177,7 +182,7 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
                 latest = Some((earlier, seen.raft_term));
             }
         }
-        Moment::Asked((operation, header)) => {
+        Moment::Requested((operation, header)) => {
             let went_back = |what: &str, from: String, to: String, earlier: &Operation| {
                 format!(
                     "{} went back from {what} {from}, in its answer to {}, to {to}, in its answer \
@@ -204,7 +209,7 @@ fn never_back(history: &History, life: &[Answered<'_>], report: &mut Report) {
 /// An event of `replay`.
 enum Moment<'a> {
     Arrived(Answered<'a>),
-    Asked(Answered<'a>),
+    Requested(Answered<'a>),
 }
 
 /// Visits invocations in time order, each after all replies that arrived before it.
@@ -217,7 +222,7 @@ fn replay<'a>(answered: &[Answered<'a>], mut visit: impl FnMut(Moment<'a>)) {
         while let Some(earlier) = ended.next_if(|(e, _)| e.completed < operation.invoked) {
             visit(Moment::Arrived(earlier));
         }
-        visit(Moment::Asked((operation, header)));
+        visit(Moment::Requested((operation, header)));
     }
 }
 
@@ -233,7 +238,7 @@ fn never_behind(answered: &[Answered<'_>], report: &mut Report) {
                 *entry = (header.revision, operation);
             }
         }
-        Moment::Asked((operation, header)) => {
+        Moment::Requested((operation, header)) => {
             if !is_write(&operation.call) && !is_linearizable_read(&operation.call) {
                 return;
             }

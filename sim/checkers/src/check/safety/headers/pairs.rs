@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use detsim_record::{Blob, Event, History, KeyValue, Operation, Outcome};
 
 use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
-use crate::check::support::fate::is_one_cluster;
 use crate::check::support::steps::{Step, repeated, taken};
 use crate::model::Span;
 

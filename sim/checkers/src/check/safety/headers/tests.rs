@@ -27,9 +27,9 @@ fn store() -> Script {
     script
 }
 
-fn spoil(script: &mut Script, op: OpId, spoil: impl FnOnce(&mut Header)) {
+fn corrupt(script: &mut Script, op: OpId, corrupt: impl FnOnce(&mut Header)) {
     match &mut script.history.operations[op.0 as usize].outcome {
-        Some(Outcome::Ok(reply)) => spoil(&mut reply.header),
+        Some(Outcome::Ok(reply)) => corrupt(&mut reply.header),
         _ => panic!("the operation was not answered"),
     }
 }
@@ -48,9 +48,9 @@ fn the_revision_may_decrease_only_across_a_restart() {
     old(&mut script, 30, Some(kv("a", "2", 2, 3, 2)), 3);
     old(&mut script, 40, Some(kv("a", "1", 2, 2, 1)), 2);
     assert_eq!(rules(&script), ["revision-went-back"]);
-    script.incident(35, 1, &[begins(0, FaultKind::Cut, 1)]);
+    script.nemesis_event(35, 1, &[begins(0, FaultKind::Cut, 1)]);
     assert_eq!(rules(&script), ["revision-went-back"]);
-    script.incident(35, 1, &[Mark::Ended(MemberIndex(1))]);
+    script.nemesis_event(35, 1, &[FaultEvent::Ended(MemberIndex(1))]);
     fits(&script);
 }
 
@@ -61,13 +61,21 @@ fn a_process_keeps_its_term_and_a_member_its_identity() {
     let last = old(&mut script, 40, None, 3);
     fits(&script);
     let mut earlier = script.clone();
-    spoil(&mut earlier, last, |header| header.raft_term = 1);
+    corrupt(&mut earlier, last, |header| header.raft_term = 1);
     assert_eq!(rules(&earlier), ["term-went-back"]);
-    spoil(&mut script, last, |header| header.member_id = 9);
+    corrupt(&mut script, last, |header| header.member_id = 9);
     assert_eq!(rules(&script), ["header-identity"]);
-    script.incident(35, 1, &[Mark::Ended(MemberIndex(1)), Mark::Started(MemberIndex(1))]);
+    script.nemesis_event(
+        35,
+        1,
+        &[FaultEvent::Ended(MemberIndex(1)), FaultEvent::Started(MemberIndex(1))],
+    );
     assert_eq!(rules(&script), ["header-identity"]);
-    script.incident(36, 1, &[Mark::Wiped(MemberIndex(1)), Mark::Started(MemberIndex(1))]);
+    script.nemesis_event(
+        36,
+        1,
+        &[FaultEvent::Wiped(MemberIndex(1)), FaultEvent::Started(MemberIndex(1))],
+    );
     fits(&script);
 }
 
@@ -75,11 +83,14 @@ fn a_process_keeps_its_term_and_a_member_its_identity() {
 fn a_moved_member_keeps_its_id() {
     let mut script = store();
     let moved = old(&mut script, 30, None, 3);
-    spoil(&mut script, moved, |header| header.member_id = 1);
-    let copied = Mark::Copied { from: MemberIndex(0), to: MemberIndex(1) };
-    let plain =
-        Incident::plain(Time(25_000), vec![MemberIndex(1), MemberIndex(0)], "disk n2 copy-of n1");
-    script.history.incidents.push(Incident { marks: vec![copied], ..plain });
+    corrupt(&mut script, moved, |header| header.member_id = 1);
+    let copied = FaultEvent::Copied { from: MemberIndex(0), to: MemberIndex(1) };
+    let plain = NemesisEvent::plain(
+        Time(25_000),
+        vec![MemberIndex(1), MemberIndex(0)],
+        "disk n2 copy-of n1",
+    );
+    script.history.nemesis_events.push(NemesisEvent { fault_events: vec![copied], ..plain });
     fits(&script);
     script.put(40, 41, "a", "3", 4);
     assert_eq!(rules(&script), ["shared-identity"]);
@@ -89,9 +100,9 @@ fn a_moved_member_keeps_its_id() {
 fn no_two_members_share_an_id() {
     let mut script = store();
     let op = old(&mut script, 30, None, 3);
-    spoil(&mut script, op, |header| header.member_id = 1);
+    corrupt(&mut script, op, |header| header.member_id = 1);
     assert_eq!(rules(&script), ["shared-identity"]);
-    spoil(&mut script, op, |header| header.cluster_id = 2);
+    corrupt(&mut script, op, |header| header.cluster_id = 2);
     fits(&script);
 }
 
@@ -238,6 +249,6 @@ fn pairs_of_different_clusters_are_not_compared() {
     script.get(30, 31, "a", Some(kv("a", "2", 2, 3, 2)), 3);
     let other = old(&mut script, 40, Some(kv("a", "x", 3, 3, 1)), 3);
     assert_eq!(rules(&script), ["pair-changed"]);
-    spoil(&mut script, other, |header| header.cluster_id = 2);
+    corrupt(&mut script, other, |header| header.cluster_id = 2);
     fits(&script);
 }

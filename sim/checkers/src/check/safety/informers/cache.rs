@@ -64,7 +64,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Adds a page.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         kvs: &[KeyValue],
         more: bool,
@@ -117,7 +117,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Applies a watch message.
-    pub fn receive(&mut self, message: &WatchMessage) -> Result<(), CacheViolation> {
+    pub(crate) fn receive(&mut self, message: &WatchMessage) -> Result<(), CacheViolation> {
         let mut newest = self.known;
         for event in &message.events {
             let revision = event.kv.mod_revision;

@@ -26,8 +26,8 @@ use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::completion::{Completion, completion, is_one_cluster, is_write};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_one_cluster, is_write};
 use crate::model::Span;
 
 pub(in crate::check) use carried::check as carried;
@@ -70,7 +70,7 @@ pub(in crate::check) fn check(
 fn is_certain(timeline: &Timeline, history: &History) -> bool {
     let is_open = |operation: &Operation| {
         matches!(operation.call, Call::LeaseGrant { .. })
-            || (is_write(&operation.call) && fate(operation) == Fate::Unknown)
+            || (is_write(&operation.call) && completion(operation) == Completion::Unknown)
     };
     match timeline.basis {
         Basis::Witness => true,
@@ -304,11 +304,11 @@ fn due(timeline: &Timeline, cache: &Cache<'_>) -> Option<BTreeMap<Blob, KeyValue
 /// The first difference between the actual and the expected content.
 fn difference(
     held: &BTreeMap<Blob, KeyValue>,
-    wanted: &BTreeMap<Blob, KeyValue>,
+    expected: &BTreeMap<Blob, KeyValue>,
 ) -> Option<String> {
-    let keys = held.keys().chain(wanted.keys());
-    let differs = |key: &&Blob| held.get(*key) != wanted.get(*key);
+    let keys = held.keys().chain(expected.keys());
+    let differs = |key: &&Blob| held.get(*key) != expected.get(*key);
     let key = keys.filter(differs).min()?;
     let show = |kv: Option<&KeyValue>| kv.map_or_else(|| "nothing".to_owned(), describe::key_value);
-    Some(format!("{} instead of {}", show(held.get(key)), show(wanted.get(key))))
+    Some(format!("{} instead of {}", show(held.get(key)), show(expected.get(key))))
 }

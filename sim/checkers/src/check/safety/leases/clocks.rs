@@ -21,7 +21,7 @@ struct FastPeriod {
 
 impl Clocks {
     pub fn of(history: &History) -> Clocks {
-        let fast = lasting_faults(&history.incidents).into_iter().filter_map(|it| {
+        let fast = lasting_faults(&history.nemesis_events).into_iter().filter_map(|it| {
             let ppm = u64::try_from(it.fault.rate_ppm?).ok().filter(|ppm| *ppm > 0)?;
             Some(FastPeriod { from: it.from, to: it.to, ppm })
         });

@@ -12,8 +12,8 @@ use detsim_record::{
 use super::life::Life;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate};
 use crate::check::support::steps::{deletions, each_attempt};
 use crate::model::Span;
 
@@ -42,7 +42,7 @@ impl<'a> Keys<'a> {
     pub fn of(history: &'a History) -> Keys<'a> {
         let mut keys = Keys { present: BTreeMap::new(), ended: BTreeMap::new() };
         for operation in &history.operations {
-            let Fate::Answered(reply) = fate(operation) else { continue };
+            let Completion::Answered(reply) = completion(operation) else { continue };
             match (&operation.call, &reply.body) {
                 (Call::Range(range), Body::Range(body)) => {
                     let at =
@@ -154,21 +154,21 @@ impl<'a> Deletes<'a> {
     fn of(history: &'a History) -> Deletes<'a> {
         let mut deletes = Deletes { revisions: BTreeMap::new(), doubtful: Vec::new() };
         for operation in &history.operations {
-            let has_deleted = match fate(operation) {
-                Fate::Answered(reply) => match &reply.body {
+            let has_deleted = match completion(operation) {
+                Completion::Answered(reply) => match &reply.body {
                     Body::DeleteRange { deleted, .. } => *deleted > 0,
                     Body::Txn(txn) => deletes_something(txn),
                     _ => false,
                 },
-                Fate::Unknown => {
+                Completion::Unknown => {
                     let spans = deletions(&operation.call).into_iter();
                     let spans = spans.map(|delete| Span::new(&delete.key, &delete.range_end));
                     deletes.doubtful.extend(spans.map(|span| (operation.invoked, span)));
                     false
                 }
-                Fate::Refused(_) | Fate::Failed => false,
+                Completion::Refused(_) | Completion::Failed => false,
             };
-            if let (true, Fate::Answered(reply)) = (has_deleted, fate(operation)) {
+            if let (true, Completion::Answered(reply)) = (has_deleted, completion(operation)) {
                 deletes.revisions.insert(reply.header.revision, operation.id);
             }
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use detsim_record::{Body, Call, History, KeyValue, Operation, Outcome, Time, TxnOp, TxnOpReply};
 
 use super::{Signs, is_refused, leases_of};
-use crate::check::support::fate::{Fate, fate, is_linearizable_read};
+use crate::check::support::completion::{Completion, completion, is_linearizable_read};
 use crate::model::Refusal;
 
 /// A reply that shows that a lease exists.
@@ -55,10 +55,10 @@ impl Life<'_> {
         healed: Time,
         timeout: Duration,
     ) -> Option<Time> {
-        let asked = sign.invoked;
-        let others = self.renewals.iter().filter(|op| op.invoked <= asked && op.id != sign.id);
+        let requested = sign.invoked;
+        let others = self.renewals.iter().filter(|op| op.invoked <= requested && op.id != sign.id);
         let sure = others.map(|op| op.completed);
-        let doubtful = self.doubtful.iter().filter(|(invoked, _)| *invoked <= asked);
+        let doubtful = self.doubtful.iter().filter(|(invoked, _)| *invoked <= requested);
         let latest = |(_, completed): &(Time, Time)| {
             // A paused or partitioned member resumes the renewal after healing.
             (*completed).max(healed).after(timeout)
@@ -94,9 +94,9 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
     let mut grants: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
     for operation in &history.operations {
         let Call::LeaseGrant { id, .. } = operation.call else { continue };
-        match (acknowledged(operation), fate(operation)) {
+        match (acknowledged(operation), completion(operation)) {
             (Some((id, _)), _) => grants.entry(id).or_default().push(operation),
-            (None, Fate::Unknown) if id != 0 => grants.entry(id).or_default().push(operation),
+            (None, Completion::Unknown) if id != 0 => grants.entry(id).or_default().push(operation),
             _ => {}
         }
     }
@@ -219,17 +219,17 @@ fn look<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
 }
 
 fn revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
-    match fate(operation) {
-        Fate::Refused(Refusal::LeaseNotFound) => {
+    match completion(operation) {
+        Completion::Refused(Refusal::LeaseNotFound) => {
             let what = "found nothing to revoke";
             about.ends.push(End { operation, what, is_definite: true });
         }
-        Fate::Answered(_) => {
+        Completion::Answered(_) => {
             about.revokes.push(operation);
             about.ends.push(End { operation, what: "revoked it", is_definite: true });
         }
-        Fate::Unknown => about.revokes.push(operation),
-        Fate::Refused(_) | Fate::Failed => {}
+        Completion::Unknown => about.revokes.push(operation),
+        Completion::Refused(_) | Completion::Failed => {}
     }
 }
 
@@ -246,7 +246,7 @@ fn missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence
 
 /// Records a lease as alive if a put attached a key to it.
 fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
-    let Fate::Answered(reply) = fate(operation) else { return };
+    let Completion::Answered(reply) = completion(operation) else { return };
     let mut note = |lease: i64| {
         if lease != 0 {
             let sign =
@@ -271,7 +271,7 @@ fn attached<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
 /// Records a lease as alive if a linearizable read of the current revision returned one of its
 /// keys.
 fn seen<'a>(operation: &'a Operation, signs: &mut Signs<'a>) {
-    let Fate::Answered(reply) = fate(operation) else { return };
+    let Completion::Answered(reply) = completion(operation) else { return };
     if !is_linearizable_read(&operation.call) {
         return;
     }

@@ -31,8 +31,8 @@ use crate::check::bounds::CLOCK_RESOLUTION;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::completion::{Completion, completion, is_one_cluster};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_one_cluster};
 use crate::model::Refusal;
 
 /// Checks every lease.
@@ -110,7 +110,7 @@ fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
     let bounds = &health.bounds;
     let lasts = life.ttl + CLOCK_RESOLUTION + bounds.lease_extension() + bounds.lease_removal();
     for sign in &life.signs {
-        let asked = sign.operation.invoked;
+        let requested = sign.operation.invoked;
         let stable = health.stable_since(sign.operation.completed);
         let (true, Ok((healed, stable))) = (report.is_owed("expired-late", stable.err()), stable)
         else {
@@ -119,7 +119,7 @@ fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
         let renewed = life.last_renewal_before(sign.operation, healed, bounds.request_timeout());
         let Some(renewed) = renewed else { continue };
         let by = renewed.max(stable).after(lasts);
-        if asked > by {
+        if requested > by {
             let text = format!(
                 "lease {} of {} s cannot have been renewed after {} ms, yet {} {}, {} ms after it \
                  had to be gone",
@@ -128,7 +128,7 @@ fn late(life: &Life<'_>, health: &Health<'_>, report: &mut Report) {
                 renewed.0 / 1_000_000,
                 describe::operation(sign.operation),
                 sign.what,
-                asked.since(by).as_millis()
+                requested.since(by).as_millis()
             );
             let evidence = Evidence::of(&[sign.operation]);
             report.find(Severity::Liveness, "expired-late", evidence, text);
@@ -265,7 +265,7 @@ fn leases_of(call: &Call) -> Vec<i64> {
 
 /// Whether an operation was refused for this reason.
 fn is_refused(operation: &Operation, refusal: Refusal) -> bool {
-    fate(operation) == Fate::Refused(refusal)
+    completion(operation) == Completion::Refused(refusal)
 }
 
 /// Observations by lease id.

@@ -7,7 +7,7 @@ use detsim_record::{Call, History, Operation, Outcome, Time};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
-use crate::check::support::fate::{is_linearizable_read, is_write};
+use crate::check::support::completion::{is_linearizable_read, is_write};
 
 /// The terms that clients observed.
 pub(super) struct Terms {

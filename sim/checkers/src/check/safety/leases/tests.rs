@@ -1,8 +1,8 @@
 //! Leases: a valid history, a violation of each rule, and mutated workload histories.
 
 use detsim_record::{
-    Blob, Event, FaultKind, KeyValue, Mark, MemberIndex, OpId, Put, Range, RangeReply, Time, Watch,
-    WatchMessage,
+    Blob, Event, FaultEvent, FaultKind, KeyValue, MemberIndex, OpId, Put, Range, RangeReply, Time,
+    Watch, WatchMessage,
 };
 
 use super::*;
@@ -135,25 +135,25 @@ fn a_fast_clock_excuses_a_proportionally_early_expiry() {
     let mut script = granted();
     look(&mut script, 4_900 * MS, -1);
     assert_eq!(rules(&script), ["expired-early"]);
-    script.incident(1, 0, &[drifts(0, 0, 50_000)]);
+    script.nemesis_event(1, 0, &[drifts(0, 0, 50_000)]);
     assert_eq!(rules(&script), NOTHING);
 }
 
 #[test]
 fn wall_clock_drift_does_not_affect_leases() {
     let mut script = granted();
-    script.incident(1, 0, &[begins(0, FaultKind::Clock, 0)]);
+    script.nemesis_event(1, 0, &[begins(0, FaultKind::Clock, 0)]);
     look(&mut script, 4_900 * MS, -1);
     assert_eq!(rules(&script), ["expired-early"]);
 }
 
 #[test]
 fn drift_excuses_early_expiry_only_while_the_clock_is_fast() {
-    let seen = |incidents: &[(u64, Mark)]| {
+    let seen = |nemesis_events: &[(u64, FaultEvent)]| {
         let mut script = granted();
         renew(&mut script, 10 * S, 5);
-        for (at, mark) in incidents {
-            script.incident(*at, 1, std::slice::from_ref(mark));
+        for (at, fault_event) in nemesis_events {
+            script.nemesis_event(*at, 1, std::slice::from_ref(fault_event));
         }
         look(&mut script, 14_500 * MS, -1);
         rules(&script)
@@ -175,7 +175,7 @@ fn an_unrenewed_lease_expires_once_a_leader_serves() {
     read(&mut script, 21 * S, &[of_lease("a", 2)], 2);
     assert_eq!(rules(&script), ["expired-late"]);
     // There is no expiry deadline until the cluster has healed.
-    script.incident(2 * S, 0, &[Mark::Ended(MemberIndex(0))]);
+    script.nemesis_event(2 * S, 0, &[FaultEvent::Ended(MemberIndex(0))]);
     assert_eq!(rules(&script), NOTHING);
     script.history.healed = Some(crate::check::script::us(2 * S));
     script.history.survivors = MemberIndex::below(3).collect();

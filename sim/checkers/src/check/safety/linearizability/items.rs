@@ -8,8 +8,10 @@ use detsim_record::{Body, Call, History, Operation, Put, Reply, Time, TxnOp, UNR
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::Disagreement;
+use crate::check::support::completion::{
+    Completion, completion, is_linearizable_read, is_write, resolved,
+};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_linearizable_read, is_write, resolved};
 use crate::check::support::steps::has_changes;
 use crate::check::support::unrecorded::ENDLESS_TTL_S;
 use crate::model::{Model, Refusal};
@@ -101,26 +103,26 @@ pub(super) fn items(history: &History) -> Items<'_> {
             continue;
         }
         let stateless = empty.refusals(&operation.call).into_iter().find(|r| r.is_static());
-        match (fate(operation), stateless) {
-            (Fate::Failed, _) | (Fate::Unknown, Some(_)) => {}
-            (Fate::Refused(refusal), Some(expected)) if refusal == expected => {}
-            (Fate::Answered(_) | Fate::Refused(_), Some(expected)) => {
+        match (completion(operation), stateless) {
+            (Completion::Failed, _) | (Completion::Unknown, Some(_)) => {}
+            (Completion::Refused(refusal), Some(expected)) if refusal == expected => {}
+            (Completion::Answered(_) | Completion::Refused(_), Some(expected)) => {
                 let text = format!("it must be refused with {:?}", expected.text());
                 items.impossible.push(impossible(operation, &text));
             }
-            (Fate::Refused(refusal), None) if refusal.is_static() => {
+            (Completion::Refused(refusal), None) if refusal.is_static() => {
                 let text = format!("it was refused without reason: {}", refusal.text());
                 items.impossible.push(impossible(operation, &text));
             }
-            (Fate::Answered(reply), None) => {
+            (Completion::Answered(reply), None) => {
                 items.expiry(operation, &kept);
                 items.required.push(required(operation, Claim::Reply(reply), met(reply)));
             }
-            (Fate::Refused(refusal), None) => {
+            (Completion::Refused(refusal), None) => {
                 let claim = Claim::Refusal(refusal);
                 items.required.push(required(operation, claim, (i64::MIN, i64::MAX)));
             }
-            (Fate::Unknown, None) => {
+            (Completion::Unknown, None) => {
                 if is_write(&operation.call)
                     && let Some(call) = resolved(operation)
                 {
@@ -154,8 +156,8 @@ impl Items<'_> {
 fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
     let mut kept = BTreeMap::new();
     for operation in &history.operations {
-        if let (&Call::LeaseKeepAlive { id }, Fate::Answered(_)) =
-            (&operation.call, fate(operation))
+        if let (&Call::LeaseKeepAlive { id }, Completion::Answered(_)) =
+            (&operation.call, completion(operation))
         {
             let last: &mut Time = kept.entry(id).or_default();
             *last = operation.invoked.max(*last);

@@ -26,7 +26,7 @@ use self::search::{Found, Obstacle, search};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report, Violation};
 use crate::check::rules;
-use crate::check::support::fate::{is_linearizable_read, is_write};
+use crate::check::support::completion::{is_linearizable_read, is_write};
 use crate::check::support::unrecorded::has_imported_watches;
 use crate::model::Model;
 

@@ -29,7 +29,7 @@ pub(super) struct Observed {
     /// The revision at which a key was seen to take a value; `None` if there are several.
     values: BTreeMap<Blob, BTreeMap<Blob, Option<i64>>>,
     /// How many puts tried to write each value to a key; `None` counts `ignore_value` puts.
-    asked: BTreeMap<Blob, BTreeMap<Option<Blob>, usize>>,
+    requested: BTreeMap<Blob, BTreeMap<Option<Blob>, usize>>,
 }
 
 /// A set of revisions, as inclusive ranges that are neither overlapping nor adjacent.
@@ -68,7 +68,7 @@ impl Observed {
         let mut observed = Observed::default();
         let mut watches: BTreeMap<OpId, (&Watch, i64)> = BTreeMap::new();
         for operation in &history.operations {
-            puts(&operation.call, &mut |put| observed.asked(put));
+            puts(&operation.call, &mut |put| observed.requested(put));
             if let Some(Outcome::Ok(reply)) = &operation.outcome {
                 observed.newest = observed.newest.max(reply.header.revision);
                 observed.body(&reply.body);
@@ -179,14 +179,14 @@ impl Observed {
 
     /// Whether only one put can have given the key its value.
     fn is_put_once(&self, kv: &KeyValue) -> bool {
-        self.asked.get(&kv.key).is_some_and(|asked| {
-            !asked.contains_key(&None) && asked.get(&Some(kv.value.clone())) == Some(&1)
+        self.requested.get(&kv.key).is_some_and(|requested| {
+            !requested.contains_key(&None) && requested.get(&Some(kv.value.clone())) == Some(&1)
         })
     }
 
-    fn asked(&mut self, put: &Put) {
+    fn requested(&mut self, put: &Put) {
         let value = (!put.ignore_value).then(|| put.value.clone());
-        *self.asked.entry(put.key.clone()).or_default().entry(value).or_default() += 1;
+        *self.requested.entry(put.key.clone()).or_default().entry(value).or_default() += 1;
     }
 
     /// Records that a key read at revision `at` has not changed since its mod revision.

@@ -7,8 +7,8 @@ use detsim_record::{History, Operation};
 
 use super::items::{Claim, Item};
 use crate::check::report::{Evidence, Violation};
+use crate::check::support::completion::is_write;
 use crate::check::support::describe;
-use crate::check::support::fate::is_write;
 
 /// One violation for each such operation. `required` is in the order of invocation.
 pub(super) fn find(history: &History, required: &[Item<'_>]) -> Vec<Violation> {

@@ -16,7 +16,7 @@ use detsim_record::{Blob, LongestOrder, Time};
 use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
 use crate::check::support::agreement::{Disagreement, disagreement};
-use crate::check::support::fate::is_linearizable_read;
+use crate::check::support::completion::is_linearizable_read;
 use crate::model::{Mark, Model};
 use crate::objects::Calls;
 
@@ -228,8 +228,8 @@ impl<'a> Search<'a> {
     }
 
     fn is_done(&self) -> bool {
-        let wanted = self.observed.map_or(i64::MIN, Observed::newest);
-        self.left == 0 && self.model.revision() >= wanted
+        let expected = self.observed.map_or(i64::MIN, Observed::newest);
+        self.left == 0 && self.model.revision() >= expected
     }
 
     /// The required items that real time allows next, and the earliest of their return times.
@@ -383,8 +383,9 @@ impl<'a> Search<'a> {
         let mut quiet = Vec::new();
         for item in count..count + self.items.optional.len() {
             let Some(resource) = resource(&self.item(item).call) else { continue };
-            let is_wanted = wanting.iter().any(|&other| touches(&self.item(other).call, resource));
-            if is_wanted && self.optional_effect(item, until, steps) == Effect::Quiet {
+            let is_selected =
+                wanting.iter().any(|&other| touches(&self.item(other).call, resource));
+            if is_selected && self.optional_effect(item, until, steps) == Effect::Quiet {
                 quiet.push(item);
             }
         }

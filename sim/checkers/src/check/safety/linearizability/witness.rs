@@ -17,8 +17,8 @@ use detsim_record::{
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::{Disagreement, disagreement};
+use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_linearizable_read, is_write};
 use crate::check::support::replay::Replay;
 use crate::check::support::steps::has_changes;
 use crate::model::{Model, Refusal};
@@ -198,7 +198,7 @@ impl<'a> Pass<'a> {
         for operation in &self.history.operations {
             if self.entry_of[operation.id.0 as usize].is_none()
                 && is_write(&operation.call)
-                && matches!(fate(operation), Fate::Answered(_))
+                && matches!(completion(operation), Completion::Answered(_))
             {
                 let text = format!(
                     "{} was acknowledged but is not in the log",
@@ -216,12 +216,12 @@ impl<'a> Pass<'a> {
                 continue;
             }
             let is_read = is_linearizable_read(&operation.call);
-            match fate(operation) {
-                Fate::Answered(reply) if is_read => {
+            match completion(operation) {
+                Completion::Answered(reply) if is_read => {
                     self.reads.push(UnloggedOp { operation, claim: Claim::Reply(reply) });
                     self.by_return.push(operation);
                 }
-                Fate::Refused(refusal) if is_read || is_write(&operation.call) => {
+                Completion::Refused(refusal) if is_read || is_write(&operation.call) => {
                     if !refusal.is_static() {
                         self.refused.push(UnloggedOp { operation, claim: Claim::Refusal(refusal) });
                         self.by_return.push(operation);
@@ -289,7 +289,8 @@ impl<'a> Pass<'a> {
         result: Option<Result<crate::model::Answer, Refusal>>,
     ) {
         let Some(result) = result else {
-            if matches!(fate(operation), Fate::Answered(_)) && is_write(&operation.call) {
+            if matches!(completion(operation), Completion::Answered(_)) && is_write(&operation.call)
+            {
                 let text = format!(
                     "{} is entry {}, which had no effect",
                     describe::operation(operation),
@@ -309,29 +310,29 @@ impl<'a> Pass<'a> {
             );
             self.violate("altered-write", &[operation], text);
         }
-        let found = match (fate(operation), result) {
-            (Fate::Unknown, _) => None,
-            (Fate::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
-            (Fate::Answered(_), Err(refusal)) => Some(Disagreement {
+        let found = match (completion(operation), result) {
+            (Completion::Unknown, _) => None,
+            (Completion::Answered(reply), Ok(answer)) => disagreement(call, &answer, reply),
+            (Completion::Answered(_), Err(refusal)) => Some(Disagreement {
                 rule: "wrong-reply",
                 text: format!("it was answered instead of refused: {}", refusal.text()),
             }),
-            (Fate::Refused(refusal), Err(expected)) if refusal == expected => None,
-            (Fate::Refused(refusal), Err(_))
+            (Completion::Refused(refusal), Err(expected)) if refusal == expected => None,
+            (Completion::Refused(refusal), Err(_))
                 if self.timeline.model.refusals(call).contains(&refusal) =>
             {
                 None
             }
-            (Fate::Refused(refusal), Err(expected)) => Some(Disagreement {
+            (Completion::Refused(refusal), Err(expected)) => Some(Disagreement {
                 rule: "wrong-reply",
                 text: format!("it says {:?} instead of {:?}", refusal.text(), expected.text()),
             }),
-            (Fate::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
-            (Fate::Refused(_) | Fate::Failed, Ok(_)) => Some(Disagreement {
+            (Completion::Failed, Ok(answer)) if is_without_effect(&answer.body) => None,
+            (Completion::Refused(_) | Completion::Failed, Ok(_)) => Some(Disagreement {
                 rule: "failed-write-applied",
                 text: "the client received an error, but it took effect".to_owned(),
             }),
-            (Fate::Failed, Err(_)) => None,
+            (Completion::Failed, Err(_)) => None,
         };
         if let Some(found) = found {
             let text = format!(
@@ -532,18 +533,18 @@ fn is_without_effect(body: &Body) -> bool {
 /// The time by which an operation must have taken effect. A failed operation has no effect, so its
 /// entry may be applied arbitrarily late.
 fn returned(operation: &Operation) -> Time {
-    match fate(operation) {
-        Fate::Unknown | Fate::Failed => Time::NEVER,
-        Fate::Answered(_) | Fate::Refused(_) => operation.completed,
+    match completion(operation) {
+        Completion::Unknown | Completion::Failed => Time::NEVER,
+        Completion::Answered(_) | Completion::Refused(_) => operation.completed,
     }
 }
 
 /// Whether the logged request equals the client's, except for a server-chosen lease id.
-fn is_same_request(logged: &Call, asked: &Call) -> bool {
-    match (logged, asked) {
-        (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: asked }) => {
-            ttl_s == asked
+fn is_same_request(logged: &Call, requested: &Call) -> bool {
+    match (logged, requested) {
+        (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: requested }) => {
+            ttl_s == requested
         }
-        _ => logged == asked,
+        _ => logged == requested,
     }
 }

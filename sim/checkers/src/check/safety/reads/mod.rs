@@ -13,8 +13,8 @@ use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::agreement::disagreement;
+use crate::check::support::completion::is_serializable_read;
 use crate::check::support::describe;
-use crate::check::support::fate::is_serializable_read;
 use crate::model::Refusal;
 
 /// Checks local reads against the timeline.
@@ -78,10 +78,10 @@ fn answered(
         Body::Txn(txn) => Some(txn.succeeded),
         _ => None,
     };
-    let asked = asked_revisions(&operation.call, taken);
-    if let Some(asked) = asked.into_iter().find(|&at| at > revision) {
+    let requested = requested_revisions(&operation.call, taken);
+    if let Some(requested) = requested.into_iter().find(|&at| at > revision) {
         let text =
-            format!("it was answered from revision {revision}, before the {asked} asked for");
+            format!("it was answered from revision {revision}, before the {requested} asked for");
         return Some(("wrong-local-read", text));
     }
     let expected = timeline.model.read_at(&operation.call, revision);
@@ -93,16 +93,16 @@ fn answered(
 /// Why a refusal is unjustified, if it is. The member's applied index is not visible from outside,
 /// so a refusal is reported only if no member's state could justify it.
 fn refused(operation: &Operation, refusal: Refusal, timeline: &Timeline) -> Option<String> {
-    let asked = asked_revisions(&operation.call, None);
+    let requested = requested_revisions(&operation.call, None);
     let newest = timeline.model.revision();
     match refusal {
         Refusal::Compacted => {
             let compacted = timeline.compact_revision_by(operation.completed);
-            let fits = asked.iter().any(|&at| at < compacted || at < 0);
+            let fits = requested.iter().any(|&at| at < compacted || at < 0);
             (!fits).then(|| format!("nothing it asks for was compacted: only up to {compacted}"))
         }
         Refusal::FutureRevision => {
-            let fits = asked.iter().any(|&at| at > 1);
+            let fits = requested.iter().any(|&at| at > 1);
             (!fits).then(|| format!("it asks for no future revision; the newest is {newest}"))
         }
         refusal => {
@@ -113,27 +113,27 @@ fn refused(operation: &Operation, refusal: Refusal, timeline: &Timeline) -> Opti
 }
 
 /// The revisions that a read names: in the branch that was taken, or in any if that is not known.
-fn asked_revisions(call: &Call, taken: Option<bool>) -> Vec<i64> {
-    fn branch(ops: &[TxnOp], asked: &mut Vec<i64>) {
+fn requested_revisions(call: &Call, taken: Option<bool>) -> Vec<i64> {
+    fn branch(ops: &[TxnOp], requested: &mut Vec<i64>) {
         for op in ops {
             if let TxnOp::Range(range) = op {
-                asked.push(range.revision);
+                requested.push(range.revision);
             }
         }
     }
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     match call {
-        Call::Range(range) => asked.push(range.revision.max(0)),
+        Call::Range(range) => requested.push(range.revision.max(0)),
         Call::Txn(txn) => {
             let Txn { success, failure, .. } = txn.as_ref();
             if taken != Some(false) {
-                branch(success, &mut asked);
+                branch(success, &mut requested);
             }
             if taken != Some(true) {
-                branch(failure, &mut asked);
+                branch(failure, &mut requested);
             }
         }
         _ => {}
     }
-    asked
+    requested
 }

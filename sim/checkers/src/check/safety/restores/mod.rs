@@ -17,11 +17,11 @@ use detsim_record::{
     Time,
 };
 
-use super::contests::{self, Kind, Token};
+use super::mutual_exclusion::{self, ContestKind, Token};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::describe;
-use crate::check::support::eras::{Era, Owners, origin};
+use crate::check::support::generations::{Generation, Owners, origin};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas::hashed_at;
 use crate::model::Model;
@@ -30,7 +30,7 @@ use crate::model::Model;
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
-    eras: &[Era],
+    generations: &[Generation],
 ) -> CheckReport {
     let mut report = Report::new(Checker::Restores);
     let saves = history.operations.iter().filter_map(|save| Some((save, saved(save)?.0)));
@@ -43,11 +43,11 @@ pub(in crate::check) fn check(
         stale(history, &owners, save, revision, &mut report);
     }
     for restored in &history.restored {
-        held(history, restored.saved, origin(history, restored, &owners), eras, &mut report);
+        held(history, restored.saved, origin(history, restored, &owners), generations, &mut report);
     }
     if !history.restored.is_empty() {
         carried(history, &owners, &mut report);
-        given_again(eras, &mut report);
+        given_again(generations, &mut report);
         watches::check(history, &owners, &mut report);
         shared(history, &owners, &mut report);
         hashes(history, &owners, &mut report);
@@ -74,11 +74,11 @@ fn stale(
     revision: i64,
     report: &mut Report,
 ) {
-    let era = owners.era(save);
+    let generation = owners.generation(save);
     let reported = history.operations.iter().filter(|operation| {
         operation.member == save.member
             && operation.completed < save.invoked
-            && owners.era(operation) == era
+            && owners.generation(operation) == generation
     });
     let newest = reported.filter_map(|operation| Some((reported_revision(operation)?, operation)));
     if let Some((newest, earlier)) = newest.max_by_key(|(newest, _)| *newest)
@@ -112,16 +112,17 @@ fn held(
     history: &History,
     op: OpId,
     from: Option<(usize, u64)>,
-    eras: &[Era],
+    generations: &[Generation],
     report: &mut Report,
 ) {
     let save = &history.operations[op.0 as usize];
     let Some((revision, _)) = saved(save) else { return };
     let known = from.and_then(|(parent, index)| {
-        let era = eras.get(parent).filter(|era| era.unknown.is_none())?;
-        let log = era.whole_internals()?;
-        let entries = log.committed.get(..(era.shift + index) as usize)?;
-        Some((era.whole(), log, entries))
+        let generation =
+            generations.get(parent).filter(|generation| generation.unknown.is_none())?;
+        let log = generation.whole_internals()?;
+        let entries = log.committed.get(..(generation.shift + index) as usize)?;
+        Some((generation.whole(), log, entries))
     });
     let Some((whole, log, entries)) = known else {
         return report.not_checked(format!(
@@ -161,7 +162,7 @@ fn shared(history: &History, owners: &Owners<'_>, report: &mut Report) {
                 .then(|| (operation, owners.member(operation.member, operation.invoked), reply))
         });
         let answered: Vec<_> = answered.collect();
-        let new = answered.iter().find(|(_, era, _)| *era == at + 1);
+        let new = answered.iter().find(|(_, generation, _)| *generation == at + 1);
         let Some((by, _, reply)) = new else { continue };
         let cluster = reply.header.cluster_id;
         let is_old =
@@ -188,11 +189,11 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut reported: BTreeMap<(usize, i64, i64), (u32, &Operation)> = BTreeMap::new();
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        if let (Call::HashKv { revision: asked }, Body::HashKv { hash, compact_revision, .. }) =
+        if let (Call::HashKv { revision: requested }, Body::HashKv { hash, compact_revision, .. }) =
             (&operation.call, &reply.body)
-            && let Some(hash_revision) = hashed_at(*asked, &reply.body)
+            && let Some(hash_revision) = hashed_at(*requested, &reply.body)
         {
-            let key = (owners.era(operation), hash_revision, *compact_revision);
+            let key = (owners.generation(operation), hash_revision, *compact_revision);
             reported.entry(key).or_insert((*hash, operation));
         }
     }
@@ -236,7 +237,7 @@ fn hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
 struct ReportedRevision<'a> {
     at: Time,
     client: ClientId,
-    era: usize,
+    generation: usize,
     revision: i64,
     operation: &'a Operation,
 }
@@ -245,8 +246,8 @@ struct ReportedRevision<'a> {
 fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
     let reported = |operation, at, revision| {
-        let era = owners.era(operation);
-        ReportedRevision { at, client: operation.client, era, revision, operation }
+        let generation = owners.generation(operation);
+        ReportedRevision { at, client: operation.client, generation, revision, operation }
     };
     for operation in &history.operations {
         if let Some(revision) = reported_revision(operation) {
@@ -262,7 +263,8 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let (mut carrying, mut found) = (Vec::new(), Vec::new());
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
-        let is_carried = before.era < reported.era && before.at <= reported.operation.invoked;
+        let is_carried =
+            before.generation < reported.generation && before.at <= reported.operation.invoked;
         if is_carried && !carrying.contains(&reported.client) {
             carrying.push(reported.client);
         }
@@ -293,11 +295,14 @@ fn carried(history: &History, owners: &Owners<'_>, report: &mut Report) {
 
 /// A restored cluster must not reissue a fencing token to another contender, since tokens guard
 /// external resources.
-fn given_again(eras: &[Era], report: &mut Report) {
+fn given_again(generations: &[Generation], report: &mut Report) {
     let mut tokens = 0;
-    for kind in [Kind::Lock, Kind::Election] {
+    for kind in [ContestKind::Lock, ContestKind::Election] {
         let mut given: BTreeMap<(Blob, i64), Token<'_>> = BTreeMap::new();
-        for token in eras.iter().flat_map(|era| contests::tokens(&era.own, kind)) {
+        for token in generations
+            .iter()
+            .flat_map(|generation| mutual_exclusion::tokens(&generation.own, kind))
+        {
             tokens += 1;
             let name = (token.contest.clone(), token.create_revision);
             let first = given.entry(name).or_insert_with(|| token.clone());

@@ -6,7 +6,7 @@ use detsim_record::{
 };
 
 use crate::check::script::{Script, kv, put, us};
-use crate::check::support::eras::Owners;
+use crate::check::support::generations::Owners;
 use crate::check::{Selection, all};
 
 /// An acknowledged put of `a`, a snapshot that holds it, and a later put of `b`. `restored` then
@@ -49,11 +49,11 @@ fn saved_writes_survive_and_later_ones_may_be_lost() {
 
 #[test]
 fn a_refusal_that_spans_a_restore_belongs_to_no_cluster() {
-    let is_found = |asked: u64| {
+    let is_found = |requested: u64| {
         let (mut script, save) = saved();
         restored(&mut script, save, 0);
         let range = Range { key: Blob::text("a"), revision: 2, ..Range::default() };
-        let op = script.invoke(asked, Call::Range(range));
+        let op = script.invoke(requested, Call::Range(range));
         let compacted = "etcdserver: mvcc: required revision has been compacted";
         script.end(op, 110, Outcome::Fail(compacted.to_owned()));
         !rules(&script).is_empty()

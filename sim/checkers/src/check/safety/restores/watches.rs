@@ -8,12 +8,12 @@ use detsim_record::{Blob, Call, ClientId, History, OpId, Operation, Watch, Watch
 use crate::check::report::{Evidence, Report};
 use crate::check::safety::watch::delivered_up_to;
 use crate::check::support::describe;
-use crate::check::support::eras::{Owners, begun_at};
+use crate::check::support::generations::{Owners, begun_at};
 
 /// A client's position in the event stream of a key range.
 struct Cursor<'a> {
     known: i64,
-    era: usize,
+    generation: usize,
     operation: &'a Operation,
 }
 
@@ -29,16 +29,16 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
         let Call::Watch(watch) = &operation.call else { continue };
         let Some(messages) = received.get(&operation.id) else { continue };
         let Some(created) = messages.iter().find(|message| message.created) else { continue };
-        let era = owners.era(operation);
+        let generation = owners.generation(operation);
         let who = (operation.client, &watch.key, &watch.range_end);
-        let before = cursors
-            .get(&who)
-            .filter(|before| before.era < era && watch.start_revision == before.known + 1);
+        let before = cursors.get(&who).filter(|before| {
+            before.generation < generation && watch.start_revision == before.known + 1
+        });
         if let Some(before) = before {
             carried += 1;
             let is_refused = messages.iter().any(|message| message.canceled);
             refused += usize::from(is_refused);
-            let is_beyond = begun_at(history, era).is_some_and(|begun| before.known > begun);
+            let is_beyond = begun_at(history, generation).is_some_and(|begun| before.known > begun);
             if !is_refused && is_beyond && created.revision < before.known {
                 let text = format!(
                     "{} resumes from revision {}, up to which {} had delivered all events, and is \
@@ -52,7 +52,7 @@ pub(super) fn check(history: &History, owners: &Owners<'_>, report: &mut Report)
                 report.safety("watch-ahead-of-cluster", evidence, text);
             }
         }
-        cursors.insert(who, Cursor { known: reached(watch, messages), era, operation });
+        cursors.insert(who, Cursor { known: reached(watch, messages), generation, operation });
     }
     report.checked(
         &["watch-ahead-of-cluster"],

@@ -18,8 +18,10 @@ use detsim_record::{Blob, CheckReport, History, KeyValue, Operation, Range};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::completion::{
+    Completion, completion, is_one_cluster, is_serializable_read,
+};
 use crate::check::support::describe;
-use crate::check::support::fate::{Fate, fate, is_one_cluster, is_serializable_read};
 use crate::check::support::steps::{
     DeletableKeys, Step, each_attempt, growing_lists, is_whole, items, list, repeated, taken,
 };
@@ -42,13 +44,13 @@ struct Observations<'a> {
 /// to elements by number, since they return the same ones many times.
 struct Elements<'a> {
     /// The keys to check.
-    subjects: BTreeMap<&'a Blob, Subject<'a>>,
+    sets: BTreeMap<&'a Blob, SetKey<'a>>,
     firsts: Vec<&'a Operation>,
 }
 
 /// A key that nothing may delete, with the numbers of its elements.
 #[derive(Default)]
-struct Subject<'a> {
+struct SetKey<'a> {
     /// It holds an append-only list.
     is_list: bool,
     own: Option<usize>,
@@ -60,18 +62,18 @@ struct Subject<'a> {
 impl<'a> Elements<'a> {
     fn of(history: &'a History) -> Elements<'a> {
         let mortal = DeletableKeys::of(history);
-        let mut subjects: BTreeMap<&Blob, Subject<'_>> = BTreeMap::new();
+        let mut sets: BTreeMap<&Blob, SetKey<'_>> = BTreeMap::new();
         for operation in &history.operations {
             each_attempt(&operation.call, &mut |attempt| {
-                subjects.entry(&attempt.put.key).or_default();
+                sets.entry(&attempt.put.key).or_default();
             });
         }
         let lists = growing_lists(history, &mortal);
-        subjects.retain(|key, subject| {
-            subject.is_list = lists.contains(key);
+        sets.retain(|key, set| {
+            set.is_list = lists.contains(key);
             !mortal.holds(key)
         });
-        Elements { subjects, firsts: Vec::new() }
+        Elements { sets, firsts: Vec::new() }
     }
 
     /// Notes that an operation shows a key, and the items of its list if `value` is given. Adds
@@ -82,21 +84,21 @@ impl<'a> Elements<'a> {
         operation: &'a Operation,
         shown: &mut Vec<usize>,
     ) {
-        let Some(subject) = self.subjects.get_mut(key) else { return };
+        let Some(set) = self.sets.get_mut(key) else { return };
         let firsts = &mut self.firsts;
         let from = shown.len();
         let mut new = || {
             firsts.push(operation);
             firsts.len() - 1
         };
-        shown.push(*subject.own.get_or_insert_with(&mut new));
-        let listed = value.filter(|_| subject.is_list).and_then(items);
+        shown.push(*set.own.get_or_insert_with(&mut new));
+        let listed = value.filter(|_| set.is_list).and_then(items);
         for (at, item) in listed.into_iter().flatten().enumerate() {
-            if subject.recent.get(at).is_none_or(|(recent, _)| *recent != item) {
-                subject.recent.truncate(at);
-                subject.recent.push((item, *subject.items.entry(item).or_insert_with(&mut new)));
+            if set.recent.get(at).is_none_or(|(recent, _)| *recent != item) {
+                set.recent.truncate(at);
+                set.recent.push((item, *set.items.entry(item).or_insert_with(&mut new)));
             }
-            shown.push(subject.recent[at].1);
+            shown.push(set.recent[at].1);
         }
         for &number in &shown[from..] {
             if operation.completed < firsts[number].completed {
@@ -107,15 +109,15 @@ impl<'a> Elements<'a> {
 
     /// Every element with its number, ascending.
     fn all(&self) -> impl Iterator<Item = (Element<'a>, usize)> {
-        self.subjects.iter().flat_map(|(&key, subject)| {
-            let own = subject.own.map(|number| ((key, None), number));
-            let items = subject.items.iter();
+        self.sets.iter().flat_map(|(&key, set)| {
+            let own = set.own.map(|number| ((key, None), number));
+            let items = set.items.iter();
             own.into_iter().chain(items.map(move |(item, number)| ((key, Some(*item)), *number)))
         })
     }
 
     fn is_list(&self, key: &Blob) -> bool {
-        self.subjects.get(key).is_some_and(|subject| subject.is_list)
+        self.sets.get(key).is_some_and(|set| set.is_list)
     }
 }
 
@@ -137,7 +139,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut elements = Elements::of(history);
     let (mut looks, mut shown) = (Vec::new(), Vec::new());
     for operation in &history.operations {
-        let Fate::Answered(reply) = fate(operation) else { continue };
+        let Completion::Answered(reply) = completion(operation) else { continue };
         for step in taken(&operation.call, reply).steps {
             shown.clear();
             match step {

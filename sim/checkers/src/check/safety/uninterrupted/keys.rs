@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, History, KeyValue, Mark, MemberIndex, RunRecord, Sample};
+use detsim_record::{Blob, FaultEvent, History, KeyValue, MemberIndex, RunRecord, Sample};
 
-use crate::check::support::fate::{Fate, fate};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::steps::{Attempt, deletions, each_attempt};
 use crate::model::{Model, Span};
 
@@ -22,10 +22,10 @@ impl<'a> Touched<'a> {
     pub fn after(history: &'a History, revision: i64) -> Touched<'a> {
         let mut touched = Touched { spans: Vec::new(), leased: BTreeSet::new() };
         for operation in &history.operations {
-            let is_later = match fate(operation) {
-                Fate::Answered(reply) => reply.header.revision > revision,
-                Fate::Refused(_) | Fate::Failed => false,
-                Fate::Unknown => true,
+            let is_later = match completion(operation) {
+                Completion::Answered(reply) => reply.header.revision > revision,
+                Completion::Refused(_) | Completion::Failed => false,
+                Completion::Unknown => true,
             };
             each_attempt(&operation.call, &mut |Attempt { put, .. }| {
                 if is_later {
@@ -49,14 +49,14 @@ impl<'a> Touched<'a> {
 }
 
 /// The final sample of each member of a cluster that is still running at the end.
-pub(super) fn last_of_each(record: &RunRecord, era: usize) -> impl Iterator<Item = &Sample> {
+pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterator<Item = &Sample> {
     let mut runs: BTreeSet<MemberIndex> = BTreeSet::new();
-    for mark in record.history.incidents.iter().flat_map(|incident| &incident.marks) {
-        match mark {
-            Mark::Started(member) => {
+    for fault_event in record.history.nemesis_events.iter().flat_map(|event| &event.fault_events) {
+        match fault_event {
+            FaultEvent::Started(member) => {
                 runs.insert(*member);
             }
-            Mark::Ended(member) => {
+            FaultEvent::Ended(member) => {
                 runs.remove(member);
             }
             _ => {}
@@ -66,7 +66,7 @@ pub(super) fn last_of_each(record: &RunRecord, era: usize) -> impl Iterator<Item
     for sample in &record.internals.samples {
         last.insert(sample.member, sample);
     }
-    let is_there = move |it: &&Sample| it.era == era && runs.contains(&it.member);
+    let is_there = move |it: &&Sample| it.generation == generation && runs.contains(&it.member);
     last.into_values().filter(is_there)
 }
 

@@ -22,7 +22,7 @@ use detsim_record::{
 
 use self::keys::Touched;
 use crate::check::support::describe;
-use crate::check::support::eras::{self, Owners};
+use crate::check::support::generations::{self, Owners};
 use crate::check::support::replay::Replay;
 use crate::check::white_box::replicas;
 use crate::model::Model;
@@ -35,7 +35,7 @@ pub struct Uninterrupted<'a> {
     record: &'a RunRecord,
     /// The model of each cluster, if its log is complete.
     models: Vec<Option<Model>>,
-    /// The first state recorded after each entry, by era, cluster and index.
+    /// The first state recorded after each entry, by generation, cluster and index.
     applied: BTreeMap<(usize, u64, u64), Applied>,
 }
 
@@ -52,9 +52,9 @@ impl<'a> Uninterrupted<'a> {
         let models = if history.restored.is_empty() {
             vec![model(record, internals)]
         } else {
-            let eras = eras::eras(history, Some(internals));
-            let known = eras.iter().map(|era| {
-                let whole = era.whole_internals().filter(|_| era.unknown.is_none());
+            let generations = generations::generations(history, Some(internals));
+            let known = generations.iter().map(|generation| {
+                let whole = generation.whole_internals().filter(|_| generation.unknown.is_none());
                 whole.and_then(|internals| model(record, internals))
             });
             known.collect()
@@ -85,9 +85,9 @@ impl<'a> Uninterrupted<'a> {
     /// The first difference before the crash.
     fn before(&self, other: &RunRecord, until: Time) -> Option<String> {
         let (ours, theirs) = (&self.record.history, &other.history);
-        let asked = |it: &&Operation| it.invoked < until;
-        let mut others = theirs.operations.iter().take_while(asked);
-        for operation in ours.operations.iter().take_while(asked) {
+        let requested = |it: &&Operation| it.invoked < until;
+        let mut others = theirs.operations.iter().take_while(requested);
+        for operation in ours.operations.iter().take_while(requested) {
             let Some(same) = others.next() else {
                 return Some(format!("{} was not invoked", describe::operation(operation)));
             };
@@ -159,8 +159,8 @@ impl<'a> Uninterrupted<'a> {
         if other.history.restored.len() != last {
             return None;
         }
-        let (era, revision) = self.floor(other, last, until)?;
-        let model = self.models[era].as_ref()?;
+        let (generation, revision) = self.floor(other, last, until)?;
+        let model = self.models[generation].as_ref()?;
         let touched = Touched::after(&other.history, revision);
         for sample in keys::last_of_each(other, last) {
             let member = sample.member;
@@ -187,22 +187,23 @@ impl<'a> Uninterrupted<'a> {
         None
     }
 
-    /// The revision reached before `until` that cluster `era` must preserve, and the era whose
-    /// history it refers to: the cluster's own or, up to the snapshot, its source's.
-    fn floor(&self, other: &RunRecord, era: usize, until: Time) -> Option<(usize, i64)> {
-        let of_this = self.applied.iter().filter(|(key, it)| key.0 == era && it.at < until);
+    /// The revision reached before `until` that cluster `generation` must preserve, and the
+    /// generation whose history it refers to: the cluster's own or, up to the snapshot, its
+    /// source's.
+    fn floor(&self, other: &RunRecord, generation: usize, until: Time) -> Option<(usize, i64)> {
+        let of_this = self.applied.iter().filter(|(key, it)| key.0 == generation && it.at < until);
         let reached = of_this.map(|(_, it)| it.revision).max();
-        let Some(before) = era.checked_sub(1) else { return Some((0, reached?)) };
-        let begun = eras::begun_at(&self.record.history, era);
+        let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
+        let begun = generations::begun_at(&self.record.history, generation);
         if let Some(reached) = reached {
-            return Some((era, reached.max(begun?)));
+            return Some((generation, reached.max(begun?)));
         }
         let (ours, theirs) =
             (&self.record.history.restored[before], &other.history.restored[before]);
         if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
             return None;
         }
-        let saved = begun?.min(eras::begun_at(&other.history, era)?);
+        let saved = begun?.min(generations::begun_at(&other.history, generation)?);
         let (parent, reached) = self.floor(other, before, until)?;
         Some((parent, reached.min(saved)))
     }
@@ -294,10 +295,10 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
 }
 
 /// Voters and learners of the newest configuration that any member of the cluster adopted.
-fn configuration(record: &RunRecord, era: usize) -> Option<(Vec<u64>, Vec<u64>)> {
+fn configuration(record: &RunRecord, generation: usize) -> Option<(Vec<u64>, Vec<u64>)> {
     let owners = Owners::of(&record.history, Some(&record.internals));
     let facts = record.internals.facts.iter();
-    let facts = facts.filter(|fact| owners.member(fact.member, fact.at) == era);
+    let facts = facts.filter(|fact| owners.member(fact.member, fact.at) == generation);
     let taken_up = facts.filter_map(|fact| match &fact.event {
         RaftEvent::Configured { index, voters, learners }
         | RaftEvent::Loaded { index, voters, learners } => {

@@ -4,7 +4,7 @@ use detsim_record::{Blob, KeyValue, Outcome, WatchMessage, Watched};
 use detsim_record::{Finding, MemberEntry, RaftEvent, RunRecord, Time, Verdict};
 
 use super::*;
-use crate::check::support::fate::NO_SPACE;
+use crate::check::support::completion::NO_SPACE;
 use detsim::language::parse;
 use detsim::loop_world;
 use detsim::run::{self, Setup, VOCABULARY};
@@ -28,7 +28,7 @@ fn ran(end: &str) -> RunRecord {
 /// The reference run, the same run with a member killed, and the time of the kill.
 fn both() -> (RunRecord, RunRecord, Time) {
     let (whole, killed) = (ran("wait 200ms\n"), ran("kill n1\nwait 200ms\nstart n1\n"));
-    let kill = killed.history.incidents.iter().find(|it| it.what == "kill n1");
+    let kill = killed.history.nemesis_events.iter().find(|it| it.what == "kill n1");
     let at = kill.expect("it was killed").at;
     (whole, killed, at)
 }

@@ -66,7 +66,7 @@ impl<'a> Deliveries<'a> {
     }
 
     /// The same deadline for the watch's progress requests, or why they have none.
-    pub fn of_progress(
+    pub(crate) fn of_progress(
         &self,
         operation: &Operation,
         watch: &Watch,

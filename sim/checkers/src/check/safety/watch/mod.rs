@@ -154,8 +154,9 @@ fn progress(
     received: &[&Watched],
     report: &mut Report,
 ) {
-    let asked_ms = watch.request_progress_ms;
-    let asks = asked_ms > 0 && asked_ms.saturating_mul(2) <= history.settings.recovery_within_ms;
+    let requested_ms = watch.request_progress_ms;
+    let asks =
+        requested_ms > 0 && requested_ms.saturating_mul(2) <= history.settings.recovery_within_ms;
     if asks
         && report.is_owed("progress-unanswered", due.err())
         && let Ok(due) = due

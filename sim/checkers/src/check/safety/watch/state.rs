@@ -21,7 +21,7 @@ const REFUSED: &str = "rpc error: code = ";
 
 /// The lifecycle stage of a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum WatchPhase {
     /// Nothing was received.
     Requested,
     /// The watch was created.
@@ -37,7 +37,7 @@ pub(super) struct WatchState<'a, 'r> {
     watch: &'a Watch,
     timeline: Option<&'a Timeline>,
     report: &'r mut Report,
-    stage: Stage,
+    stage: WatchPhase,
     /// The first revision to deliver, once it is known.
     first: i64,
     /// All required events before this revision have been delivered.
@@ -106,7 +106,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             watch,
             timeline,
             report,
-            stage: Stage::Requested,
+            stage: WatchPhase::Requested,
             first: watch.start_revision,
             next: watch.start_revision,
             delivered_of_next: 0,
@@ -126,7 +126,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     /// The first revision that may still need delivery, if the watch is open and correct so far.
     pub fn next(&self) -> Option<i64> {
-        (self.stage == Stage::Open && !self.has_diverged).then_some(self.next)
+        (self.stage == WatchPhase::Open && !self.has_diverged).then_some(self.next)
     }
 
     /// The first undelivered change up to `revision`.
@@ -138,16 +138,16 @@ impl<'a, 'r> WatchState<'a, 'r> {
     pub fn receive(&mut self, watched: &Watched) {
         let message = &watched.message;
         match (self.stage, message.created) {
-            (Stage::Requested, true) => self.create(watched),
-            (Stage::Requested, false) => {
+            (WatchPhase::Requested, true) => self.create(watched),
+            (WatchPhase::Requested, false) => {
                 self.violate("created-first", watched.at, "its first message is not `created`");
-                self.stage = Stage::Open;
+                self.stage = WatchPhase::Open;
             }
-            (Stage::Open, true) => {
+            (WatchPhase::Open, true) => {
                 self.violate("created-first", watched.at, "it was created twice");
             }
-            (Stage::Open, false) => {}
-            (Stage::Cancelled, _) => {
+            (WatchPhase::Open, false) => {}
+            (WatchPhase::Cancelled, _) => {
                 let text = format!("after its cancellation it received {}", show(message));
                 self.violate("after-cancel", watched.at, &text);
                 return;
@@ -178,7 +178,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
     }
 
     fn create(&mut self, watched: &Watched) {
-        self.stage = Stage::Open;
+        self.stage = WatchPhase::Open;
         if self.watch.start_revision < 0 && !watched.message.canceled {
             self.violate("not-refused", watched.at, "it begins with a negative revision");
         }
@@ -480,7 +480,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     /// Checks that a cancellation is justified.
     fn cancel(&mut self, watched: &Watched) {
-        self.stage = Stage::Cancelled;
+        self.stage = WatchPhase::Cancelled;
         let message = &watched.message;
         let reason = message.cancel_reason.as_str();
         let span = Span::new(&self.watch.key, &self.watch.range_end);
@@ -498,7 +498,8 @@ impl<'a, 'r> WatchState<'a, 'r> {
         }
     }
 
-    /// Whether the watch can lose its permission. The `rights` checker decides whether it did.
+    /// Whether the watch can lose its permission. The `authorization` checker decides whether it
+    /// did.
     fn may_have_auth(&self) -> bool {
         let is_auth = |operation: &Operation| matches!(operation.call, Call::Auth(_));
         self.history.imported > 0 || self.history.operations.iter().any(is_auth)

@@ -1,8 +1,8 @@
 //! Handwritten watches: a valid one, and a violation of each guarantee.
 
 use detsim_record::{
-    Blob, Body, DeleteRange, Effect, Event, Fault, FaultKind, KeyValue, LinkEnd, Mark, MemberIndex,
-    Put, RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Blob, Body, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
+    MemberIndex, Put, RaftRole, RaftState, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
 };
 
 use super::*;
@@ -243,9 +243,9 @@ fn a_watch_may_start_before_its_created_revision() {
     messages[0].revision = 4;
     assert_eq!(rules_of(messages), Vec::<String>::new());
     // A watch from now may start at any revision its member had not returned before the request.
-    let from_now = |asked: u64| {
+    let from_now = |requested: u64| {
         let mut script = store();
-        let op = script.invoke(asked, Call::Watch(Watch { start_revision: 0, ..all() }));
+        let op = script.invoke(requested, Call::Watch(Watch { start_revision: 0, ..all() }));
         let messages = std::iter::once(created(5)).chain(batches().into_iter().skip(2));
         for (index, message) in messages.enumerate() {
             script.watched(op, 60 + index as u64, message);
@@ -307,13 +307,13 @@ fn acknowledged_changes_are_delivered_after_healing() {
 
 #[test]
 fn a_silently_severed_watch_need_not_deliver() {
-    let report = |at: u64, mark: Mark| {
+    let report = |at: u64, fault_event: FaultEvent| {
         let mut script = store();
         script.history.settings.recovery_within_ms = 1;
         script.history.healed = Some(us(100));
         script.history.survivors = MemberIndex::below(3).collect();
         script.history.ended = us(2_000);
-        script.incident(at, 0, &[mark]);
+        script.nemesis_event(at, 0, &[fault_event]);
         let mut partial = with_created(batches());
         partial.pop();
         rules(watch(script, all(), partial))
@@ -321,13 +321,13 @@ fn a_silently_severed_watch_need_not_deliver() {
     let half_open = |from: LinkEnd, to: LinkEnd| {
         let (kind, members, links) = (FaultKind::HalfOpen, Vec::new(), vec![(from, to)]);
         let fault = Fault { id: 0, kind, members, links, rate_ppm: None };
-        Mark::Happens { fault, effect: Effect::new() }
+        FaultEvent::Happens { fault, effect: Effect::new() }
     };
-    assert_eq!(report(70, Mark::PowerLost(MemberIndex(0))), Vec::<String>::new());
+    assert_eq!(report(70, FaultEvent::PowerLost(MemberIndex(0))), Vec::<String>::new());
     assert_eq!(report(70, half_open(None, Some(MemberIndex(0)))), Vec::<String>::new());
     assert_eq!(report(70, half_open(Some(MemberIndex(0)), None)), ["undelivered"]);
     assert_eq!(report(70, begins(0, FaultKind::Pause, 0)), ["undelivered"]);
-    assert_eq!(report(1, Mark::PowerLost(MemberIndex(0))), ["undelivered"]);
+    assert_eq!(report(1, FaultEvent::PowerLost(MemberIndex(0))), ["undelivered"]);
 }
 
 #[test]
@@ -447,11 +447,11 @@ fn state(at: u64, leader: u64) -> RaftState {
 }
 
 /// A watch gets `messages` progress notifications from a member that lost its leader at 100 µs.
-fn insisting(watch: Watch, messages: u64, outcome: Option<&str>) -> Vec<String> {
-    insisting_in(store(), watch, messages, outcome)
+fn requiring_leader(watch: Watch, messages: u64, outcome: Option<&str>) -> Vec<String> {
+    requiring_leader_in(store(), watch, messages, outcome)
 }
 
-fn insisting_in(
+fn requiring_leader_in(
     mut script: Script,
     watch: Watch,
     messages: u64,
@@ -475,25 +475,25 @@ fn insisting_in(
 
 #[test]
 fn a_require_leader_watch_ends_after_a_long_time_without_a_leader() {
-    let insists = Watch { require_leader: true, ..all() };
+    let strict = Watch { require_leader: true, ..all() };
     let no_leader = Some("etcdserver: no leader");
-    assert_eq!(insisting(insists.clone(), 3, no_leader), Vec::<String>::new());
-    assert_eq!(insisting(insists.clone(), 3, None), Vec::<String>::new());
-    assert_eq!(insisting(insists.clone(), 5, None), ["kept-without-leader"]);
-    assert_eq!(insisting(all(), 5, None), Vec::<String>::new());
-    assert_eq!(insisting(all(), 3, no_leader), ["needless-end"]);
+    assert_eq!(requiring_leader(strict.clone(), 3, no_leader), Vec::<String>::new());
+    assert_eq!(requiring_leader(strict.clone(), 3, None), Vec::<String>::new());
+    assert_eq!(requiring_leader(strict.clone(), 5, None), ["kept-without-leader"]);
+    assert_eq!(requiring_leader(all(), 5, None), Vec::<String>::new());
+    assert_eq!(requiring_leader(all(), 3, no_leader), ["needless-end"]);
     // A slow client may be reading responses that were sent earlier.
-    let slow = Watch { drain_bytes_per_s: 1, ..insists };
-    assert_eq!(insisting(slow, 5, None), Vec::<String>::new());
+    let slow = Watch { drain_bytes_per_s: 1, ..strict };
+    assert_eq!(requiring_leader(slow, 5, None), Vec::<String>::new());
 }
 
 #[test]
 fn a_clock_fault_excuses_an_open_require_leader_watch_only_while_it_delays_timers() {
-    let found = |fault: Mark, ended: u64| {
+    let found = |fault: FaultEvent, ended: u64| {
         let mut script = store();
-        script.incident(10, 0, &[fault]);
-        script.incident(ended, 0, &[script::ends(0)]);
-        insisting_in(script, Watch { require_leader: true, ..all() }, 5, None).len()
+        script.nemesis_event(10, 0, &[fault]);
+        script.nemesis_event(ended, 0, &[script::ends(0)]);
+        requiring_leader_in(script, Watch { require_leader: true, ..all() }, 5, None).len()
     };
     let frozen = || script::drifts(0, 0, -1_000_000);
     assert_eq!((found(frozen(), 500), found(frozen(), 300)), (0, 1));

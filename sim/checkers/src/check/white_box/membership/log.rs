@@ -37,7 +37,7 @@ pub(super) enum Change {
 
 /// The member list in effect from one entry on.
 #[derive(Clone, Debug)]
-pub(super) struct State {
+pub(super) struct Configuration {
     /// The entry's index; 0 for the empty list before all entries.
     pub index: u64,
     /// When the entry was first applied by any member.
@@ -50,7 +50,7 @@ pub(super) struct State {
 /// All states of a cluster's list.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
-    states: Vec<State>,
+    states: Vec<Configuration>,
     /// The log index of each operation's configuration change.
     entries: BTreeMap<OpId, u64>,
     /// The index of the last entry.
@@ -67,8 +67,9 @@ pub(super) struct Rules<'a> {
 
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
-    pub fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
-        let first = State { index: 0, at: Time::ZERO, change: None, members: Members::default() };
+    pub(crate) fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
+        let first =
+            Configuration { index: 0, at: Time::ZERO, change: None, members: Members::default() };
         let mut log = Log { states: vec![first], entries: BTreeMap::new(), last: 0 };
         let mut members = Members::default();
         for (entry, due) in entries.iter().zip(1..) {
@@ -93,14 +94,14 @@ impl Log {
             };
             if change.is_some() {
                 let (index, at, members) = (entry.index, entry.at, members.clone());
-                log.states.push(State { index, at, change, members });
+                log.states.push(Configuration { index, at, change, members });
             }
         }
         Ok(log)
     }
 
     /// The state after an entry.
-    pub fn after(&self, index: u64) -> &State {
+    pub fn after(&self, index: u64) -> &Configuration {
         let later = self.states.partition_point(|state| state.index <= index);
         &self.states[later - 1]
     }
@@ -111,15 +112,16 @@ impl Log {
     }
 
     /// The states in effect at any time between `from` and `to`.
-    pub fn between(&self, from: Time, to: Time) -> &[State] {
+    pub fn between(&self, from: Time, to: Time) -> &[Configuration] {
         let known = self.states.partition_point(|state| state.index == 0 || state.at < from);
         let reached = self.states.partition_point(|state| state.index == 0 || state.at <= to);
         &self.states[known - 1..reached]
     }
 
     /// The states with a configuration change that took effect.
-    pub fn changes(&self) -> impl Iterator<Item = &State> {
-        let is_change = |state: &&State| !matches!(state.change, None | Some(Change::Publish));
+    pub fn changes(&self) -> impl Iterator<Item = &Configuration> {
+        let is_change =
+            |state: &&Configuration| !matches!(state.change, None | Some(Change::Publish));
         self.states.iter().filter(is_change)
     }
 }

@@ -20,7 +20,7 @@ use detsim_record::{
     Outcome, RaftEvent,
 };
 
-use self::log::{Change, Log, Rules, State};
+use self::log::{Change, Configuration, Log, Rules};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
@@ -177,7 +177,7 @@ fn listed(
     report: &mut Report,
 ) {
     let until = operation.completed;
-    let (rule, states): (_, Vec<&State>) = match &operation.call {
+    let (rule, states): (_, Vec<&Configuration>) = match &operation.call {
         Call::MemberList { linearizable: true } => {
             ("wrong-list", log.between(operation.invoked, until).iter().collect())
         }
@@ -219,15 +219,19 @@ fn listed(
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry
 /// linked to its operation, so it is matched by its effect.
-fn after_its_change<'a>(log: &'a Log, operation: &Operation, call: &Call) -> Vec<&'a State> {
+fn after_its_change<'a>(
+    log: &'a Log,
+    operation: &Operation,
+    call: &Call,
+) -> Vec<&'a Configuration> {
     if let Some(index) = log.entry(operation.id) {
         let state = log.after(index);
         return if state.index == index { vec![state] } else { Vec::new() };
     }
-    let is_it = |state: &&State| match (call, &state.change) {
+    let predicate = |state: &&Configuration| match (call, &state.change) {
         (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
         _ => false,
     };
     let reached = log.between(operation.invoked, operation.completed).iter();
-    reached.filter(|state| state.at >= operation.invoked).filter(is_it).collect()
+    reached.filter(|state| state.at >= operation.invoked).filter(predicate).collect()
 }

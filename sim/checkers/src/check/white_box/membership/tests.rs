@@ -73,10 +73,10 @@ fn rules(script: &Script) -> Vec<String> {
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
-/// The rules violated after `spoil` modifies the `churn` history.
-fn broken(spoil: impl FnOnce(&mut Script)) -> Vec<String> {
+/// The rules violated after `corrupt` modifies the `churn` history.
+fn broken(corrupt: impl FnOnce(&mut Script)) -> Vec<String> {
     let mut script = churn();
-    spoil(&mut script);
+    corrupt(&mut script);
     rules(&script)
 }
 

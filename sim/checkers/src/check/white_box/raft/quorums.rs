@@ -50,7 +50,7 @@ struct Quorums<'a> {
     /// How far a voter acknowledged a leader's log, by cluster, term, leader and voter.
     acknowledged: BTreeMap<(u64, u64, u64, u64), u64>,
     /// The first configuration reported for each cluster and index.
-    agreed: BTreeMap<(u64, u64), Said<'a>>,
+    agreed: BTreeMap<(u64, u64), ReportedConfiguration<'a>>,
 }
 
 impl<'a> Quorums<'a> {
@@ -64,7 +64,7 @@ impl<'a> Quorums<'a> {
 }
 
 /// Voters, learners, and the member that reported them.
-type Said<'a> = (&'a [u64], &'a [u64], MemberIndex);
+type ReportedConfiguration<'a> = (&'a [u64], &'a [u64], MemberIndex);
 
 impl Raft<'_> {
     /// Checks elections, commits and configuration changes in order.
@@ -150,8 +150,8 @@ impl Raft<'_> {
             self.violate("quorum-overlap", vec![fact.member], fact.at, text);
         }
         let key = (fact.cluster, index);
-        let said = (voters, learners, fact.member);
-        let agreed = *known.agreed.entry(key).or_insert(said);
+        let given = (voters, learners, fact.member);
+        let agreed = *known.agreed.entry(key).or_insert(given);
         self.agree(fact, (index, voters, learners), agreed);
     }
 
@@ -174,7 +174,7 @@ impl Raft<'_> {
         &mut self,
         fact: &RaftFact,
         (index, voters, learners): (u64, &[u64], &[u64]),
-        (others, other_learners, by): Said<'_>,
+        (others, other_learners, by): ReportedConfiguration<'_>,
     ) {
         if (others, other_learners) != (voters, learners) {
             let text = format!(

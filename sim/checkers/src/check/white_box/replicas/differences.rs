@@ -176,17 +176,17 @@ fn what(
     }
 }
 
-/// Whether an entry between the two samples matches `is_it`.
+/// Whether an entry between the two samples matches `predicate`.
 fn has_changed(
     internals: &Internals,
     one: &Sample,
     other: &Sample,
-    is_it: fn(&Command) -> bool,
+    predicate: fn(&Command) -> bool,
 ) -> bool {
     let (first, last) = (one.index.min(other.index), one.index.max(other.index));
     let between =
         |it: &&Committed| it.cluster == one.cluster && (first + 1..=last).contains(&it.index);
-    internals.committed.iter().filter(between).any(|entry| is_it(&entry.command))
+    internals.committed.iter().filter(between).any(|entry| predicate(&entry.command))
 }
 
 fn is_about_members(command: &Command) -> bool {

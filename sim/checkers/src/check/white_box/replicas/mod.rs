@@ -60,9 +60,9 @@ pub(in crate::check) fn difference(
 }
 
 /// The revision that a HashKV reply covers. etcd 3.5 omits it, as does 3.6 if none was requested.
-pub(in crate::check) fn hashed_at(asked: i64, answer: &Body) -> Option<i64> {
+pub(in crate::check) fn hashed_at(requested: i64, answer: &Body) -> Option<i64> {
     let Body::HashKv { hash_revision, .. } = answer else { return None };
-    [*hash_revision, asked].into_iter().find(|revision| *revision > 0)
+    [*hash_revision, requested].into_iter().find(|revision| *revision > 0)
 }
 
 /// Checks that HashKV replies for the same revision and compact revision are equal.
@@ -71,13 +71,13 @@ fn hashes(history: &History, health: &Health<'_>, report: &mut Report) {
     let mut compared = 0;
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
-        let (Call::HashKv { revision: asked }, Body::HashKv { hash, compact_revision, .. }) =
+        let (Call::HashKv { revision: requested }, Body::HashKv { hash, compact_revision, .. }) =
             (&operation.call, &reply.body)
         else {
             continue;
         };
         let (hash, compact_revision) = (*hash, *compact_revision);
-        let Some(hash_revision) = hashed_at(*asked, &reply.body) else { continue };
+        let Some(hash_revision) = hashed_at(*requested, &reply.body) else { continue };
         if let Some(exemption) =
             health.bit_rot(operation.member, operation.invoked, operation.completed)
         {

@@ -31,7 +31,7 @@ fn rules(applied: Vec<Applied>) -> Vec<(String, String)> {
     let committed = vec![Committed {
         at: Time(2),
         cluster: 1,
-        era: 0,
+        generation: 0,
         index: 2,
         term: 2,
         command: Command::TermStart,
@@ -80,7 +80,7 @@ fn a_corrupt_alarm_without_divergence_is_reported() {
         let entry = Committed {
             at: Time(2),
             cluster: 1,
-            era: 0,
+            generation: 0,
             index: 2,
             term: 2,
             command: Command::Client(Call::AlarmRaise(AlarmEntry { member: 7, alarm })),
@@ -110,7 +110,7 @@ fn replayed() -> Script {
     ];
     script.internals.samples = vec![Sample {
         cluster: 1,
-        era: 0,
+        generation: 0,
         member: MemberIndex(0),
         index: 2,
         revision: 3,
@@ -121,9 +121,9 @@ fn replayed() -> Script {
     script
 }
 
-fn broken(spoil: impl FnOnce(&mut Internals)) -> Vec<(String, String)> {
+fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<(String, String)> {
     let mut script = replayed();
-    spoil(&mut script.internals);
+    corrupt(&mut script.internals);
     let report = check(&script.history, Some(&script.internals));
     report.findings.into_iter().map(|finding| (finding.rule, finding.explanation)).collect()
 }
@@ -131,7 +131,7 @@ fn broken(spoil: impl FnOnce(&mut Internals)) -> Vec<(String, String)> {
 #[test]
 fn members_agree_with_the_model() {
     assert_eq!(broken(|_| {}), []);
-    for (spoil, expected) in [
+    for (corrupt, expected) in [
         (
             (|run| run.applied[1].revision = 4) as fn(&mut Internals),
             "after entry 2 n1 is at revision 4, and the log implies 3",
@@ -157,18 +157,18 @@ fn members_agree_with_the_model() {
              of -1",
         ),
     ] {
-        assert_eq!(broken(spoil), [("model-divergence".to_owned(), expected.to_owned())]);
+        assert_eq!(broken(corrupt), [("model-divergence".to_owned(), expected.to_owned())]);
     }
 }
 
 /// The explanation given when `n2` diverges from `n1` after a restart.
-fn restarted(spoil: impl FnOnce(&mut Sample)) -> String {
+fn restarted(corrupt: impl FnOnce(&mut Sample)) -> String {
     let found = broken(|run| {
         let again =
             |it: &Applied| Applied { member: MemberIndex(1), incarnation: 1, digest: 9, ..*it };
         run.applied.push(Applied { at: Time(3_000_000_000), ..again(&run.applied[1]) });
         let mut sample = Sample { member: MemberIndex(1), ..run.samples[0].clone() };
-        spoil(&mut sample);
+        corrupt(&mut sample);
         run.samples.push(sample);
     });
     assert_eq!(found[0].0, "replica-divergence");
@@ -178,7 +178,7 @@ fn restarted(spoil: impl FnOnce(&mut Sample)) -> String {
 #[test]
 fn a_divergence_names_its_start_its_part_and_its_first_row() {
     let since = "n2 differs from n1 since its restart at 3.000 s (entry 2), in ";
-    for (spoil, part) in [
+    for (corrupt, part) in [
         (
             (|it| it.keys.clear()) as fn(&mut Sample),
             "its keys: \"a\"=\"2\" created 2 modified 3 version 2 is missing",
@@ -194,7 +194,7 @@ fn a_divergence_names_its_start_its_part_and_its_first_row() {
         ),
         (|_| {}, "the history of its keys: what is current is the same"),
     ] {
-        assert_eq!(restarted(spoil), format!("{since}{part}"));
+        assert_eq!(restarted(corrupt), format!("{since}{part}"));
     }
 }
 

@@ -43,11 +43,14 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         return report.finish();
     };
     let mut processes: BTreeMap<(MemberIndex, u32), Vec<&ResourceSample>> = BTreeMap::new();
-    for figures in &internals.measured {
-        processes.entry((figures.member, figures.incarnation)).or_default().push(figures);
+    for measurements in &internals.measured {
+        processes
+            .entry((measurements.member, measurements.incarnation))
+            .or_default()
+            .push(measurements);
     }
-    for figures in processes.values() {
-        let process = Process { history, figures };
+    for measurements in processes.values() {
+        let process = Process { history, measurements };
         process.log(&mut report);
         process.watches(&mut report);
         process.proposals(&mut report);
@@ -66,23 +69,23 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
 /// The samples of one process, in order.
 struct Process<'a> {
     history: &'a History,
-    figures: &'a [&'a ResourceSample],
+    measurements: &'a [&'a ResourceSample],
 }
 
 impl Process<'_> {
-    fn find(&self, rule: &str, figures: &ResourceSample, what: &str, report: &mut Report) {
-        let name = describe::member(self.history, figures.member);
-        let at = figures.at.0 / 1_000_000;
+    fn find(&self, rule: &str, measurements: &ResourceSample, what: &str, report: &mut Report) {
+        let name = describe::member(self.history, measurements.member);
+        let at = measurements.at.0 / 1_000_000;
         let text = format!("at {at} ms {name} {what}");
-        let evidence = Evidence::internal(vec![figures.member], figures.at);
+        let evidence = Evidence::internal(vec![measurements.member], measurements.at);
         report.find(Severity::Safety, rule, evidence, text);
     }
 
     /// The in-memory log keeps only the configured catch-up entries below the database's index.
     fn log(&self, report: &mut Report) {
         let mut since: Option<&LogStats> = None;
-        for figures in self.figures {
-            let log = &figures.log;
+        for measurements in self.measurements {
+            let log = &measurements.log;
             let was_held = since.is_some_and(|since| since.holds != log.holds);
             if log.covered.is_none() || log.is_held || was_held {
                 since = Some(log).filter(|log| log.covered.is_some() && !log.is_held);
@@ -104,54 +107,56 @@ impl Process<'_> {
                     log.last,
                     log.catchup_entries
                 );
-                return self.find("log-kept", figures, &text, report);
+                return self.find("log-kept", measurements, &text, report);
             }
         }
     }
 
     /// No watch stream or watcher leaks, and no response is sent into a full flow-control window.
     fn watches(&self, report: &mut Report) {
-        for figures in self.figures {
-            let (streams, open) = figures.streams;
+        for measurements in self.measurements {
+            let (streams, open) = measurements.streams;
             if streams > open {
                 let text = format!("has {streams} watch streams, and clients have {open}");
-                return self.find("streams-kept", figures, &text, report);
+                return self.find("streams-kept", measurements, &text, report);
             }
-            let (watchers, reported) = figures.watchers;
-            if watchers > reported + figures.queued_answers {
+            let (watchers, reported) = measurements.watchers;
+            if watchers > reported + measurements.queued_answers {
                 let text = format!(
                     "has {watchers} watchers; clients know of {reported}, and {} responses are queued",
-                    figures.queued_answers
+                    measurements.queued_answers
                 );
-                return self.find("watchers-kept", figures, &text, report);
+                return self.find("watchers-kept", measurements, &text, report);
             }
-            if figures.without_room > 0 {
+            if measurements.without_room > 0 {
                 let text = format!(
                     "has sent {} responses on streams whose flow-control window was full",
-                    figures.without_room
+                    measurements.without_room
                 );
-                return self.find("sent-without-room", figures, &text, report);
+                return self.find("sent-without-room", measurements, &text, report);
             }
         }
     }
 
     /// Writes are refused when applying is far behind, and none waits for ever.
     fn proposals(&self, report: &mut Report) {
-        for figures in self.figures {
-            if figures.taken_behind > BEHIND_MAX {
+        for measurements in self.measurements {
+            if measurements.taken_behind > BEHIND_MAX {
                 let text = format!(
                     "has accepted a write with {} committed entries to apply; above {BEHIND_MAX} \
                      it refuses",
-                    figures.taken_behind
+                    measurements.taken_behind
                 );
-                return self.find("backlog-exceeded", figures, &text, report);
+                return self.find("backlog-exceeded", measurements, &text, report);
             }
-            if figures.longest_wait_ms > figures.wait_limit_ms + TIMER_DELAY.as_millis() as u64 {
+            if measurements.longest_wait_ms
+                > measurements.wait_limit_ms + TIMER_DELAY.as_millis() as u64
+            {
                 let text = format!(
                     "has a proposal that has waited {} ms; {} ms is the limit",
-                    figures.longest_wait_ms, figures.wait_limit_ms
+                    measurements.longest_wait_ms, measurements.wait_limit_ms
                 );
-                return self.find("proposal-kept", figures, &text, report);
+                return self.find("proposal-kept", measurements, &text, report);
             }
         }
     }
@@ -159,23 +164,23 @@ impl Process<'_> {
     /// In-flight appends stay within etcd's limit, pending requests within the number that clients
     /// await, and expiry timers within the number of leases.
     fn queues(&self, report: &mut Report) {
-        for figures in self.figures {
-            if figures.appends_in_flight > INFLIGHT_MAX {
+        for measurements in self.measurements {
+            if measurements.appends_in_flight > INFLIGHT_MAX {
                 let text = format!(
                     "has {} appends in flight to one peer; {INFLIGHT_MAX} is the limit",
-                    figures.appends_in_flight
+                    measurements.appends_in_flight
                 );
-                return self.find("inflight-exceeded", figures, &text, report);
+                return self.find("inflight-exceeded", measurements, &text, report);
             }
-            let (kept, awaited) = figures.requests;
+            let (kept, awaited) = measurements.requests;
             if kept > awaited {
                 let text = format!("keeps {kept} requests, and clients wait for {awaited} answers");
-                return self.find("requests-kept", figures, &text, report);
+                return self.find("requests-kept", measurements, &text, report);
             }
-            let (leases, times) = figures.leases;
+            let (leases, times) = measurements.leases;
             if times > leases {
                 let text = format!("has {times} expiry timers for {leases} leases");
-                return self.find("lease-times-kept", figures, &text, report);
+                return self.find("lease-times-kept", measurements, &text, report);
             }
         }
     }
@@ -184,14 +189,14 @@ impl Process<'_> {
     fn quota(&self, report: &mut Report) {
         let is_above =
             |it: &ResourceSample| it.quota_bytes.is_some_and(|quota| it.database_bytes >= quota);
-        let above = self.figures.iter().find(|it| is_above(it));
-        let (Some(above), Some(last)) = (above, self.figures.last()) else { return };
+        let above = self.measurements.iter().find(|it| is_above(it));
+        let (Some(above), Some(last)) = (above, self.measurements.last()) else { return };
         // A database that has shrunk accepts writes again.
         let of_member = || self.history.operations.iter().filter(|it| it.member == above.member);
         let defragmented = of_member().filter(|it| it.call == Call::Defragment);
         let is_smaller =
             |pair: &&[&ResourceSample]| pair[1].database_bytes < pair[0].database_bytes;
-        let smaller = self.figures.windows(2).filter(is_smaller).map(|pair| pair[0].at);
+        let smaller = self.measurements.windows(2).filter(is_smaller).map(|pair| pair[0].at);
         let smaller = smaller.chain(defragmented.map(|it| it.invoked)).min();
         if smaller.is_some_and(|at| at <= above.at) {
             return report.not_checked("a quota: the database was made smaller before");

@@ -6,7 +6,7 @@ use super::*;
 use crate::check::script::{Script, get, put, us};
 
 /// A member that has applied and persisted `applied` entries, and keeps fifty of them.
-fn figures(at: u64, applied: u64) -> ResourceSample {
+fn measurements(at: u64, applied: u64) -> ResourceSample {
     let log = LogStats {
         base: applied.saturating_sub(50),
         last: applied + 2,
@@ -42,19 +42,20 @@ fn rules(history: &History, measured: Vec<ResourceSample>) -> Vec<String> {
 }
 
 fn logs(measured: impl IntoIterator<Item = (u64, LogStats)>) -> Vec<String> {
-    let at = |(at, log)| ResourceSample { log, ..figures(at, 0) };
+    let at = |(at, log)| ResourceSample { log, ..measurements(at, 0) };
     rules(&Script::new().history, measured.into_iter().map(at).collect())
 }
 
 #[test]
 fn a_member_within_its_bounds_passes() {
-    let measured = vec![figures(1, 0), figures(2, 400), figures(3, 450), figures(4, 900)];
+    let measured =
+        vec![measurements(1, 0), measurements(2, 400), measurements(3, 450), measurements(4, 900)];
     assert_eq!(rules(&Script::new().history, measured), [""; 0]);
 }
 
 #[test]
 fn an_uncompacted_log_is_reported() {
-    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
+    let kept = |applied| LogStats { base: 0, ..measurements(1, applied).log };
     assert_eq!(logs([(1, kept(200)), (2, kept(301))]), ["log-kept"]);
     assert_eq!(logs([(1, kept(200)), (2, kept(300))]), [""; 0], "it is looked at every hundred");
     assert_eq!(logs([(1, kept(50)), (2, kept(301))]), [""; 0], "fifty are kept");
@@ -66,7 +67,7 @@ fn an_uncompacted_log_is_reported() {
 
 #[test]
 fn a_log_is_retained_only_while_a_peer_needs_it() {
-    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
+    let kept = |applied| LogStats { base: 0, ..measurements(1, applied).log };
     let held = |applied| LogStats { is_held: true, holds: 1, ..kept(applied) };
     let after = |applied| LogStats { holds: 1, ..kept(applied) };
     assert_eq!(logs([(1, kept(200)), (2, held(500)), (3, held(900))]), [""; 0]);
@@ -80,7 +81,7 @@ fn a_log_compacted_at_snapshots_is_checked_against_them() {
         base,
         snapshot,
         is_cut_early: false,
-        ..figures(1, applied).log
+        ..measurements(1, applied).log
     };
     assert_eq!(logs([(1, late(200, 0, 0)), (2, late(999, 0, 0))]), [""; 0]);
     assert_eq!(logs([(1, late(200, 0, 0)), (2, late(999, 800, 749))]), ["log-kept"]);
@@ -89,9 +90,9 @@ fn a_log_compacted_at_snapshots_is_checked_against_them() {
 
 #[test]
 fn samples_of_different_processes_are_not_compared() {
-    let kept = |applied| LogStats { base: 0, ..figures(1, applied).log };
-    let first = ResourceSample { log: kept(200), ..figures(1, 0) };
-    let second = ResourceSample { log: kept(301), incarnation: 1, ..figures(2, 0) };
+    let kept = |applied| LogStats { base: 0, ..measurements(1, applied).log };
+    let first = ResourceSample { log: kept(200), ..measurements(1, 0) };
+    let second = ResourceSample { log: kept(301), incarnation: 1, ..measurements(2, 0) };
     assert_eq!(rules(&Script::new().history, vec![first, second]), [""; 0]);
 }
 
@@ -109,23 +110,24 @@ fn leaks_and_exceeded_limits_are_reported() {
         (|it| it.leases = (7, 8), "lease-times-kept"),
     ];
     for (change, rule) in changes {
-        let mut measured = figures(1, 0);
+        let mut measured = measurements(1, 0);
         change(&mut measured);
         assert_eq!(rules(&Script::new().history, vec![measured]), [rule]);
     }
 }
 
-/// A sample after `asked` purge requests and `done` purges; `left` counts snapshots and segments.
-fn kept(at: u64, (asked, done): (u64, u64), left: (u64, u64), snapshot: u64) -> ResourceSample {
+/// A sample after `requested` purge requests and `done` purges; `left` counts snapshots and
+/// segments.
+fn kept(at: u64, (requested, done): (u64, u64), left: (u64, u64), snapshot: u64) -> ResourceSample {
     let files = FileStats {
-        asked,
+        requested,
         done,
         snapshots: left.0,
         segments: left.1,
         second_begins: 100,
         ..FileStats::default()
     };
-    let mut measured = figures(at, 0);
+    let mut measured = measurements(at, 0);
     measured.log = LogStats { snapshot, ..LogStats::default() };
     ResourceSample { clock_ms: at, files: Some(files), files_max: (5, 3), ..measured }
 }
@@ -162,7 +164,7 @@ fn a_purge_removes_excess_segments_freed_by_an_earlier_snapshot() {
 
 #[test]
 fn a_late_purge_is_reported() {
-    let at = |at, asked| kept(at, (asked, 1), (0, 0), 0);
+    let at = |at, requested| kept(at, (requested, 1), (0, 0), 0);
     assert_eq!(files([at(500, 1), at(31_500, 1), at(31_501, 2)]), [""; 0]);
     assert_eq!(files([at(500, 1), at(31_501, 1)]), ["purge-missed"]);
     assert_eq!(files([at(500, 1), at(31_000, 2), at(61_900, 2)]), [""; 0]);
@@ -172,8 +174,8 @@ fn a_late_purge_is_reported() {
 
 #[test]
 fn a_put_that_is_acknowledged_above_the_quota_is_found() {
-    let full = |at| ResourceSample { database_bytes: 100, ..figures(at, 0) };
-    let measured = || vec![figures(1, 0), full(10), full(30)];
+    let full = |at| ResourceSample { database_bytes: 100, ..measurements(at, 0) };
+    let measured = || vec![measurements(1, 0), full(10), full(30)];
     let mut early = Script::new();
     early.ok(5, 20, put("k", "v"), 2, Body::Put { prev_kv: None });
     early.ok(12, 20, get("k"), 2, crate::check::script::found_one(None));

@@ -279,8 +279,8 @@ impl Model for Etcd {
             let (key, is_prefix) =
                 *rng.pick(&[("", true), ("b", true), ("a", false), ("b1", false)]);
             let (mut next, has_previous) = (rng.within(1..=4) as i64, rng.below(2) == 0);
-            let asked = if rng.below(3) == 0 { 0 } else { next };
-            let request = json!({"Key": key, "Revision": asked, "WithPrefix": is_prefix, "WithPrevKV": has_previous});
+            let requested = if rng.below(3) == 0 { 0 } else { next };
+            let request = json!({"Key": key, "Revision": requested, "WithPrefix": is_prefix, "WithPrevKV": has_previous});
             let (mut responses, mut times) = (Vec::new(), Vec::new());
             let length = rng.within(1..=2 * states.len() as u64) as usize;
             for (since, store) in states.iter().take(length) {

@@ -1,13 +1,13 @@
 //! The ledger of active faults. Their starts and ends are recorded here and become the marks of the
-//! next incident.
+//! next nemesis event.
 //!
-//! A fault affects one or more subjects (members or links) and ends when it has ended for all of
+//! A fault affects one or more targets (members or links) and ends when it has ended for all of
 //! them. Replacing a fault ends it.
 
-use detsim_record::{Effect, Fault, FaultKind, LinkEnd, Mark, MemberIndex, Time};
+use detsim_record::{Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, Time};
 
 use crate::fault::{ClockFault, DiskFault, End, MessageClass};
-use crate::fault::{EffectCounts, FaultEffect, Subject};
+use crate::fault::{EffectCounts, FaultEffect, FaultTarget};
 use crate::run::runner::Runner;
 use crate::world::World;
 
@@ -29,7 +29,7 @@ pub enum ActiveFault {
     /// Steps are slow.
     Processor,
     /// A kill is pending.
-    Trap,
+    CrashPoint,
     /// A process was asked to stop.
     Stop,
     /// A disk hangs.
@@ -80,7 +80,7 @@ impl ActiveFault {
             ActiveFault::HalfOpen => FaultKind::HalfOpen,
             ActiveFault::Pause => FaultKind::Pause,
             ActiveFault::Processor => FaultKind::Processor,
-            ActiveFault::Trap => FaultKind::KillToCome,
+            ActiveFault::CrashPoint => FaultKind::CrashPoint,
             ActiveFault::Stop => FaultKind::Stop,
             ActiveFault::Hang => FaultKind::Hang,
             ActiveFault::OperationTime | ActiveFault::Full | ActiveFault::ReadOnly => {
@@ -124,7 +124,7 @@ impl ActiveFault {
             ActiveFault::Rate(_) | ActiveFault::WallRate => &[FaultEffect::WallClockError],
             ActiveFault::Jump(_)
             | ActiveFault::Name
-            | ActiveFault::Trap
+            | ActiveFault::CrashPoint
             | ActiveFault::Stop
             | ActiveFault::Operation => &[],
         }
@@ -180,7 +180,7 @@ impl ActiveFault {
     /// A cluster is not required to recover while this fault is active.
     const fn needs_healing(self) -> bool {
         let is_of_process =
-            matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::Trap);
+            matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::CrashPoint);
         let is_of_disk = self.impairs_disk() || self.fails_next_write();
         let is_of_link = self.impairs_link() || matches!(self, ActiveFault::Name);
         is_of_process || is_of_disk || is_of_link || self.is_drift()
@@ -191,36 +191,39 @@ impl ActiveFault {
 struct Lasting {
     id: u32,
     what: ActiveFault,
-    /// The subjects it began on.
-    begun: Vec<Subject>,
-    /// The subjects it still affects, with their effect counts when it began.
-    left: Vec<(Subject, EffectCounts)>,
-    /// The subjects for which it has ended since the last incident.
-    over: Vec<(Subject, EffectCounts)>,
-    /// Its effect on the subjects for which it has ended.
+    /// The targets it began on.
+    begun: Vec<FaultTarget>,
+    /// The targets it still affects, with their effect counts when it began.
+    left: Vec<(FaultTarget, EffectCounts)>,
+    /// The targets for which it has ended since the last nemesis event.
+    over: Vec<(FaultTarget, EffectCounts)>,
+    /// Its effect on the targets for which it has ended.
     effect: Effect,
-    /// It began since the last incident.
+    /// It began since the last nemesis event.
     is_new: bool,
 }
 
-/// The active faults, and the changes since the last incident.
+/// The active faults, and the changes since the last nemesis event.
 #[derive(Debug, Default)]
 pub struct ActiveFaults {
     faults: u32,
     lasting: Vec<Lasting>,
-    marks: Vec<Mark>,
+    fault_events: Vec<FaultEvent>,
 }
 
 impl ActiveFaults {
-    /// The subjects of the matching faults.
-    fn subjects(&self, is_it: impl Fn(ActiveFault) -> bool) -> impl Iterator<Item = Subject> {
-        let lasting = self.lasting.iter().filter(move |it| is_it(it.what));
-        lasting.flat_map(|it| &it.left).map(|(subject, _)| *subject)
+    /// The targets of the matching faults.
+    fn fault_targets(
+        &self,
+        predicate: impl Fn(ActiveFault) -> bool,
+    ) -> impl Iterator<Item = FaultTarget> {
+        let lasting = self.lasting.iter().filter(move |it| predicate(it.what));
+        lasting.flat_map(|it| &it.left).map(|(target, _)| *target)
     }
 
     /// Whether a member has a matching fault.
-    pub fn has_any(&self, member: MemberIndex, is_it: impl Fn(ActiveFault) -> bool) -> bool {
-        self.subjects(is_it).any(|subject| subject == Subject::Member(member))
+    pub fn has_any(&self, member: MemberIndex, predicate: impl Fn(ActiveFault) -> bool) -> bool {
+        self.fault_targets(predicate).any(|target| target == FaultTarget::Member(member))
     }
 
     /// Whether a member has this fault.
@@ -234,22 +237,22 @@ impl ActiveFaults {
     }
 
     /// The directed links that have a matching fault.
-    pub fn links(&self, is_it: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
-        self.subjects(is_it).filter_map(|subject| match subject {
-            Subject::Link(from, to) => Some((from, to)),
-            Subject::Member(_) => None,
+    pub fn links(&self, predicate: fn(ActiveFault) -> bool) -> impl Iterator<Item = (End, End)> {
+        self.fault_targets(predicate).filter_map(|target| match target {
+            FaultTarget::Link(from, to) => Some((from, to)),
+            FaultTarget::Member(_) => None,
         })
     }
 
     /// Whether any active fault exempts the cluster from recovering.
     pub fn need_healing(&self) -> bool {
-        self.subjects(ActiveFault::needs_healing).next().is_some()
+        self.fault_targets(ActiveFault::needs_healing).next().is_some()
     }
 
-    /// Begins a lasting or instantaneous fault. The same fault on several subjects within one
-    /// incident counts once.
-    pub fn begin(&mut self, what: ActiveFault, subject: Subject, before: EffectCounts) {
-        self.end(subject, |other| match other {
+    /// Begins a lasting or instantaneous fault. The same fault on several targets within one
+    /// nemesis event counts once.
+    pub fn begin(&mut self, what: ActiveFault, target: FaultTarget, before: EffectCounts) {
+        self.end(target, |other| match other {
             // These accumulate instead of replacing each other.
             ActiveFault::Cut(_)
             | ActiveFault::Jump(_)
@@ -257,11 +260,11 @@ impl ActiveFaults {
             | ActiveFault::BitRot => false,
             other => other == what,
         });
-        let is_it = |it: &&mut Lasting| it.is_new && it.what == what;
-        match self.lasting.iter_mut().find(is_it) {
+        let predicate = |it: &&mut Lasting| it.is_new && it.what == what;
+        match self.lasting.iter_mut().find(predicate) {
             Some(lasting) => {
-                lasting.begun.push(subject);
-                lasting.left.push((subject, before));
+                lasting.begun.push(target);
+                lasting.left.push((target, before));
             }
             None => {
                 let id = self.faults;
@@ -269,8 +272,8 @@ impl ActiveFaults {
                 self.lasting.push(Lasting {
                     id,
                     what,
-                    begun: vec![subject],
-                    left: vec![(subject, before)],
+                    begun: vec![target],
+                    left: vec![(target, before)],
                     over: Vec::new(),
                     effect: Effect::new(),
                     is_new: true,
@@ -279,23 +282,23 @@ impl ActiveFaults {
         }
     }
 
-    /// Ends the matching faults of one subject.
-    pub fn end(&mut self, subject: Subject, is_it: impl Fn(ActiveFault) -> bool) {
-        self.end_where(|what, it| it == subject && is_it(what));
+    /// Ends the matching faults of one target.
+    pub fn end(&mut self, target: FaultTarget, predicate: impl Fn(ActiveFault) -> bool) {
+        self.end_where(|what, it| it == target && predicate(what));
     }
 
-    /// Ends the matching faults of all subjects.
-    pub fn end_where(&mut self, is_it: impl Fn(ActiveFault, Subject) -> bool) {
+    /// Ends the matching faults of all targets.
+    pub fn end_where(&mut self, predicate: impl Fn(ActiveFault, FaultTarget) -> bool) {
         for lasting in &mut self.lasting {
             let what = lasting.what;
-            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| is_it(what, *it)));
+            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| predicate(what, *it)));
         }
     }
 
     /// Ends the injected disk errors of a member whose process has failed, unless they are still to
     /// come: a process ends at its first error, and leaves the others to the next.
     pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
-        self.end(Subject::Member(member), |it| match it {
+        self.end(FaultTarget::Member(member), |it| match it {
             ActiveFault::Error(ErrorOf::Read) => !pending.contains(&DiskFault::ReadError),
             ActiveFault::Error(ErrorOf::Write) => !pending.contains(&DiskFault::WriteError),
             ActiveFault::Error(ErrorOf::Sync) => !pending.contains(&DiskFault::SyncError),
@@ -305,53 +308,53 @@ impl ActiveFaults {
 
     /// Records that a process started.
     pub fn started(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::Started(member));
+        self.fault_events.push(FaultEvent::Started(member));
     }
 
     /// Records that a process terminated, which also ends its pause.
     pub fn ended(&mut self, member: MemberIndex) {
-        self.end(Subject::Member(member), |it| it == ActiveFault::Pause);
-        self.marks.push(Mark::Ended(member));
+        self.end(FaultTarget::Member(member), |it| it == ActiveFault::Pause);
+        self.fault_events.push(FaultEvent::Ended(member));
     }
 
     /// A tool was killed while it worked on a data directory.
     pub fn tool_killed(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::ToolKilled(member));
+        self.fault_events.push(FaultEvent::ToolKilled(member));
     }
 
     /// Records that a disk was wiped.
     pub fn wiped(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::Wiped(member));
+        self.fault_events.push(FaultEvent::Wiped(member));
     }
 
     /// Records that a data directory was restored from a snapshot.
     pub fn restored(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::Restored(member));
+        self.fault_events.push(FaultEvent::Restored(member));
     }
 
     /// Records that a process started with a different data directory.
     pub fn moved(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::Elsewhere(member));
+        self.fault_events.push(FaultEvent::Elsewhere(member));
     }
 
     /// Records that a process started with `--force-new-cluster`.
     pub fn forced(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::Forced(member));
+        self.fault_events.push(FaultEvent::Forced(member));
     }
 
     /// Records that a host lost power.
     pub fn lost_power(&mut self, member: MemberIndex) {
-        self.marks.push(Mark::PowerLost(member));
+        self.fault_events.push(FaultEvent::PowerLost(member));
     }
 
     /// Records that a disk was copied to another host.
     pub fn copied(&mut self, from: MemberIndex, to: MemberIndex) {
-        self.marks.push(Mark::Copied { from, to });
+        self.fault_events.push(FaultEvent::Copied { from, to });
     }
 
     /// Records the start or end of a disk fault.
     pub fn disk(&mut self, member: MemberIndex, fault: &DiskFault, before: EffectCounts) {
-        let subject = Subject::Member(member);
+        let target = FaultTarget::Member(member);
         let what = match fault {
             DiskFault::Hang => ActiveFault::Hang,
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) => ActiveFault::OperationTime,
@@ -371,33 +374,33 @@ impl ActiveFaults {
             | DiskFault::Rot
             | DiskFault::RollBack => ActiveFault::Damage,
             DiskFault::Remember => ActiveFault::Operation,
-            DiskFault::Recover => return self.end(subject, ActiveFault::ends_with_recovery),
+            DiskFault::Recover => return self.end(target, ActiveFault::ends_with_recovery),
         };
-        self.begin(what, subject, before);
+        self.begin(what, target, before);
     }
 
     /// Records the start or end of a clock fault.
     pub fn clock(&mut self, member: MemberIndex, fault: ClockFault, before: EffectCounts) {
-        let subject = Subject::Member(member);
+        let target = FaultTarget::Member(member);
         match fault {
-            ClockFault::JumpWall { by_ms } => self.jump(subject, by_ms, before),
-            ClockFault::Drift { ppm: 0 } => self.end(subject, ActiveFault::is_drift),
+            ClockFault::JumpWall { by_ms } => self.jump(target, by_ms, before),
+            ClockFault::Drift { ppm: 0 } => self.end(target, ActiveFault::is_drift),
             ClockFault::Drift { ppm } => {
-                self.end(subject, ActiveFault::is_drift);
-                self.begin(ActiveFault::Rate(ppm), subject, before);
+                self.end(target, ActiveFault::is_drift);
+                self.begin(ActiveFault::Rate(ppm), target, before);
             }
             ClockFault::Freeze => self.clock(member, ClockFault::Drift { ppm: -1_000_000 }, before),
-            ClockFault::DriftWall { ppm: 0 } => self.end(subject, |it| it == ActiveFault::WallRate),
+            ClockFault::DriftWall { ppm: 0 } => self.end(target, |it| it == ActiveFault::WallRate),
             ClockFault::DriftWall { .. } | ClockFault::FreezeWall => {
-                self.begin(ActiveFault::WallRate, subject, before);
+                self.begin(ActiveFault::WallRate, target, before);
             }
         }
     }
 
     /// Records a jump, or ends the jumps that it cancels out: all, or the last opposite one.
-    fn jump(&mut self, subject: Subject, by_ms: i64, before: EffectCounts) {
+    fn jump(&mut self, target: FaultTarget, by_ms: i64, before: EffectCounts) {
         let jumps =
-            self.lasting.iter().filter(|it| it.left.iter().any(|(left, _)| *left == subject));
+            self.lasting.iter().filter(|it| it.left.iter().any(|(left, _)| *left == target));
         let jumps = jumps.filter_map(|it| match it.what {
             ActiveFault::Jump(by_ms) => Some((it.id, by_ms)),
             _ => None,
@@ -405,19 +408,19 @@ impl ActiveFaults {
         let jumps: Vec<(u32, i64)> = jumps.collect();
         let off: i64 = jumps.iter().map(|(_, by_ms)| by_ms).sum();
         if off + by_ms == 0 && !jumps.is_empty() {
-            return self.end(subject, |it| matches!(it, ActiveFault::Jump(_)));
+            return self.end(target, |it| matches!(it, ActiveFault::Jump(_)));
         }
         let Some((undone, _)) = jumps.into_iter().rfind(|(_, it)| *it == -by_ms) else {
-            return self.begin(ActiveFault::Jump(by_ms), subject, before);
+            return self.begin(ActiveFault::Jump(by_ms), target, before);
         };
         for lasting in self.lasting.iter_mut().filter(|it| it.id == undone) {
-            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| *it == subject));
+            lasting.over.extend(lasting.left.extract_if(.., |(it, _)| *it == target));
         }
     }
 
-    /// The marks of an incident: what has changed since the last one.
-    pub fn take_marks(&mut self, world: &dyn World) -> Vec<Mark> {
-        let mut marks = std::mem::take(&mut self.marks);
+    /// The marks of a nemesis event: what has changed since the last one.
+    pub fn take_events(&mut self, world: &dyn World) -> Vec<FaultEvent> {
+        let mut fault_events = std::mem::take(&mut self.fault_events);
         let mut begun = Vec::new();
         self.lasting.retain_mut(|lasting| {
             if lasting.what.is_momentary() {
@@ -429,18 +432,22 @@ impl ActiveFaults {
             let effect = || lasting.effect.clone();
             match (std::mem::take(&mut lasting.is_new), is_over) {
                 (true, true) => {
-                    begun.push(Mark::Happens { fault: lasting.fault(), effect: effect() })
+                    begun.push(FaultEvent::Happens { fault: lasting.fault(), effect: effect() })
                 }
-                (true, false) => begun.push(Mark::Begins(lasting.fault())),
+                (true, false) => begun.push(FaultEvent::Begins(lasting.fault())),
                 (false, true) => {
-                    marks.push(Mark::Ends { fault: lasting.id, felt_until, effect: effect() });
+                    fault_events.push(FaultEvent::Ends {
+                        fault: lasting.id,
+                        felt_until,
+                        effect: effect(),
+                    });
                 }
                 (false, false) => {}
             }
             !is_over
         });
-        marks.extend(begun);
-        marks
+        fault_events.extend(begun);
+        fault_events
     }
 
     /// The effects of the faults that are still active at the end of the run.
@@ -453,9 +460,9 @@ impl ActiveFaults {
         counted.collect()
     }
 
-    /// Puts marks back, so that they go to the next incident.
-    pub fn restore_marks(&mut self, marks: Vec<Mark>) {
-        self.marks.splice(..0, marks);
+    /// Puts marks back, so that they go to the next nemesis event.
+    pub fn restore_events(&mut self, fault_events: Vec<FaultEvent>) {
+        self.fault_events.splice(..0, fault_events);
     }
 }
 
@@ -464,25 +471,25 @@ impl Lasting {
     /// latency.
     fn felt_until(&self, world: &dyn World) -> Option<Time> {
         let is_disk = matches!(self.what, ActiveFault::OperationTime | ActiveFault::Hang);
-        let busy = self.over.iter().filter(|_| is_disk).filter_map(|(subject, _)| match subject {
-            Subject::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
-            Subject::Link(..) => None,
+        let busy = self.over.iter().filter(|_| is_disk).filter_map(|(target, _)| match target {
+            FaultTarget::Member(member) => world.simulation().map(|it| it.disk(*member).busy_until),
+            FaultTarget::Link(..) => None,
         });
         busy.max().filter(|until| *until > world.now())
     }
 
-    /// Adds the fault's effect on the subjects for which it has ended.
+    /// Adds the fault's effect on the targets for which it has ended.
     fn count(&mut self, world: &dyn World) {
-        for (subject, before) in std::mem::take(&mut self.over) {
+        for (target, before) in std::mem::take(&mut self.over) {
             if let ActiveFault::Jump(by_ms) = self.what {
                 let name = FaultEffect::WallClockError.name().to_owned();
                 *self.effect.entry(name).or_default() += by_ms.unsigned_abs() * 1_000;
             }
-            let now = world.effect_counts(subject);
+            let now = world.effect_counts(target);
             for effect_kind in self.what.effects() {
-                let many = now.since(&before, *effect_kind);
-                if many > 0 {
-                    *self.effect.entry(effect_kind.name().to_owned()).or_default() += many;
+                let count = now.since(&before, *effect_kind);
+                if count > 0 {
+                    *self.effect.entry(effect_kind.name().to_owned()).or_default() += count;
                 }
             }
         }
@@ -490,10 +497,10 @@ impl Lasting {
 
     fn fault(&self) -> Fault {
         let (mut members, mut links) = (Vec::new(), Vec::new());
-        for subject in &self.begun {
-            match subject {
-                Subject::Member(member) => members.push(*member),
-                Subject::Link(from, to) => links.push((link_end(*from), link_end(*to))),
+        for target in &self.begun {
+            match target {
+                FaultTarget::Member(member) => members.push(*member),
+                FaultTarget::Link(from, to) => links.push((link_end(*from), link_end(*to))),
             }
         }
         let rate_ppm = match self.what {
@@ -538,17 +545,17 @@ impl Runner<'_> {
 
     /// Begins a fault on a member.
     pub(in crate::run) fn begin_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
-        self.begin_subject_fault(what, Subject::Member(member));
+        self.begin_fault_on(what, FaultTarget::Member(member));
     }
 
     /// Begins a fault on a member or link.
-    pub(super) fn begin_subject_fault(&mut self, what: ActiveFault, subject: Subject) {
-        let before = self.world.effect_counts(subject);
-        self.active_faults.begin(what, subject, before);
+    pub(super) fn begin_fault_on(&mut self, what: ActiveFault, target: FaultTarget) {
+        let before = self.world.effect_counts(target);
+        self.active_faults.begin(what, target, before);
     }
 
     /// Ends a fault on a member.
     pub(super) fn end_member_fault(&mut self, what: ActiveFault, member: MemberIndex) {
-        self.active_faults.end(Subject::Member(member), |it| it == what);
+        self.active_faults.end(FaultTarget::Member(member), |it| it == what);
     }
 }

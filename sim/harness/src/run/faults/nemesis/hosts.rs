@@ -12,7 +12,7 @@ use super::kinds::{FILE_DAMAGES, MISSING, OTHER_FLAGS};
 use super::view::View;
 use super::{Parts, drawn, to_and_fro};
 use crate::fault::OperationTime;
-use crate::fault::{ClockFault, DiskFault, MessageClass, Side, Trap};
+use crate::fault::{ClockFault, CrashPoint, DiskFault, MessageClass, Side};
 use crate::language::CRASH_TRIGGERS;
 use crate::language::ast::{Action, Direction, Flag, StartAction, Targets};
 use crate::language::value::Settings;
@@ -53,13 +53,13 @@ pub fn draw(
         }
         _ => view.targets(settings, stream),
     };
-    let whom = view.named(&members);
-    if whom.is_empty() {
+    let targets = view.named(&members);
+    if targets.is_empty() {
         return Vec::new();
     }
     match kind {
         "kill" | "kill-at" | "power-loss" | "pause" | "slow-processor" | "restart" => {
-            on_process(kind, settings, whom, stream, lasts)
+            on_process(kind, settings, targets, stream, lasts)
         }
         "reconfigure" => {
             let what = match settings.words("flags") {
@@ -71,8 +71,10 @@ pub fn draw(
                 None => reconfigure(&members, view, stream, lasts),
             }
         }
-        "clock" | "drift" | "strobe" | "freeze" => on_clock(kind, settings, &whom, stream, lasts),
-        _ => on_disk(kind, settings, whom, stream, lasts),
+        "clock" | "drift" | "strobe" | "freeze" => {
+            on_clock(kind, settings, &targets, stream, lasts)
+        }
+        _ => on_disk(kind, settings, targets, stream, lasts),
     }
 }
 
@@ -81,52 +83,52 @@ fn slow(latency: Duration) -> DiskFault {
     DiskFault::SyncLatency(OperationTime::constant(latency.as_nanos() as u64))
 }
 
-fn start(whom: &Targets) -> Action {
-    Action::Start(StartAction::plain(whom.clone()))
+fn start(targets: &Targets) -> Action {
+    Action::Start(StartAction::plain(targets.clone()))
 }
 
 fn on_process(
     kind: &str,
     settings: &Settings,
-    whom: Targets,
+    targets: Targets,
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
     let now = Duration::ZERO;
     match kind {
-        "kill" => vec![(now, Action::Kill(whom.clone())), (lasts, start(&whom))],
+        "kill" => vec![(now, Action::Kill(targets.clone())), (lasts, start(&targets))],
         "kill-at" => {
-            let trap = trap(settings, stream);
+            let crash_point = crash_point(settings, stream);
             vec![
-                (now, Action::KillAt(whom.clone(), Some(trap))),
-                (lasts, Action::KillAt(whom.clone(), None)),
-                (lasts, start(&whom)),
+                (now, Action::KillAt(targets.clone(), Some(crash_point))),
+                (lasts, Action::KillAt(targets.clone(), None)),
+                (lasts, start(&targets)),
             ]
         }
         "power-loss" => {
             let busy = settings.number("busy").expect("it has a default") as u32;
             if busy == 0 || !stream.chance_per_10k(busy) {
-                return vec![(now, Action::PowerLoss(whom.clone())), (lasts, start(&whom))];
+                return vec![(now, Action::PowerLoss(targets.clone())), (lasts, start(&targets))];
             }
             // Slow syncs let unsynced writes pile up.
-            let disk = |fault| Action::Disk(whom.clone(), fault);
+            let disk = |fault| Action::Disk(targets.clone(), fault);
             vec![
                 (now, disk(slow(BUSY * 2))),
-                (BUSY, Action::PowerLoss(whom.clone())),
+                (BUSY, Action::PowerLoss(targets.clone())),
                 (BUSY, disk(DiskFault::Recover)),
-                (BUSY + lasts, start(&whom)),
+                (BUSY + lasts, start(&targets)),
             ]
         }
-        "pause" => vec![(now, Action::Pause(whom.clone())), (lasts, Action::Resume(whom))],
+        "pause" => vec![(now, Action::Pause(targets.clone())), (lasts, Action::Resume(targets))],
         "slow-processor" => {
             let (low, high) = settings.span("step").expect("it has a default");
             let step = stream.duration(low, high);
             vec![
-                (now, Action::Processor(whom.clone(), step)),
-                (lasts, Action::Processor(whom, Duration::ZERO)),
+                (now, Action::Processor(targets.clone(), step)),
+                (lasts, Action::Processor(targets, Duration::ZERO)),
             ]
         }
-        _ => vec![(now, Action::Restart(StartAction::plain(whom)))],
+        _ => vec![(now, Action::Restart(StartAction::plain(targets)))],
     }
 }
 
@@ -137,29 +139,29 @@ pub fn left_behind(
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
-    let whom = view.targets(settings, stream);
-    let others = view.others(&whom);
-    if whom.is_empty() || others.is_empty() {
+    let targets = view.targets(settings, stream);
+    let others = view.others(&targets);
+    if targets.is_empty() || others.is_empty() {
         return Vec::new();
     }
-    let sides = view.sides(&others, &whom, Direction::Both);
-    let (whom, trap) = (view.named(&whom), trap(settings, stream));
+    let sides = view.sides(&others, &targets, Direction::Both);
+    let (targets, crash_point) = (view.named(&targets), crash_point(settings, stream));
     let over = lasts + CATCHES_UP;
     vec![
         (Duration::ZERO, Action::Cut(sides.clone(), MessageClass::All)),
-        (lasts, Action::KillAt(whom.clone(), Some(trap))),
+        (lasts, Action::KillAt(targets.clone(), Some(crash_point))),
         (lasts, Action::Heal(Some(sides))),
-        (over, Action::KillAt(whom.clone(), None)),
-        (over, start(&whom)),
+        (over, Action::KillAt(targets.clone(), None)),
+        (over, start(&targets)),
     ]
 }
 
-fn trap(settings: &Settings, stream: &mut Stream) -> Trap {
+fn crash_point(settings: &Settings, stream: &mut Stream) -> CrashPoint {
     let occasion = drawn(&CRASH_TRIGGERS, settings, "at", stream);
     let side = *stream.pick(&[Side::Before, Side::After]);
     let most = settings.number("count").expect("it has a default").clamp(1, u64::from(u32::MAX));
     let count = stream.within(1..=most) as u32;
-    Trap { side, occasion, count, power: false, back: None }
+    CrashPoint { side, occasion, count, power: false, back: None }
 }
 
 /// Temporarily changes heartbeat and election timing, keeping the minimum lease TTL they imply.
@@ -221,15 +223,15 @@ fn reflag(
 fn on_disk(
     kind: &str,
     settings: &Settings,
-    whom: Targets,
+    targets: Targets,
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
     let now = Duration::ZERO;
-    let disk = |fault| Action::Disk(whom.clone(), fault);
+    let disk = |fault| Action::Disk(targets.clone(), fault);
     let recovers = (lasts, disk(DiskFault::Recover));
-    let starts = (lasts + STEP, start(&whom));
-    let kill = || Action::Kill(whom.clone());
+    let starts = (lasts + STEP, start(&targets));
+    let kill = || Action::Kill(targets.clone());
     match kind {
         "hang" => vec![(now, disk(DiskFault::Hang)), recovers],
         "slow-disk" => {
@@ -247,11 +249,11 @@ fn on_disk(
         "read-error" => vec![
             (now, kill()),
             (now, disk(DiskFault::ReadError)),
-            (STEP, start(&whom)),
+            (STEP, start(&targets)),
             recovers,
             starts,
         ],
-        "rot" => vec![(now, kill()), (now, disk(DiskFault::Rot)), (lasts, start(&whom))],
+        "rot" => vec![(now, kill()), (now, disk(DiskFault::Rot)), (lasts, start(&targets))],
         "roll-back" => vec![
             (now, disk(DiskFault::Remember)),
             (lasts, kill()),
@@ -259,8 +261,8 @@ fn on_disk(
         ],
         "read-only" => vec![
             (now, disk(DiskFault::ReadOnly)),
-            (lasts, Action::PowerLoss(whom.clone())),
-            (lasts + STEP, start(&whom)),
+            (lasts, Action::PowerLoss(targets.clone())),
+            (lasts + STEP, start(&targets)),
         ],
         "lost-files" => {
             let missing = drawn(&MISSING, settings, "what", stream);
@@ -268,7 +270,7 @@ fn on_disk(
         }
         "damaged-files" => {
             let harm = drawn(&FILE_DAMAGES, settings, "what", stream);
-            vec![(now, kill()), (now, disk(DiskFault::FileDamage(harm))), (lasts, start(&whom))]
+            vec![(now, kill()), (now, disk(DiskFault::FileDamage(harm))), (lasts, start(&targets))]
         }
         "lies" => {
             let fault = match stream.pick(settings.words("about")).as_str() {
@@ -277,7 +279,7 @@ fn on_disk(
                 "lost-write" => DiskFault::LostWrite,
                 _ => DiskFault::MisdirectedWrite,
             };
-            vec![(now, disk(fault)), (lasts, Action::PowerLoss(whom.clone())), recovers]
+            vec![(now, disk(fault)), (lasts, Action::PowerLoss(targets.clone())), recovers]
         }
         other => unreachable!("{other} is no nemesis of disks"),
     }
@@ -286,12 +288,12 @@ fn on_disk(
 fn on_clock(
     kind: &str,
     settings: &Settings,
-    whom: &Targets,
+    targets: &Targets,
     stream: &mut Stream,
     lasts: Duration,
 ) -> Parts {
     let now = Duration::ZERO;
-    let clock = |fault| Action::Clock(whom.clone(), fault);
+    let clock = |fault| Action::Clock(targets.clone(), fault);
     let jump = |by_ms| clock(ClockFault::JumpWall { by_ms });
     let sign = |stream: &mut Stream| if stream.chance_per_10k(5_000) { 1 } else { -1 };
     let far = |stream: &mut Stream| {

@@ -6,11 +6,11 @@ use crate::capability::Capability::{
 };
 use crate::fault::{FileDamage, Missing};
 use crate::language::CRASH_TRIGGER_WORDS;
-use crate::language::value::{Entry, Kind, Parameter, words};
+use crate::language::value::{Entry, Parameter, ValueType, words};
 
 const fn parameter(
     name: &'static str,
-    kind: Kind,
+    kind: ValueType,
     default: &'static str,
     meaning: &'static str,
 ) -> Parameter {
@@ -27,23 +27,26 @@ const fn nemesis(
 }
 
 /// The parameter that schedules a nemesis. Each has it.
-pub const EVERY: Parameter = parameter("every", Kind::Span, "5s..15s", "delay before each fault");
+pub const EVERY: Parameter =
+    parameter("every", ValueType::Span, "5s..15s", "delay before each fault");
 /// The parameter of a nemesis whose faults last.
-pub const FOR: Parameter = parameter("for", Kind::Span, "1s..8s", "duration of each fault");
+pub const FOR: Parameter = parameter("for", ValueType::Span, "1s..8s", "duration of each fault");
 
-const ROLES: Kind = Kind::Words(&["one", "leader", "follower", "minority", "majority", "all"]);
-const SHAPES: Kind =
-    Kind::Words(&["leader", "one", "minority", "leader-minority", "halves", "bridge", "ring"]);
-const WAYS: Kind = Kind::Words(&["leader-in", "leader-out", "one-in", "one-out"]);
-const CLASSES: Kind = Kind::Words(&["heartbeats", "appends", "votes", "read-index", "snapshots"]);
-const DIRECTIONS: Kind = Kind::Words(&["both", "in", "out"]);
-const CRASH_TRIGGERS: Kind = Kind::Words(CRASH_TRIGGER_WORDS);
-const LIES: Kind = Kind::Words(&["syncs", "names", "lost-write", "misdirected-write"]);
-const LOSSES: Kind = Kind::Words(&words(&MISSING));
-const HARMED: Kind = Kind::Words(&words(&FILE_DAMAGES));
-const CLOCKS: Kind = Kind::Words(&["both", "wall"]);
-const CHANGES: Kind = Kind::Words(&["replace", "grow", "shrink", "learner"]);
-const CALLS: Kind = Kind::Words(&[
+const ROLES: ValueType =
+    ValueType::Words(&["one", "leader", "follower", "minority", "majority", "all"]);
+const SHAPES: ValueType =
+    ValueType::Words(&["leader", "one", "minority", "leader-minority", "halves", "bridge", "ring"]);
+const WAYS: ValueType = ValueType::Words(&["leader-in", "leader-out", "one-in", "one-out"]);
+const CLASSES: ValueType =
+    ValueType::Words(&["heartbeats", "appends", "votes", "read-index", "snapshots"]);
+const DIRECTIONS: ValueType = ValueType::Words(&["both", "in", "out"]);
+const CRASH_TRIGGERS: ValueType = ValueType::Words(CRASH_TRIGGER_WORDS);
+const LIES: ValueType = ValueType::Words(&["syncs", "names", "lost-write", "misdirected-write"]);
+const LOSSES: ValueType = ValueType::Words(&words(&MISSING));
+const HARMED: ValueType = ValueType::Words(&words(&FILE_DAMAGES));
+const CLOCKS: ValueType = ValueType::Words(&["both", "wall"]);
+const CHANGES: ValueType = ValueType::Words(&["replace", "grow", "shrink", "learner"]);
+const CALLS: ValueType = ValueType::Words(&[
     "compact",
     "hash",
     "member-list",
@@ -74,7 +77,7 @@ pub const FILE_DAMAGES: [(&str, FileDamage); 7] = [
     ("lost-snapshot", FileDamage::LoseSnapshot),
 ];
 
-const FLAGS: Kind = Kind::Words(&[
+const FLAGS: ValueType = ValueType::Words(&[
     "timing",
     "compaction-batch-limit",
     "max-snapshots",
@@ -98,7 +101,7 @@ pub const OTHER_FLAGS: [(&str, &str, &[&str]); 7] = [
 
 /// The share of link faults that hit client links.
 const CLIENTS: Parameter =
-    parameter("clients", Kind::Percent, "0%", "share of faults that hit client links instead");
+    parameter("clients", ValueType::Percent, "0%", "share of faults that hit client links instead");
 
 /// The parameter that `View::targets` reads.
 pub const TARGETS: Parameter =
@@ -148,7 +151,7 @@ pub const KINDS: &[Entry] = &[
         "a member's links flap",
         &[
             TARGETS,
-            parameter("period", Kind::Span, "100ms..400ms", "time between flaps"),
+            parameter("period", ValueType::Span, "100ms..400ms", "time between flaps"),
             EVERY,
             FOR,
         ],
@@ -175,8 +178,8 @@ pub const KINDS: &[Entry] = &[
         "messages between a member and the others are delayed",
         &[
             TARGETS,
-            parameter("latency", Kind::Span, "50ms..200ms", "how long"),
-            parameter("loss", Kind::Percent, "0%", "share of messages that are retransmitted"),
+            parameter("latency", ValueType::Span, "50ms..200ms", "how long"),
+            parameter("loss", ValueType::Percent, "0%", "share of messages that are retransmitted"),
             CLIENTS,
             EVERY,
             FOR,
@@ -188,9 +191,19 @@ pub const KINDS: &[Entry] = &[
         "messages between a member and the others are retransmitted, duplicated, reordered",
         &[
             TARGETS,
-            parameter("loss", Kind::Percent, "20%", "share of messages that are retransmitted"),
-            parameter("duplicate", Kind::Percent, "10%", "share of messages that are duplicated"),
-            parameter("reorder", Kind::Percent, "10%", "share of messages that are reordered"),
+            parameter(
+                "loss",
+                ValueType::Percent,
+                "20%",
+                "share of messages that are retransmitted",
+            ),
+            parameter(
+                "duplicate",
+                ValueType::Percent,
+                "10%",
+                "share of messages that are duplicated",
+            ),
+            parameter("reorder", ValueType::Percent, "10%", "share of messages that are reordered"),
             CLIENTS,
             EVERY,
             FOR,
@@ -204,11 +217,11 @@ pub const KINDS: &[Entry] = &[
             TARGETS,
             parameter(
                 "tail",
-                Kind::Percent,
+                ValueType::Percent,
                 "50%",
                 "probability that latency doubles, applied repeatedly",
             ),
-            parameter("latency", Kind::Span, "1ms..5ms", "base latency"),
+            parameter("latency", ValueType::Span, "1ms..5ms", "base latency"),
             CLIENTS,
             EVERY,
             FOR,
@@ -220,7 +233,7 @@ pub const KINDS: &[Entry] = &[
         "bandwidth between a member and the others is limited",
         &[
             TARGETS,
-            parameter("bandwidth", Kind::Size, "64KB", "bytes per second"),
+            parameter("bandwidth", ValueType::Size, "64KB", "bytes per second"),
             CLIENTS,
             EVERY,
             FOR,
@@ -234,7 +247,7 @@ pub const KINDS: &[Entry] = &[
             TARGETS,
             parameter(
                 "clients",
-                Kind::Percent,
+                ValueType::Percent,
                 "25%",
                 "share of faults that hit client connections",
             ),
@@ -281,7 +294,12 @@ pub const KINDS: &[Entry] = &[
                 "write,sync,name,appends,votes",
                 "the trigger; one is drawn",
             ),
-            parameter("count", Kind::Count, "10", "at a random one of this many next occurrences"),
+            parameter(
+                "count",
+                ValueType::Count,
+                "10",
+                "at a random one of this many next occurrences",
+            ),
             EVERY,
             FOR,
         ],
@@ -295,7 +313,7 @@ pub const KINDS: &[Entry] = &[
             parameter("at", CRASH_TRIGGERS, "write,sync,name", "the trigger; one is drawn"),
             parameter(
                 "count",
-                Kind::Count,
+                ValueType::Count,
                 "20",
                 "at a random one of this many following operations",
             ),
@@ -309,7 +327,7 @@ pub const KINDS: &[Entry] = &[
         "hosts lose their power at the same moment, and start again after a while",
         &[
             TARGETS,
-            parameter("busy", Kind::Percent, "0%", "share of faults preceded by slow syncs"),
+            parameter("busy", ValueType::Percent, "0%", "share of faults preceded by slow syncs"),
             EVERY,
             FOR,
         ],
@@ -319,7 +337,7 @@ pub const KINDS: &[Entry] = &[
         "slow-processor",
         &[SlowProcessors],
         "each step of a member is slow",
-        &[TARGETS, parameter("step", Kind::Span, "500us..5ms", "how long"), EVERY, FOR],
+        &[TARGETS, parameter("step", ValueType::Span, "500us..5ms", "how long"), EVERY, FOR],
     ),
     nemesis("restart", &[], "members are stopped gracefully and started again", &[TARGETS, EVERY]),
     nemesis(
@@ -343,13 +361,18 @@ pub const KINDS: &[Entry] = &[
         "slow-disk",
         &[DiskFaults],
         "disk syncs are slow",
-        &[TARGETS, parameter("latency", Kind::Span, "20ms..500ms", "sync latency"), EVERY, FOR],
+        &[
+            TARGETS,
+            parameter("latency", ValueType::Span, "20ms..500ms", "sync latency"),
+            EVERY,
+            FOR,
+        ],
     ),
     nemesis(
         "narrow-disk",
         &[DiskFaults],
         "disk bandwidth is limited",
-        &[TARGETS, parameter("bandwidth", Kind::Size, "1MB", "bytes per second"), EVERY, FOR],
+        &[TARGETS, parameter("bandwidth", ValueType::Size, "1MB", "bytes per second"), EVERY, FOR],
     ),
     nemesis(
         "full",
@@ -445,7 +468,7 @@ pub const KINDS: &[Entry] = &[
         "wall clocks jump, and back after a while",
         &[
             TARGETS,
-            parameter("jump", Kind::Span, "1s..60s", "how far, forwards or back"),
+            parameter("jump", ValueType::Span, "1s..60s", "how far, forwards or back"),
             EVERY,
             FOR,
         ],
@@ -456,7 +479,7 @@ pub const KINDS: &[Entry] = &[
         "clocks run too fast or too slow for a while",
         &[
             TARGETS,
-            parameter("ppm", Kind::Count, "500", "maximum drift, in parts per million"),
+            parameter("ppm", ValueType::Count, "500", "maximum drift, in parts per million"),
             parameter("of", CLOCKS, "both,wall", "which; one of several is drawn"),
             EVERY,
             FOR,
@@ -468,8 +491,8 @@ pub const KINDS: &[Entry] = &[
         "wall clocks jump back and forth",
         &[
             TARGETS,
-            parameter("jump", Kind::Span, "1s..10s", "how far"),
-            parameter("period", Kind::Span, "50ms..400ms", "how long between jumps"),
+            parameter("jump", ValueType::Span, "1s..10s", "how far"),
+            parameter("period", ValueType::Span, "50ms..400ms", "how long between jumps"),
             EVERY,
             FOR,
         ],

@@ -31,9 +31,10 @@ pub fn draw(
         }
         "one-way" => {
             let way = stream.pick(settings.words("way")).clone();
-            let whom = view.role(way.split('-').next().unwrap_or_default(), stream);
-            let others = view.others(&whom);
-            let (from, to) = if way.ends_with("in") { (&others, &whom) } else { (&whom, &others) };
+            let targets = view.role(way.split('-').next().unwrap_or_default(), stream);
+            let others = view.others(&targets);
+            let (from, to) =
+                if way.ends_with("in") { (&others, &targets) } else { (&targets, &others) };
             between(&[view.sides(from, to, Direction::OneWay)], MessageClass::All, lasts)
         }
         "flapping" => flapping(settings, view, stream, lasts),
@@ -86,8 +87,8 @@ fn to_clients(settings: &Settings, view: &View, stream: &mut Stream) -> Sides {
 
 /// The links between the members of `targets=` and the others.
 fn around(settings: &Settings, view: &View, stream: &mut Stream) -> Vec<Sides> {
-    let whom = view.targets(settings, stream);
-    vec![view.sides(&whom, &view.others(&whom), Direction::Both)]
+    let targets = view.targets(settings, stream);
+    vec![view.sides(&targets, &view.others(&targets), Direction::Both)]
 }
 
 /// The targets' client links with probability `clients=`, otherwise their peer links.
@@ -125,7 +126,7 @@ fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     let apart = |side: &[MemberIndex]| vec![view.sides(side, &view.others(side), Direction::Both)];
     let mut order = view.healthy.clone();
     stream.shuffle(&mut order);
-    let many = order.len();
+    let count = order.len();
     match shape {
         "leader-minority" => {
             // The leader and as many others as leave a majority on the other side.
@@ -138,17 +139,17 @@ fn shape_cuts(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
             apart(&order)
         }
         "halves" => {
-            order.truncate(many / 2);
+            order.truncate(count / 2);
             order.sort_unstable();
             apart(&order)
         }
         // Two partitioned halves, and one member connected to both.
-        "bridge" if many >= 3 => {
-            let (one, other) = order[1..].split_at((many - 1) / 2);
+        "bridge" if count >= 3 => {
+            let (one, other) = order[1..].split_at((count - 1) / 2);
             vec![view.sides(one, other, Direction::Both)]
         }
         // Each member reaches only its nearest neighbours, which form a distinct majority.
-        "ring" if many >= 5 => ring_cuts(many)
+        "ring" if count >= 5 => ring_cuts(count)
             .map(|(i, j)| view.sides(&[order[i]], &[order[j]], Direction::Both))
             .collect(),
         "bridge" | "ring" => apart(&order[..1]),

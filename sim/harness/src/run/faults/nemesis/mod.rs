@@ -61,7 +61,7 @@ enum Pending {
 }
 
 struct Nemesis {
-    said: Statement,
+    given: Statement,
     has_struck: bool,
     entry: &'static Entry,
     settings: Settings,
@@ -97,8 +97,8 @@ impl Runner<'_> {
         for statement in std::mem::take(&mut self.timed) {
             if let Statement::At(after, action) = statement {
                 if after >= time {
-                    let said = Statement::At(after, action);
-                    self.omissions.leave_out(&said, "comes after the end of its `run`");
+                    let given = Statement::At(after, action);
+                    self.omissions.leave_out(&given, "comes after the end of its `run`");
                     continue;
                 }
                 schedule.push(began.after(after), Pending::Timed(action));
@@ -115,7 +115,7 @@ impl Runner<'_> {
         self.schedule.earlier = earlier + schedule.nemeses.len();
         for nemesis in schedule.nemeses.iter().filter(|nemesis| !nemesis.has_struck) {
             let why = format!("never fired in `{}`", Statement::Run(time));
-            self.omissions.leave_out(&nemesis.said, &why);
+            self.omissions.leave_out(&nemesis.given, &why);
         }
         self.plan.push_scheduled(schedule.done);
         // On failure, the plan gets this statement with the unexecuted rest of the script.
@@ -131,7 +131,7 @@ impl Runner<'_> {
             return Err(Stop::Harness(format!("there is no nemesis `{}`", named.kind)));
         };
         Ok(Nemesis {
-            said: Statement::Nemesis(named.clone()),
+            given: Statement::Nemesis(named.clone()),
             has_struck: false,
             entry,
             settings: named.settings.with_defaults(entry.parameters),
@@ -145,14 +145,14 @@ impl Runner<'_> {
             let Some(((at, _), pending)) = self.schedule.pending.pop_first() else { return Ok(()) };
             match pending {
                 Pending::Timed(action) => {
-                    let said = Statement::At(at.since(self.schedule.began), action.clone());
-                    if !self.do_fault(at, &action, said.clone())? {
-                        self.omissions.did_nothing(&said);
+                    let given = Statement::At(at.since(self.schedule.began), action.clone());
+                    if !self.do_fault(at, &action, given.clone())? {
+                        self.omissions.did_nothing(&given);
                     }
                 }
                 Pending::Part(nemesis, action) => {
-                    let said = self.schedule.nemeses[nemesis].said.clone();
-                    let is_done = self.do_fault(at, &action, said)?;
+                    let given = self.schedule.nemeses[nemesis].given.clone();
+                    let is_done = self.do_fault(at, &action, given)?;
                     self.schedule.nemeses[nemesis].has_struck |= is_done;
                 }
                 Pending::Begin(index) => self.begin_fault(at, index),
@@ -161,8 +161,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Performs an action that `said` has scheduled. Returns whether it had any effect.
-    fn do_fault(&mut self, at: Time, action: &Action, said: Statement) -> Result<bool, Stop> {
+    /// Performs an action that `given` has scheduled. Returns whether it had any effect.
+    fn do_fault(&mut self, at: Time, action: &Action, given: Statement) -> Result<bool, Stop> {
         self.in_fault = true;
         let done = self.act(action, Source::Fault);
         self.in_fault = false;
@@ -170,7 +170,7 @@ impl Runner<'_> {
         let done = if matches!(done, Err(Stop::Impossible(_))) { None } else { done? };
         let Some(done) = done else { return Ok(false) };
         let after = at.since(self.schedule.began);
-        self.schedule.done.push((Statement::At(after, done), said));
+        self.schedule.done.push((Statement::At(after, done), given));
         Ok(true)
     }
 
@@ -303,8 +303,8 @@ fn flags(member: &Member) -> Vec<(String, String)> {
 /// A member's heartbeat interval and election timeout in milliseconds.
 fn timing(member: &Member) -> (u64, u64) {
     let flags = member.launch.as_ref().map_or(&[][..], |launch| launch.flags.as_slice());
-    let of = |wanted: &str, default| {
-        let value = flags.iter().find(|(name, _)| name == wanted);
+    let of = |expected: &str, default| {
+        let value = flags.iter().find(|(name, _)| name == expected);
         value.and_then(|(_, value)| value.parse().ok()).unwrap_or(default)
     };
     (of("heartbeat-interval", 100), of("election-timeout", 1_000))

@@ -59,7 +59,7 @@ impl View {
         let mut healthy = self.healthy.clone();
         stream.shuffle(&mut healthy);
         let leads = |member: &MemberIndex| Some(*member) == self.leader;
-        let many = match role {
+        let count = match role {
             "leader" => {
                 healthy.retain(leads);
                 1
@@ -73,7 +73,7 @@ impl View {
             "all" => self.members,
             _ => 1,
         };
-        healthy.truncate(many);
+        healthy.truncate(count);
         healthy.sort_unstable();
         healthy
     }
@@ -87,15 +87,15 @@ impl View {
     /// Like `targets`, but limited to those that may lose synced data: together with failed and
     /// joining voters, they must remain a minority.
     pub fn expendable(&self, settings: &Settings, stream: &mut Stream) -> Vec<MemberIndex> {
-        let mut whom = self.targets(settings, stream);
-        whom.retain(|member| !self.lost.contains(member));
+        let mut targets = self.targets(settings, stream);
+        targets.retain(|member| !self.lost.contains(member));
         let may_fail = self.voters.saturating_sub(1) / 2;
         let left = if self.is_config_uncertain || self.is_changing {
             0
         } else {
             may_fail.saturating_sub(self.lost.len() + self.joining)
         };
-        whom.truncate(left);
-        whom
+        targets.truncate(left);
+        targets
     }
 }

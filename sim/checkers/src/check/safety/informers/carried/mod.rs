@@ -23,7 +23,7 @@ use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::safety::linearizability::Timeline;
 use crate::check::support::describe;
-use crate::check::support::eras::{Owners, begun_at};
+use crate::check::support::generations::{Owners, begun_at};
 
 /// Follows every informer through all clusters of a run. `timelines` has one entry per cluster.
 pub(in crate::check) fn check(
@@ -61,7 +61,7 @@ struct Tally {
 /// A cache, and the cluster it currently follows.
 struct TrackedCache<'a> {
     cache: Cache<'a>,
-    era: usize,
+    generation: usize,
     /// The cluster that it was listed from.
     listed_in: usize,
 }
@@ -69,14 +69,14 @@ struct TrackedCache<'a> {
 struct Judge<'a> {
     history: &'a History,
     owners: &'a Owners<'a>,
-    /// Timelines by era; `None` where the order is not certain.
+    /// Timelines by generation; `None` where the order is not certain.
     timelines: Vec<Option<&'a Timeline>>,
     received: BTreeMap<OpId, Vec<&'a Watched>>,
     tally: Tally,
     report: Report,
 }
 
-/// A list in progress, with its era.
+/// A list in progress, with its generation.
 type Pages<'a> = Option<(usize, Listing<'a>)>;
 
 impl<'a> Judge<'a> {
@@ -85,10 +85,10 @@ impl<'a> Judge<'a> {
         let mut known: Option<TrackedCache<'a>> = None;
         let mut refused: Option<(Time, &'a Operation)> = None;
         for operation in operations {
-            let era = self.owners.era(operation);
+            let generation = self.owners.generation(operation);
             match &operation.call {
                 Call::Range(range) => {
-                    page(range, operation, era, &mut pages);
+                    page(range, operation, generation, &mut pages);
                     let is_whole = pages.as_ref().is_some_and(|(_, list)| list.is_complete);
                     if is_whole && refused.take().is_some() {
                         self.tally.listed += 1;
@@ -97,14 +97,16 @@ impl<'a> Judge<'a> {
                 Call::Watch(watch) => {
                     let begun = pages.take_if(|(_, listing)| begins(watch, listing));
                     known = match begun {
-                        Some((era, listing)) => {
-                            Some(TrackedCache { cache: Cache::of(listing), era, listed_in: era })
-                        }
+                        Some((generation, listing)) => Some(TrackedCache {
+                            cache: Cache::of(listing),
+                            generation,
+                            listed_in: generation,
+                        }),
                         None => known.filter(|known| goes_on(watch, &known.cache)),
                     };
                     let Some(before) = known.take() else { continue };
                     let is_refused = self.refusal(operation);
-                    known = self.watch(watch, operation, era, before, is_refused);
+                    known = self.watch(watch, operation, generation, before, is_refused);
                     refused = is_refused.map(|at| (at, *operation)).or(refused);
                 }
                 _ => {}
@@ -127,35 +129,35 @@ impl<'a> Judge<'a> {
         &mut self,
         watch: &Watch,
         operation: &'a Operation,
-        era: usize,
+        generation: usize,
         mut known: TrackedCache<'a>,
         refused: Option<Time>,
     ) -> Option<TrackedCache<'a>> {
         let messages = self.received.remove(&operation.id).unwrap_or_default();
         let created = messages.iter().find(|watched| watched.message.created);
-        let is_new = known.era < era;
+        let is_new = known.generation < generation;
         if let (true, Some(created)) = (is_new, created) {
             self.tally.carried += 1;
             if refused.is_some() {
                 self.tally.refused += 1;
                 return None;
             }
-            if self.is_ahead(watch, operation, era, &created.message)
-                || self.is_overlooked(watch, operation, era, &messages)
+            if self.is_ahead(watch, operation, generation, &created.message)
+                || self.is_overlooked(watch, operation, generation, &messages)
             {
                 return None;
             }
-            if self.is_compacted(watch, era) {
+            if self.is_compacted(watch, generation) {
                 // The watch ended before the compaction error arrived, so the cache has not
                 // resumed.
                 return Some(known);
             }
         }
         if created.is_some() {
-            known.era = era;
+            known.generation = generation;
         }
         known.cache.operation = operation;
-        let is_carried = known.listed_in < known.era;
+        let is_carried = known.listed_in < known.generation;
         for watched in &messages {
             // The per-cluster check reports messages that are wrong in themselves.
             if known.cache.receive(&watched.message).is_err() {
@@ -173,11 +175,11 @@ impl<'a> Judge<'a> {
         &mut self,
         watch: &Watch,
         operation: &Operation,
-        era: usize,
+        generation: usize,
         created: &WatchMessage,
     ) -> bool {
         let known = watch.start_revision - 1;
-        let Some(begun) = begun_at(self.history, era).filter(|begun| known > *begun) else {
+        let Some(begun) = begun_at(self.history, generation).filter(|begun| known > *begun) else {
             return false;
         };
         if created.revision >= known {
@@ -195,9 +197,9 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether the restore compacted the watch's start revision.
-    fn is_compacted(&self, watch: &Watch, era: usize) -> bool {
-        let begun =
-            begun_at(self.history, era).filter(|_| self.history.restored[era - 1].bumped > 0);
+    fn is_compacted(&self, watch: &Watch, generation: usize) -> bool {
+        let begun = begun_at(self.history, generation)
+            .filter(|_| self.history.restored[generation - 1].bumped > 0);
         begun.is_some_and(|begun| watch.start_revision <= begun)
     }
 
@@ -206,13 +208,13 @@ impl<'a> Judge<'a> {
         &mut self,
         watch: &Watch,
         operation: &Operation,
-        era: usize,
+        generation: usize,
         messages: &[&Watched],
     ) -> bool {
         let is_served =
             messages.iter().any(|it| it.message.progress || !it.message.events.is_empty());
-        let begun =
-            begun_at(self.history, era).filter(|_| is_served && self.is_compacted(watch, era));
+        let begun = begun_at(self.history, generation)
+            .filter(|_| is_served && self.is_compacted(watch, generation));
         let Some(begun) = begun else { return false };
         let text = format!(
             "{} is served from revision {}, although all below revision {begun} was compacted with \
@@ -226,7 +228,9 @@ impl<'a> Judge<'a> {
 
     /// Whether a carried cache holds what its new cluster holds.
     fn fits(&mut self, operation: &Operation, known: &TrackedCache<'a>) -> bool {
-        let Some(timeline) = self.timelines.get(known.era).copied().flatten() else { return true };
+        let Some(timeline) = self.timelines.get(known.generation).copied().flatten() else {
+            return true;
+        };
         if known.cache.known > timeline.model.revision() {
             return true;
         }
@@ -294,13 +298,14 @@ impl<'a> Judge<'a> {
 }
 
 /// Adds a page to the list it continues, or starts a new list. A list never spans clusters.
-fn page<'a>(range: &Range, operation: &'a Operation, era: usize, pages: &mut Pages<'a>) {
+fn page<'a>(range: &Range, operation: &'a Operation, generation: usize, pages: &mut Pages<'a>) {
     let Some(Outcome::Ok(reply)) = &operation.outcome else { return };
     let Body::Range(body) = &reply.body else { return };
     let is_next =
-        pages.as_ref().is_some_and(|(of, list)| *of == era && list.is_continued_by(range));
+        pages.as_ref().is_some_and(|(of, list)| *of == generation && list.is_continued_by(range));
     if !is_next {
-        *pages = Listing::begin(range, reply.header.revision, operation).map(|list| (era, list));
+        *pages =
+            Listing::begin(range, reply.header.revision, operation).map(|list| (generation, list));
     }
     let added = pages.as_mut().map(|(_, list)| list.add(&body.kvs, body.more, operation));
     if let Some(Err(_)) = added {

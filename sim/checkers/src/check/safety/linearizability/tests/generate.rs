@@ -8,7 +8,7 @@ use detsim_record::{
 };
 
 use crate::check::script::Script;
-use crate::check::support::fate::is_write;
+use crate::check::support::completion::is_write;
 use crate::model::{Answer, Model, Refusal};
 use detsim::seed::{Draw, Stream, Streams};
 
@@ -49,7 +49,7 @@ impl Defect {
     ];
 }
 
-/// An operation's fate, drawn before it runs.
+/// An operation's completion, drawn before it runs.
 struct Planned {
     op: OpId,
     effect: Option<u64>,
@@ -62,7 +62,7 @@ pub fn run(seed: u64, clients: u64, operations: u64, defect: Option<Defect>) -> 
     let mut draw = Streams::new(seed).stream("history");
     let mut script = Script::new();
     let mut planned = plan(&mut draw, &mut script, clients, operations);
-    let spoiled = match defect {
+    let corrupted = match defect {
         Some(Defect::DroppedWrite | Defect::DoubledWrite | Defect::FailedWriteApplied) => {
             let writes: Vec<usize> = (0..planned.len())
                 .filter(|&at| {
@@ -84,11 +84,11 @@ pub fn run(seed: u64, clients: u64, operations: u64, defect: Option<Defect>) -> 
         if draw.chance_per_10k(300) {
             expire(&mut draw, &mut model, &mut script, planned.effect.unwrap_or(0));
         }
-        execute(planned, &mut model, &mut script, defect.filter(|_| Some(planned.op) == spoiled));
+        execute(planned, &mut model, &mut script, defect.filter(|_| Some(planned.op) == corrupted));
     }
     match defect {
-        Some(defect) if spoiled.is_none() => {
-            spoil(&mut draw, &mut script, &model, defect).then_some(script)
+        Some(defect) if corrupted.is_none() => {
+            corrupt(&mut draw, &mut script, &model, defect).then_some(script)
         }
         _ => Some(script),
     }
@@ -249,7 +249,7 @@ fn end(script: &mut Script, op: OpId, at: u64, result: Result<Answer, Refusal>) 
 }
 
 /// Corrupts a reply or an interval. False if the defect does not apply to the chosen operation.
-fn spoil(draw: &mut Stream, script: &mut Script, model: &Model, defect: Defect) -> bool {
+fn corrupt(draw: &mut Stream, script: &mut Script, model: &Model, defect: Defect) -> bool {
     let answered: Vec<usize> = (0..script.history.operations.len())
         .filter(|&at| matches!(script.history.operations[at].outcome, Some(Outcome::Ok(_))))
         .collect();

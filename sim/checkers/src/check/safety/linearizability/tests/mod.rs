@@ -89,8 +89,9 @@ fn searched(script: &Script) -> bool {
 }
 
 fn histories() -> u64 {
-    let asked = std::env::var("DETSIM_HISTORIES").ok();
-    asked.map_or(HISTORIES, |asked| asked.parse().expect("DETSIM_HISTORIES is a number"))
+    let requested = std::env::var("DETSIM_HISTORIES").ok();
+    requested
+        .map_or(HISTORIES, |requested| requested.parse().expect("DETSIM_HISTORIES is a number"))
 }
 
 #[test]

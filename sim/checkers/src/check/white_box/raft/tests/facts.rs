@@ -91,9 +91,9 @@ fn sound() -> Internals {
     Internals { facts, votes, ..Internals::default() }
 }
 
-fn broken(spoil: impl FnOnce(&mut Internals)) -> Vec<String> {
+fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<String> {
     let mut internals = sound();
-    spoil(&mut internals);
+    corrupt(&mut internals);
     rules(&internals)
 }
 

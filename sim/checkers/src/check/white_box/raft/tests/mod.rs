@@ -36,7 +36,7 @@ fn applied(at: u64, member: usize, index: u64, term: u64) -> Applied {
 }
 
 fn committed(at: u64, index: u64, term: u64, command: Command) -> Committed {
-    Committed { at: Time(at), cluster: 1, era: 0, index, term, command, op: None }
+    Committed { at: Time(at), cluster: 1, generation: 0, index, term, command, op: None }
 }
 
 fn vote(member: usize, term: u64, candidate: u64) -> VoteSent {
@@ -77,9 +77,9 @@ fn rules(internals: &Internals) -> Vec<String> {
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
-fn broken(spoil: impl FnOnce(&mut Internals)) -> Vec<String> {
+fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<String> {
     let mut internals = sound();
-    spoil(&mut internals);
+    corrupt(&mut internals);
     rules(&internals)
 }
 

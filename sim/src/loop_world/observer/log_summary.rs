@@ -1,7 +1,7 @@
 //! Outlines of members' logs: the first index of each term, the last index, and the indices of
-//! configuration changes. Each log has a staged and a durable outline.
+//! configuration changes. Each log has a staged and a durable summary.
 //!
-//! By raft's log matching property, an outline identifies a log. Tracking a write takes one scan of
+//! By raft's log matching property, a summary identifies a log. Tracking a write takes one scan of
 //! its entries' terms, and memory only where a term begins.
 
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use detcd::storage::log::{EntryKind, LogEntry, LogImage, LogNumber, LogWrite, St
 
 /// A compact summary of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outline {
+pub struct LogSummary {
     /// The first index and the term of each run of same-term entries, in order.
     runs: Vec<(u64, u64)>,
     /// The last index.
@@ -20,7 +20,7 @@ pub struct Outline {
     changes: Vec<u64>,
 }
 
-impl Outline {
+impl LogSummary {
     /// The term of the entry at an index, 0 if there is none.
     pub fn term(&self, index: u64) -> u64 {
         if index > self.last {
@@ -38,9 +38,9 @@ impl Outline {
     }
 
     /// The last index of the common prefix of two logs.
-    pub fn common(&self, other: &Outline) -> u64 {
-        let end = |outline: &Outline, at: usize| {
-            outline.runs.get(at + 1).map_or(outline.last, |next| next.0 - 1)
+    pub fn common(&self, other: &LogSummary) -> u64 {
+        let end = |log_summary: &LogSummary, at: usize| {
+            log_summary.runs.get(at + 1).map_or(log_summary.last, |next| next.0 - 1)
         };
         let mut common = 0;
         for (at, (one, two)) in self.runs.iter().zip(&other.runs).enumerate() {
@@ -76,32 +76,32 @@ impl Outline {
     }
 
     /// The part up to a snapshot.
-    pub fn up_to(&self, mark: &SnapshotMark) -> Outline {
-        let mut outline = self.clone();
-        outline.truncate(mark.index + 1);
-        outline
+    pub fn up_to(&self, mark: &SnapshotMark) -> LogSummary {
+        let mut log_summary = self.clone();
+        log_summary.truncate(mark.index + 1);
+        log_summary
     }
 
     /// A log of which only a snapshot is known.
-    fn bare(mark: &SnapshotMark) -> Outline {
+    fn bare(mark: &SnapshotMark) -> LogSummary {
         let runs = if mark.index == 0 { Vec::new() } else { vec![(mark.index, mark.term)] };
-        Outline { runs, last: mark.index, changes: Vec::new() }
+        LogSummary { runs, last: mark.index, changes: Vec::new() }
     }
 
-    fn append(&mut self, piece: &Piece) {
-        if let Some(installed) = &piece.installed {
+    fn append(&mut self, chunk: &Piece) {
+        if let Some(installed) = &chunk.installed {
             self.clone_from(installed);
         }
-        if piece.last == 0 {
+        if chunk.last == 0 {
             return;
         }
-        self.truncate(piece.first);
-        self.begin(piece.first, piece.term);
-        for &(first, term) in &piece.later {
+        self.truncate(chunk.first);
+        self.begin(chunk.first, chunk.term);
+        for &(first, term) in &chunk.later {
             self.begin(first, term);
         }
-        self.changes.extend(&piece.changes);
-        self.last = piece.last;
+        self.changes.extend(&chunk.changes);
+        self.last = chunk.last;
     }
 
     fn begin(&mut self, first: u64, term: u64) {
@@ -111,7 +111,7 @@ impl Outline {
     }
 }
 
-/// The outline of a staged write.
+/// The summary of a staged write.
 #[derive(Debug, Default)]
 struct Piece {
     number: u64,
@@ -125,26 +125,26 @@ struct Piece {
     changes: Vec<u64>,
     /// Term and vote.
     vote: Option<(u64, u64)>,
-    /// For a snapshot install: the outline up to the snapshot, which replaces the log.
-    installed: Option<Outline>,
+    /// For a snapshot install: the summary up to the snapshot, which replaces the log.
+    installed: Option<LogSummary>,
 }
 
 impl Piece {
     fn of(number: LogNumber, entries: &[LogEntry]) -> Piece {
-        let mut piece = Piece { number: number.0, ..Piece::default() };
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return piece };
-        (piece.first, piece.term, piece.last) = (first.index, first.term, last.index);
+        let mut chunk = Piece { number: number.0, ..Piece::default() };
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return chunk };
+        (chunk.first, chunk.term, chunk.last) = (first.index, first.term, last.index);
         let mut term = first.term;
         for entry in entries {
             if entry.term != term {
                 term = entry.term;
-                piece.later.push((entry.index, term));
+                chunk.later.push((entry.index, term));
             }
             if entry.kind == EntryKind::ConfChange {
-                piece.changes.push(entry.index);
+                chunk.changes.push(entry.index);
             }
         }
-        piece
+        chunk
     }
 }
 
@@ -185,8 +185,8 @@ pub enum Written {
 /// The staged and the durable state of a member's log.
 #[derive(Debug, Default)]
 pub struct WatchedLog {
-    staged: Outline,
-    durable: Outline,
+    staged: LogSummary,
+    durable: LogSummary,
     /// Writes that are not yet durable, in order.
     pending: VecDeque<Piece>,
     /// Term and vote, as last staged and as durable.
@@ -201,14 +201,14 @@ pub struct WatchedLog {
 }
 
 impl WatchedLog {
-    /// The log that a process found at startup, if any. `before` is the outline up to the log's
+    /// The log that a process found at startup, if any. `before` is the summary up to the log's
     /// starting snapshot, if known.
-    pub fn found(image: Option<&LogImage>, before: Option<Outline>) -> WatchedLog {
+    pub fn found(image: Option<&LogImage>, before: Option<LogSummary>) -> WatchedLog {
         let mut log = WatchedLog::default();
         let Some(image) = image else { return log };
-        let mut piece = Piece::of(LogNumber(0), &image.entries);
-        piece.installed = Some(before.unwrap_or_else(|| Outline::bare(&image.snapshot)));
-        log.durable.append(&piece);
+        let mut chunk = Piece::of(LogNumber(0), &image.entries);
+        chunk.installed = Some(before.unwrap_or_else(|| LogSummary::bare(&image.snapshot)));
+        log.durable.append(&chunk);
         log.staged = log.durable.clone();
         log.durable_vote = (image.hard_state.term, image.hard_state.vote);
         log.staged_vote = log.durable_vote;
@@ -216,8 +216,8 @@ impl WatchedLog {
         log
     }
 
-    /// Tracks a staged write. For a snapshot, `before` is the outline up to it, if known.
-    pub fn stage(&mut self, staged: &Staged, before: Option<Outline>) {
+    /// Tracks a staged write. For a snapshot, `before` is the summary up to it, if known.
+    pub fn stage(&mut self, staged: &Staged, before: Option<LogSummary>) {
         match staged.write() {
             LogWrite::Snapshot(mark) => self.install(staged.number(), mark, before),
             // Outlines do not track the commit index.
@@ -226,8 +226,8 @@ impl WatchedLog {
         }
     }
 
-    fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<Outline>) {
-        let before = before.unwrap_or_else(|| Outline::bare(mark));
+    fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<LogSummary>) {
+        let before = before.unwrap_or_else(|| LogSummary::bare(mark));
         let (same, last) = (self.staged.common(&before), self.staged.last);
         if same < last {
             self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
@@ -237,24 +237,24 @@ impl WatchedLog {
         let known = known.unwrap_or(self.staged.runs.len().min(before.runs.len()));
         self.staged = before.clone();
         self.record_runs(known);
-        let piece = Piece { number: number.0, installed: Some(before), ..Piece::default() };
-        self.pending.push_back(piece);
+        let chunk = Piece { number: number.0, installed: Some(before), ..Piece::default() };
+        self.pending.push_back(chunk);
     }
 
     fn write(&mut self, number: LogNumber, write: &LogWrite) {
         let (entries, hard_state) = write.content();
-        let mut piece = Piece::of(number, entries);
-        piece.vote = hard_state.map(|state| (state.term, state.vote));
-        self.staged_vote = piece.vote.unwrap_or(self.staged_vote);
-        if piece.last != 0 {
+        let mut chunk = Piece::of(number, entries);
+        chunk.vote = hard_state.map(|state| (state.term, state.vote));
+        self.staged_vote = chunk.vote.unwrap_or(self.staged_vote);
+        if chunk.last != 0 {
             let last = self.staged.last;
-            if piece.first <= last {
-                let (first, term) = (piece.first, piece.term);
+            if chunk.first <= last {
+                let (first, term) = (chunk.first, chunk.term);
                 self.unreported.push(Written::Replaced { first, last, term });
             }
-            self.staged.truncate(piece.first);
+            self.staged.truncate(chunk.first);
             let (runs, changes) = (self.staged.runs.len(), self.staged.changes.len());
-            self.staged.append(&piece);
+            self.staged.append(&chunk);
             self.record_runs(runs);
             for at in changes..self.staged.changes.len() {
                 let index = self.staged.changes[at];
@@ -263,7 +263,7 @@ impl WatchedLog {
                 self.unreported.push(Written::Change { index, term, before, applied });
             }
         }
-        self.pending.push_back(piece);
+        self.pending.push_back(chunk);
     }
 
     fn record_runs(&mut self, from: usize) {
@@ -276,15 +276,15 @@ impl WatchedLog {
 
     /// Marks all writes up to `number` as durable.
     pub fn durable_up_to(&mut self, number: LogNumber) {
-        while self.pending.front().is_some_and(|piece| piece.number <= number.0) {
-            let piece = self.pending.pop_front().expect("checked above");
-            self.durable.append(&piece);
-            self.durable_vote = piece.vote.unwrap_or(self.durable_vote);
+        while self.pending.front().is_some_and(|chunk| chunk.number <= number.0) {
+            let chunk = self.pending.pop_front().expect("checked above");
+            self.durable.append(&chunk);
+            self.durable_vote = chunk.vote.unwrap_or(self.durable_vote);
         }
     }
 
     /// The log including all staged writes.
-    pub fn staged(&self) -> &Outline {
+    pub fn staged(&self) -> &LogSummary {
         &self.staged
     }
 
@@ -369,16 +369,16 @@ mod tests {
 
     #[test]
     fn the_common_prefix_ends_where_terms_differ() {
-        let outline = |entries: &[(u64, u64)]| {
+        let log_summary = |entries: &[(u64, u64)]| {
             let mut log = WatchedLog::default();
             log.write(LogNumber(1), &save(entries, None));
             log.staged.clone()
         };
-        let one = outline(&[(1, 1), (2, 1), (3, 2), (4, 2)]);
+        let one = log_summary(&[(1, 1), (2, 1), (3, 2), (4, 2)]);
         assert_eq!(one.common(&one), 4);
-        assert_eq!(one.common(&outline(&[(1, 1), (2, 1), (3, 2)])), 3);
-        assert_eq!(one.common(&outline(&[(1, 1), (2, 2)])), 1);
-        assert_eq!(one.common(&outline(&[(1, 1), (2, 1), (3, 3)])), 2);
-        assert_eq!(one.common(&outline(&[(1, 2)])), 0);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 2)])), 3);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 2)])), 1);
+        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 3)])), 2);
+        assert_eq!(one.common(&log_summary(&[(1, 2)])), 0);
     }
 }

@@ -8,9 +8,9 @@ use detsim_record::{
     Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
 };
 
-use super::{Kind, prefix_of};
-use crate::check::support::concurrency::{asked, is_first_to_write};
-use crate::check::support::fate::{Fate, fate, is_linearizable_read, is_write};
+use super::{ContestKind, prefix_of};
+use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
+use crate::check::support::concurrency::{is_first_to_write, requested};
 use crate::check::support::steps::{Attempt, Step, attempts, each_attempt, has_changes, taken};
 use crate::model::Span;
 
@@ -76,7 +76,7 @@ pub(super) struct Facts<'a> {
 
 impl<'a> Facts<'a> {
     /// Collects the facts about contests of one kind.
-    pub fn of(history: &'a History, kind: Kind) -> Facts<'a> {
+    pub fn of(history: &'a History, kind: ContestKind) -> Facts<'a> {
         let mut facts = Facts::default();
         facts.recognise(history, kind);
         if facts.contests.is_empty() {
@@ -84,10 +84,10 @@ impl<'a> Facts<'a> {
         }
         facts.identify_copies(history);
         for operation in &history.operations {
-            match fate(operation) {
-                Fate::Answered(reply) => facts.answered(operation, reply),
-                Fate::Unknown => facts.mark_uncertain(operation),
-                Fate::Refused(_) | Fate::Failed => {}
+            match completion(operation) {
+                Completion::Answered(reply) => facts.answered(operation, reply),
+                Completion::Unknown => facts.mark_uncertain(operation),
+                Completion::Refused(_) | Completion::Failed => {}
             }
         }
         facts.observe(history);
@@ -108,7 +108,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Identifies the contender keys.
-    fn recognise(&mut self, history: &'a History, kind: Kind) {
+    fn recognise(&mut self, history: &'a History, kind: ContestKind) {
         let mut elections: BTreeSet<Blob> = BTreeSet::new();
         let mut found: Vec<(Blob, Blob, i64)> = Vec::new();
         let mut others: Vec<&Blob> = Vec::new();
@@ -123,7 +123,7 @@ impl<'a> Facts<'a> {
         };
         history.operations.iter().for_each(|operation| each_attempt(&operation.call, &mut note));
         for (key, prefix, lease) in found {
-            if elections.contains(&prefix) != (kind == Kind::Election) {
+            if elections.contains(&prefix) != (kind == ContestKind::Election) {
                 continue;
             }
             self.contests.insert(prefix.clone());
@@ -212,14 +212,16 @@ impl<'a> Facts<'a> {
 
     /// Records what a response of the lock or the election service proves absent.
     fn served(&mut self, history: &History, operation: &'a Operation) {
-        let (Some(asked), Fate::Answered(reply)) = (asked(operation), fate(operation)) else {
+        let (Some(requested), Completion::Answered(reply)) =
+            (requested(operation), completion(operation))
+        else {
             return;
         };
-        let prefix = Blob([&asked.name().0, &b"/"[..]].concat().into());
+        let prefix = Blob([&requested.name().0, &b"/"[..]].concat().into());
         let at = reply.header.revision;
         let ordered = || {
-            history.operations.iter().filter_map(|other| match fate(other) {
-                Fate::Answered(reply)
+            history.operations.iter().filter_map(|other| match completion(other) {
+                Completion::Answered(reply)
                     if is_write(&other.call) || is_linearizable_read(&other.call) =>
                 {
                     Some((other, reply.header.revision))
@@ -227,7 +229,7 @@ impl<'a> Facts<'a> {
                 _ => None,
             })
         };
-        let absent = match (asked, &reply.body) {
+        let absent = match (requested, &reply.body) {
             (ConcurrencyCall::Unlock(it), _) => return self.absent(&it.key(), at, operation),
             (ConcurrencyCall::Resign { create_revision: own, .. }, _) => Some((*own, *own, at)),
             (_, Body::Leader(kv)) => Some((0, kv.create_revision - 1, at)),
@@ -240,8 +242,8 @@ impl<'a> Facts<'a> {
             (_, Body::Acquired { key, .. }) if is_first_to_write(history, operation, key) => {
                 let replies =
                     history.operations.iter().filter(|it| it.completed <= operation.invoked);
-                let before = replies.filter_map(|other| match fate(other) {
-                    Fate::Answered(reply) => Some(reply.header.revision),
+                let before = replies.filter_map(|other| match completion(other) {
+                    Completion::Answered(reply) => Some(reply.header.revision),
                     _ => None,
                 });
                 before.max().map(|newest| (0, newest, at))
@@ -348,9 +350,9 @@ impl<'a> Facts<'a> {
         for operation in &history.operations {
             let keeping = attempts(&operation.call).into_iter().map(|attempt| attempt.put);
             let mut keeping = keeping.filter(|put| put.ignore_value).peekable();
-            match fate(operation) {
+            match completion(operation) {
                 _ if keeping.peek().is_none() => {}
-                Fate::Answered(reply) => {
+                Completion::Answered(reply) => {
                     for step in taken(&operation.call, reply).steps {
                         if let Step::Put { put, revision, .. } = step
                             && put.ignore_value
@@ -359,8 +361,8 @@ impl<'a> Facts<'a> {
                         }
                     }
                 }
-                Fate::Unknown => self.kept.extend(keeping.map(|put| &put.key)),
-                Fate::Refused(_) | Fate::Failed => {}
+                Completion::Unknown => self.kept.extend(keeping.map(|put| &put.key)),
+                Completion::Refused(_) | Completion::Failed => {}
             }
         }
     }
@@ -400,7 +402,8 @@ impl<'a> Facts<'a> {
     fn observe(&mut self, history: &'a History) {
         // Second pass: a write of unknown outcome may be listed after a read that saw it.
         for operation in &history.operations {
-            if let (Call::Range(_), Fate::Answered(reply)) = (&operation.call, fate(operation))
+            if let (Call::Range(_), Completion::Answered(reply)) =
+                (&operation.call, completion(operation))
                 && let Body::Range(body) = &reply.body
             {
                 body.kvs.iter().for_each(|kv| self.doubted(kv));

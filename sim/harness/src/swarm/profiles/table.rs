@@ -1,10 +1,10 @@
-//! All subjects. Long because it is one list, which seeds rotate through.
+//! All profiles. Long because it is one list, which seeds rotate through.
 
-use super::Subject;
+use super::SwarmProfile;
 
-/// Default values for a subject's fields.
-const PLAIN: Subject =
-    Subject { name: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
+/// Default values for a profile's fields.
+const PLAIN: SwarmProfile =
+    SwarmProfile { name: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
 
 /// Nemeses that may leave fewer members behind than a cluster began with.
 const LOSSES: &[&str] = &[
@@ -19,9 +19,9 @@ const LOSSES: &[&str] = &[
     "sync-error",
 ];
 
-/// All subjects.
-pub const SUBJECTS: &[Subject] = &[
-    Subject {
+/// All profiles.
+pub const PROFILES: &[SwarmProfile] = &[
+    SwarmProfile {
         name: "snapshots on their way",
         turns: 3,
         sizes: &[3, 5],
@@ -43,7 +43,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "a snapshot on its way",
         turns: 3,
         sizes: &[3, 5],
@@ -71,7 +71,7 @@ pub const SUBJECTS: &[Subject] = &[
             "wait 5s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "a member is replaced",
         turns: 2,
         sizes: &[5],
@@ -93,7 +93,7 @@ pub const SUBJECTS: &[Subject] = &[
             "wait 20s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "power",
         turns: 3,
         sizes: &[1, 3],
@@ -109,7 +109,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "leases and slow leaders",
         turns: 3,
         sizes: &[3, 5],
@@ -123,7 +123,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "members that die while they write",
         turns: 2,
         sizes: &[3],
@@ -139,7 +139,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "watchers of a member that was away",
         turns: 2,
         sizes: &[3],
@@ -161,7 +161,7 @@ pub const SUBJECTS: &[Subject] = &[
             "? restart late",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "a member with a newer term",
         sizes: &[3],
         without: LOSSES,
@@ -180,7 +180,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "leaders that change",
         sizes: &[3, 5],
         lines: &[
@@ -194,7 +194,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "messages in disorder",
         sizes: &[3],
         lines: &[
@@ -204,7 +204,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "a learner that stays",
         turns: 2,
         sizes: &[4, 5],
@@ -234,7 +234,7 @@ pub const SUBJECTS: &[Subject] = &[
             "member-promote late via=leader timeout=60s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "a quarter of an hour",
         flags: "feature-gates=LeaseCheckpoint=true{|,LeaseCheckpointPersist=true} \
                 auto-compaction-mode=periodic auto-compaction-retention={1m|5m} \
@@ -248,7 +248,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "members that come and go",
         turns: 2,
         sizes: &[3, 4, 5],
@@ -265,7 +265,7 @@ pub const SUBJECTS: &[Subject] = &[
     },
     // With one voter, raft consults no peers, and a removed member keeps running for a second. With
     // short timeouts, a new leader is elected before the removed one exits.
-    Subject {
+    SwarmProfile {
         name: "down to one voter",
         turns: 2,
         sizes: &[3],
@@ -293,21 +293,21 @@ pub const SUBJECTS: &[Subject] = &[
             "run 10s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "watchers",
         turns: 2,
         sizes: &[3, 5],
         lines: &[
             "workload watch {watchers=40 rate=10/s keys=4096 open=20s..60s\
              |watchers=8 rate=300/s keys=8 open=2s..6s slow=48KB compact=50ms..300ms\
-             |watchers=12 rate=40/s open=5s..20s slow=4KB insist=100%} invalid=5%",
+             |watchers=12 rate=40/s open=5s..20s slow=4KB require-leader=100%} invalid=5%",
             "? workload register",
             "? nemesis partition shape=one every=2s..5s for=15s..20s",
             "? nemesis kill targets={follower|all} every={1s..4s|4s..8s} for=100ms..2s",
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "watchers of quiet keys",
         sizes: &[3, 5],
         lines: &[
@@ -317,7 +317,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "long histories",
         flags: "max-request-bytes=98304 auto-compaction-retention=0",
         lines: &[
@@ -327,20 +327,20 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "ranges in pieces",
         flags: "compat-version=3.7",
         lines: &["workload mixed clients=8 rate=200/s keys=40 streams=50%", "run 20s"],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "large values",
         flags: "max-request-bytes=1572864",
         // A low rate, since every member keeps each value in its log and its database.
         lines: &["workload watch rate=1/s large=1500KB"],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "users and roles",
         turns: 2,
         sizes: &[3, 5],
@@ -377,7 +377,7 @@ pub const SUBJECTS: &[Subject] = &[
             "login root password=root timeout=60s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "rights that end",
         turns: 4,
         sizes: &[3],
@@ -424,7 +424,7 @@ pub const SUBJECTS: &[Subject] = &[
             "login root password=root timeout=60s",
         ],
     },
-    Subject {
+    SwarmProfile {
         name: "full databases",
         flags: "quota-backend-bytes={1000000|4000000}",
         lines: &[
@@ -442,7 +442,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "lost questions",
         sizes: &[3, 5],
         lines: &[
@@ -453,7 +453,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "a member far away",
         sizes: &[3, 5],
         lines: &[
@@ -463,7 +463,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "more than members can take",
         sizes: &[3],
         lines: &[
@@ -475,7 +475,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "operators",
         flags: "compaction-batch-limit={1|10|1000} compaction-sleep-interval={10ms|300ms}",
         lines: &[
@@ -489,7 +489,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "operators who err",
         sizes: &[3],
         without: LOSSES,
@@ -522,7 +522,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "hashes compared",
         sizes: &[3, 5],
         without: LOSSES,
@@ -540,7 +540,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "a value that rots",
         sizes: &[3],
         without: LOSSES,
@@ -577,7 +577,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "restored under clients",
         sizes: &[1, 3, 5],
         without: LOSSES,
@@ -598,7 +598,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "restored for new clients",
         sizes: &[1, 3],
         without: LOSSES,
@@ -622,7 +622,7 @@ pub const SUBJECTS: &[Subject] = &[
         ],
         ..PLAIN
     },
-    Subject {
+    SwarmProfile {
         name: "restored beside a member of old",
         sizes: &[3],
         without: LOSSES,

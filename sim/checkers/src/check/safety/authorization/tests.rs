@@ -133,7 +133,7 @@ fn a_member_may_use_stale_permissions_until_it_must_be_current() {
     let late = script.invoke_at(1, 64, watch("a", "\0"));
     script.watched(late, 65, created());
     assert_eq!(rules(&script), ["not-allowed"]);
-    script.incident(64, 1, &[Mark::Started(MemberIndex(1))]);
+    script.nemesis_event(64, 1, &[FaultEvent::Started(MemberIndex(1))]);
     assert_eq!(rules(&script), [""; 0], "it may have forgotten");
 }
 

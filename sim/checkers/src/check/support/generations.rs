@@ -1,5 +1,5 @@
-//! Splits a run with snapshot restores into one history per cluster ("era"). A restored cluster's
-//! history begins with the snapshot's content.
+//! Splits a run with snapshot restores into one history per cluster ("generation"). A restored
+//! cluster's history begins with the snapshot's content.
 //!
 //! Writes that precede the snapshot in the source cluster's log are prepended to the new cluster's
 //! log and history; later writes are legitimately lost. The harness knows each member's cluster,
@@ -20,7 +20,7 @@ const ELSEWHERE: &str = "an operation of another cluster";
 
 /// One of a run's clusters.
 #[derive(Clone, Debug)]
-pub(in crate::check) struct Era {
+pub(in crate::check) struct Generation {
     /// The operations sent to this cluster.
     pub own: History,
     /// The internals of this cluster's members.
@@ -34,7 +34,7 @@ pub(in crate::check) struct Era {
     pub unknown: Option<String>,
 }
 
-impl Era {
+impl Generation {
     /// The operations, including the inherited writes.
     pub fn whole(&self) -> &History {
         self.inherited.as_ref().map_or(&self.own, |(history, _)| history)
@@ -57,7 +57,8 @@ pub(in crate::check) struct Owners<'a> {
 impl<'a> Owners<'a> {
     pub fn of(history: &'a History, internals: Option<&Internals>) -> Owners<'a> {
         let entries = internals.map_or(&[][..], |internals| &internals.committed);
-        let by_entry = entries.iter().filter_map(|entry| Some((entry.op?, entry.era))).collect();
+        let by_entry =
+            entries.iter().filter_map(|entry| Some((entry.op?, entry.generation))).collect();
         let mut owners = Owners { history, by_entry, reported: BTreeMap::new() };
         for operation in &history.operations {
             let (first, last) = owners.between(operation);
@@ -76,9 +77,9 @@ impl<'a> Owners<'a> {
 
     /// The cluster whose log holds the operation, or else its member's cluster at that time. If the
     /// member was restored while the request was in flight, the reply's cluster id decides.
-    pub fn era(&self, operation: &Operation) -> usize {
-        if let Some(era) = self.by_entry.get(&operation.id) {
-            return *era;
+    pub fn generation(&self, operation: &Operation) -> usize {
+        if let Some(generation) = self.by_entry.get(&operation.id) {
+            return *generation;
         }
         let (first, last) = self.between(operation);
         let Some(identity) = identity(operation).filter(|_| first != last) else { return first };
@@ -102,9 +103,10 @@ impl<'a> Owners<'a> {
             times.map(|(_, when)| *when).max()
         };
         let restored = self.history.restored.iter().map(|restored| &restored.entered);
-        let eras = std::iter::once(&self.history.returned).chain(restored).enumerate();
-        let known = eras.filter_map(|(era, entered)| Some((last(entered)?, era)));
-        known.max().map_or(0, |(_, era)| era)
+        let generations = std::iter::once(&self.history.returned).chain(restored).enumerate();
+        let known =
+            generations.filter_map(|(generation, entered)| Some((last(entered)?, generation)));
+        known.max().map_or(0, |(_, generation)| generation)
     }
 }
 
@@ -117,24 +119,30 @@ fn identity(operation: &Operation) -> Option<u64> {
 }
 
 /// Splits a run into its clusters.
-pub(in crate::check) fn eras(history: &History, internals: Option<&Internals>) -> Vec<Era> {
+pub(in crate::check) fn generations(
+    history: &History,
+    internals: Option<&Internals>,
+) -> Vec<Generation> {
     let owners = Owners::of(history, internals);
-    let mut eras: Vec<Era> = Vec::new();
+    let mut generations: Vec<Generation> = Vec::new();
     for number in 0..=history.restored.len() {
         let own = own_history(history, &owners, number);
         let own_internals = internals.map(|internals| own_facts(internals, &owners, number));
-        let mut era = Era { own, own_internals, inherited: None, shift: 0, unknown: None };
+        let mut generation =
+            Generation { own, own_internals, inherited: None, shift: 0, unknown: None };
         if let Some(restored) = number.checked_sub(1).map(|at| &history.restored[at]) {
             let parent = origin(history, restored, &owners).filter(|(parent, _)| *parent < number);
             let inherited = match parent {
-                Some((parent, index)) => inherit(history, &mut era, restored, &eras[parent], index),
+                Some((parent, index)) => {
+                    inherit(history, &mut generation, restored, &generations[parent], index)
+                }
                 None => Err("the source cluster of its snapshot is unknown".to_owned()),
             };
-            era.unknown = inherited.err();
+            generation.unknown = inherited.err();
         }
-        eras.push(era);
+        generations.push(generation);
     }
-    eras
+    generations
 }
 
 /// The cluster that a snapshot was taken from, and the last index of its log whose effects the
@@ -147,7 +155,7 @@ pub(in crate::check) fn origin(
     let saved = history.operations.get(restored.saved.0 as usize)?;
     match &saved.outcome {
         Some(Outcome::Ok(reply)) => match reply.body {
-            Body::Snapshot { index, .. } => Some((owners.era(saved), index)),
+            Body::Snapshot { index, .. } => Some((owners.generation(saved), index)),
             _ => None,
         },
         _ => None,
@@ -155,8 +163,8 @@ pub(in crate::check) fn origin(
 }
 
 /// The revision that a restored cluster began at.
-pub(in crate::check) fn begun_at(history: &History, era: usize) -> Option<i64> {
-    let restored = history.restored.get(era.checked_sub(1)?)?;
+pub(in crate::check) fn begun_at(history: &History, generation: usize) -> Option<i64> {
+    let restored = history.restored.get(generation.checked_sub(1)?)?;
     match &history.operations.get(restored.saved.0 as usize)?.outcome {
         Some(Outcome::Ok(reply)) => match reply.body {
             Body::Snapshot { revision, .. } => Some(bumped_revision(revision, restored.bumped)),
@@ -169,15 +177,15 @@ pub(in crate::check) fn begun_at(history: &History, era: usize) -> Option<i64> {
 /// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster.
 fn inherit(
     history: &History,
-    era: &mut Era,
+    generation: &mut Generation,
     restored: &Restored,
-    parent: &Era,
+    parent: &Generation,
     index: u64,
 ) -> Result<(), String> {
     if let Some(unknown) = &parent.unknown {
         return Err(unknown.clone());
     }
-    let (Some(own), Some(old)) = (&era.own_internals, parent.whole_internals()) else {
+    let (Some(own), Some(old)) = (&generation.own_internals, parent.whole_internals()) else {
         return Err("the world records no log of its initial state".to_owned());
     };
     let shift = parent.shift + index;
@@ -204,7 +212,7 @@ fn inherit(
     applied.extend(own.applied.iter().map(shifted));
     let samples = own.samples.iter();
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
-    let mut whole = era.own.clone();
+    let mut whole = generation.own.clone();
     for op in held.iter().filter_map(|entry| entry.op) {
         let mut operation = history.operations[op.0 as usize].clone();
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
@@ -212,8 +220,8 @@ fn inherit(
         }
         whole.operations[op.0 as usize] = operation;
     }
-    era.inherited = Some((whole, Internals { committed, applied, samples, ..own.clone() }));
-    era.shift = shift;
+    generation.inherited = Some((whole, Internals { committed, applied, samples, ..own.clone() }));
+    generation.shift = shift;
     Ok(())
 }
 
@@ -221,12 +229,12 @@ fn inherit(
 fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History {
     let mut own = history.clone();
     for operation in &mut own.operations {
-        if owners.era(operation) != number || owners.is_nobodys(operation) {
+        if owners.generation(operation) != number || owners.is_nobodys(operation) {
             operation.call = Call::Status;
             operation.outcome = Some(Outcome::Fail(ELSEWHERE.to_owned()));
         }
     }
-    let is_own = |op: OpId| owners.era(&history.operations[op.0 as usize]) == number;
+    let is_own = |op: OpId| owners.generation(&history.operations[op.0 as usize]) == number;
     own.watched.retain(|watched| is_own(watched.op));
     own.watched.shrink_to_fit();
     own.survivors.retain(|member| owners.member(*member, history.ended) == number);
@@ -246,14 +254,14 @@ fn own_history(history: &History, owners: &Owners<'_>, number: usize) -> History
 fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Internals {
     let is_own = |member: MemberIndex, at: Time| owners.member(member, at) == number;
     let mut own = internals.clone();
-    own.committed.retain(|entry| entry.era == number);
+    own.committed.retain(|entry| entry.generation == number);
     own.applied.retain(|it| is_own(it.member, it.at));
     own.raft.retain(|it| is_own(it.member, it.at));
     own.votes.retain(|it| is_own(it.member, it.at));
     own.facts.retain(|it| is_own(it.member, it.at));
     own.measured.retain(|it| is_own(it.member, it.at));
     own.repairs.retain(|it| is_own(it.member, it.at));
-    own.samples.retain(|it| it.era == number);
+    own.samples.retain(|it| it.generation == number);
     own.committed.shrink_to_fit();
     own.applied.shrink_to_fit();
     own.facts.shrink_to_fit();

@@ -12,12 +12,12 @@ const STATES_MAX: usize = 512;
 pub(super) struct Phase {
     pub from: Time,
     pub to: Time,
-    pub states: Vec<State>,
+    pub states: Vec<AuthState>,
 }
 
 /// One possible state.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct State {
+pub(super) struct AuthState {
     pub users: Users,
     /// The unacknowledged changes that it includes, in ascending order.
     applied: Vec<OpId>,
@@ -41,7 +41,7 @@ pub(super) fn of(history: &History) -> Vec<Phase> {
         }
     }
     events.sort_by_key(|(at, ..)| *at);
-    let first = State { users: Users::default(), applied: Vec::new(), is_doubtful: false };
+    let first = AuthState { users: Users::default(), applied: Vec::new(), is_doubtful: false };
     let mut phase = Phase { from: Time::ZERO, to: Time::NEVER, states: vec![first] };
     let mut phases = Vec::new();
     let mut pending: Vec<(&Operation, &AuthCall)> = Vec::new();
@@ -68,7 +68,10 @@ fn is_acknowledged(operation: &Operation) -> bool {
 }
 
 /// The states that any of the pending changes lead to, in any order. `None` if there are too many.
-fn reachable(mut states: Vec<State>, pending: &[(&Operation, &AuthCall)]) -> Option<Vec<State>> {
+fn reachable(
+    mut states: Vec<AuthState>,
+    pending: &[(&Operation, &AuthCall)],
+) -> Option<Vec<AuthState>> {
     let mut next = 0;
     while let Some(state) = states.get(next).cloned() {
         for (operation, change) in pending {

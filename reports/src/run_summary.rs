@@ -11,7 +11,7 @@ use detsim_record::{Obligations, RunRecord, Verdict};
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Outline {
+pub struct RunSummary {
     /// The scenario's name.
     pub scenario: String,
     /// The seed.
@@ -64,14 +64,14 @@ pub struct ShrunkRun {
     pub page: String,
 }
 
-impl Outline {
-    /// The outline of a run, with no page.
-    pub fn of(run: &RunRecord) -> Outline {
+impl RunSummary {
+    /// The summary of a run, with no page.
+    pub fn of(run: &RunRecord) -> RunSummary {
         let (explanation, consequences) = match Diagnosis::of(run) {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences),
             None => (run.reason.clone(), Vec::new()),
         };
-        Outline {
+        RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
             branch: 0,
@@ -112,7 +112,7 @@ impl Outline {
 }
 
 /// The real servers of many runs, each once: `detcd 0.1.0, etcd 3.6.18`. `None` if there are none.
-pub fn servers(runs: &[Outline]) -> Option<String> {
+pub fn servers(runs: &[RunSummary]) -> Option<String> {
     let all: BTreeSet<&str> = runs.iter().flat_map(|run| &run.servers).map(|it| &**it).collect();
     (!all.is_empty()).then(|| Vec::from_iter(all).join(", "))
 }
@@ -202,12 +202,12 @@ mod tests {
     #[test]
     fn an_outline_says_why_a_run_failed() {
         let run = stale_read();
-        let outline = Outline::of(&run);
-        assert!(outline.has_failed());
-        assert_eq!(outline.failure(), "linearizability/stale-read");
-        assert!(outline.explanation.starts_with("A linearizable read returned stale data"));
-        let text = serde_json::to_string(&outline).unwrap();
-        assert_eq!(serde_json::from_str::<Outline>(&text).unwrap(), outline);
+        let summary = RunSummary::of(&run);
+        assert!(summary.has_failed());
+        assert_eq!(summary.failure(), "linearizability/stale-read");
+        assert!(summary.explanation.starts_with("A linearizable read returned stale data"));
+        let text = serde_json::to_string(&summary).unwrap();
+        assert_eq!(serde_json::from_str::<RunSummary>(&text).unwrap(), summary);
     }
 
     #[test]
@@ -226,7 +226,7 @@ mod tests {
                 expected: false,
                 causes: Vec::new(),
             });
-            Outline::of(&run).signature
+            RunSummary::of(&run).signature
         };
         assert_eq!(
             crash("member ee274cacce804b21 has already been bootstrapped: \"n4\""),

@@ -21,12 +21,12 @@ use detsim_record::{Blob, CheckReport, History, Operation, Time};
 use self::facts::{Facts, Tenure, Vacancy};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
-use crate::check::support::fate::is_one_cluster;
 
 /// The kind of contest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::check) enum Kind {
+pub(in crate::check) enum ContestKind {
     /// Contender keys have empty values.
     Lock,
     /// Contender keys hold the proclaimed values.
@@ -45,7 +45,7 @@ pub(in crate::check) struct Token<'a> {
 }
 
 /// All tokens of contests of a kind that a history shows.
-pub(super) fn tokens(history: &History, kind: Kind) -> Vec<Token<'_>> {
+pub(super) fn tokens(history: &History, kind: ContestKind) -> Vec<Token<'_>> {
     Facts::of(history, kind).tenures.into_iter().filter_map(token).collect()
 }
 
@@ -64,13 +64,13 @@ struct Rules {
     contest: &'static str,
 }
 
-impl Kind {
+impl ContestKind {
     fn rules(self) -> Rules {
         match self {
-            Kind::Lock => {
+            ContestKind::Lock => {
                 Rules { stale: "stale-fenced-write", two: "two-holders", contest: "lock" }
             }
-            Kind::Election => {
+            ContestKind::Election => {
                 Rules { stale: "stale-proclaim", two: "two-leaders", contest: "election" }
             }
         }
@@ -78,10 +78,10 @@ impl Kind {
 }
 
 /// Checks every contest of a kind.
-pub(in crate::check) fn check(history: &History, kind: Kind) -> CheckReport {
+pub(in crate::check) fn check(history: &History, kind: ContestKind) -> CheckReport {
     let checker = match kind {
-        Kind::Lock => Checker::Locks,
-        Kind::Election => Checker::Elections,
+        ContestKind::Lock => Checker::Locks,
+        ContestKind::Election => Checker::Elections,
     };
     let mut report = Report::new(checker);
     let rules = kind.rules();

@@ -15,18 +15,18 @@ mod users;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, History, Mark, MemberIndex, Operation,
-    Outcome, Put, Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, FaultEvent, History, MemberIndex,
+    Operation, Outcome, Put, Time, Txn, TxnOp, Watched,
 };
 
-use self::phases::{Phase, State};
+use self::phases::{AuthState, Phase};
 use self::users::Need;
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::{is_linearizable_read, is_serializable_read, is_write};
 use crate::check::support::describe;
-use crate::check::support::fate::{is_linearizable_read, is_serializable_read, is_write};
 
 /// The error for a request without permission.
 const DENIED: &str = "etcdserver: permission denied";
@@ -41,8 +41,9 @@ static FIRST: Blob = Blob::short(b"\0");
 
 /// Checks every operation of a run that enables authentication.
 pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckReport {
-    let mut report = Report::new(Checker::Rights);
-    let asks = |call: &Call| matches!(call, Call::Auth(asked) if **asked == AuthCall::Enable);
+    let mut report = Report::new(Checker::Authorization);
+    let asks =
+        |call: &Call| matches!(call, Call::Auth(requested) if **requested == AuthCall::Enable);
     if !history.operations.iter().any(|operation| asks(&operation.call)) {
         return report.finish();
     }
@@ -50,7 +51,7 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         report.not_checked("permissions: some users predate the recorded history");
         return report.finish();
     }
-    let rights = Rights::of(history, health);
+    let rights = Authorization::of(history, health);
     history.operations.iter().for_each(|operation| rights.judge(operation, &mut report));
     for watched in &history.watched {
         rights.judge_cancellation(&history.operations[watched.op.0 as usize], watched, &mut report);
@@ -73,7 +74,7 @@ struct LoginRevocation<'a> {
 }
 
 /// Permissions and logins over time.
-struct Rights<'a> {
+struct Authorization<'a> {
     phases: Vec<Phase>,
     /// The exemption for what a change of unknown outcome explains, unless the run does without it.
     doubt: Option<Exemption>,
@@ -88,9 +89,9 @@ struct Rights<'a> {
     created: BTreeMap<u32, Time>,
 }
 
-impl<'a> Rights<'a> {
-    fn of(history: &'a History, health: &Health<'_>) -> Rights<'a> {
-        let mut rights = Rights {
+impl<'a> Authorization<'a> {
+    fn of(history: &'a History, health: &Health<'_>) -> Authorization<'a> {
+        let mut rights = Authorization {
             phases: phases::of(history),
             doubt: health.grant(Exemption::UnknownAuthChange),
             doubtful_since: Time::NEVER,
@@ -99,12 +100,12 @@ impl<'a> Rights<'a> {
             known: BTreeMap::new(),
             created: BTreeMap::new(),
         };
-        let starts = history.incidents.iter().flat_map(|incident| {
-            let started = |mark: &Mark| match mark {
-                Mark::Started(member) => Some((*member, (incident.at, Time::ZERO))),
+        let starts = history.nemesis_events.iter().flat_map(|event| {
+            let started = |fault_event: &FaultEvent| match fault_event {
+                FaultEvent::Started(member) => Some((*member, (event.at, Time::ZERO))),
                 _ => None,
             };
-            incident.marks.iter().filter_map(started)
+            event.fault_events.iter().filter_map(started)
         });
         for (member, start) in starts {
             rights.known.entry(member).or_default().push(start);
@@ -193,11 +194,11 @@ impl<'a> Rights<'a> {
         let is_meanwhile = |phase: &&Phase| phase.from <= ended && phase.to > from;
         let phases: Vec<&Phase> = self.phases.iter().filter(is_meanwhile).collect();
         let states = || phases.iter().flat_map(|phase| &phase.states);
-        let may = |state: &State, caller: Option<&str>| {
+        let may = |state: &AuthState, caller: Option<&str>| {
             needs.iter().all(|need| state.users.may(caller, *need))
         };
         // Whether the outcome fits a state without changes of unknown outcome, and any state.
-        let explained = |fits: &dyn Fn(&State) -> bool| {
+        let explained = |fits: &dyn Fn(&AuthState) -> bool| {
             (states().filter(|state| !state.is_doubtful).any(fits), states().any(fits))
         };
         let (rule, (is_certain, is_possible), what) = match refusal {
@@ -248,12 +249,13 @@ impl<'a> Rights<'a> {
         let (needs, callers) = (needs(operation), self.callers(operation, *at));
         let phases = self.phases.iter().filter(|phase| phase.from <= *at && phase.to > from);
         let states = phases.flat_map(|phase| &phase.states);
-        let may = |state: &State, caller: Option<&str>| {
+        let may = |state: &AuthState, caller: Option<&str>| {
             needs.iter().all(|need| state.users.may(caller, *need))
         };
         // A watch that began without auth may be anonymous, whatever token it was sent with.
-        let fits = |state: &&State| may(state, None) || !callers.iter().all(|it| may(state, *it));
-        let fitting: Vec<&State> = states.filter(fits).collect();
+        let fits =
+            |state: &&AuthState| may(state, None) || !callers.iter().all(|it| may(state, *it));
+        let fitting: Vec<&AuthState> = states.filter(fits).collect();
         let is_certain = fitting.iter().any(|state| !state.is_doubtful);
         let exemption = self.doubt.filter(|_| !fitting.is_empty() && !is_certain);
         if report.is_owed("denied", exemption) && !is_certain {
@@ -358,7 +360,7 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
         | Call::MoveLeader { .. }
         | Call::HashKv { .. }
         | Call::Defragment => needs.push(Need::Root),
-        Call::Auth(asked) if **asked != AuthCall::Status => needs.push(Need::Root),
+        Call::Auth(requested) if **requested != AuthCall::Status => needs.push(Need::Root),
         _ => {}
     }
     needs

@@ -1,4 +1,4 @@
-//! What the harness did to the cluster, and the effects. An incident's text is for people; its
+//! What the harness did to the cluster, and the effects. A nemesis event's text is for people; its
 //! marks tell code which faults were active when. A fault has an ID, unique in its run, that links
 //! its end to its beginning.
 
@@ -11,7 +11,7 @@ use super::{MemberIndex, Time};
 /// Something the harness did, or a member's process did by itself: a fault begins or ends, a member
 /// starts or exits. For the reader and for checkers that need to know when faults ended.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Incident {
+pub struct NemesisEvent {
     /// When.
     pub at: Time,
     /// The affected members; empty for the whole cluster.
@@ -20,28 +20,29 @@ pub struct Incident {
     pub what: String,
     /// Which processes and faults begin and end with it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub marks: Vec<Mark>,
+    #[serde(rename = "marks")]
+    pub fault_events: Vec<FaultEvent>,
 }
 
-impl Incident {
-    /// An incident without marks.
-    pub fn plain(at: Time, members: Vec<MemberIndex>, what: &str) -> Incident {
-        Incident { at, members, what: what.to_owned(), marks: Vec::new() }
+impl NemesisEvent {
+    /// A nemesis event without fault events.
+    pub fn plain(at: Time, members: Vec<MemberIndex>, what: &str) -> NemesisEvent {
+        NemesisEvent { at, members, what: what.to_owned(), fault_events: Vec::new() }
     }
 
-    /// The faults that begin with this incident, including instantaneous ones.
+    /// The faults that begin with this nemesis event, including instantaneous ones.
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
-        self.marks.iter().filter_map(|mark| match mark {
-            Mark::Begins(fault) | Mark::Happens { fault, .. } => Some(fault),
+        self.fault_events.iter().filter_map(|fault_event| match fault_event {
+            FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => Some(fault),
             _ => None,
         })
     }
 }
 
-/// What an incident changes.
+/// What a nemesis event changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mark {
+pub enum FaultEvent {
     /// The process of the member with this index started.
     Started(MemberIndex),
     /// The member's process ended.
@@ -89,26 +90,26 @@ pub enum Mark {
     },
 }
 
-impl Mark {
+impl FaultEvent {
     /// The end of a fault without after-effects.
-    pub const fn ends(fault: u32, effect: Effect) -> Mark {
-        Mark::Ends { fault, felt_until: None, effect }
+    pub const fn ends(fault: u32, effect: Effect) -> FaultEvent {
+        FaultEvent::Ends { fault, felt_until: None, effect }
     }
 
     /// The effects of the fault that ends with this mark, if any.
     pub fn effect(&self) -> Option<&Effect> {
         match self {
-            Mark::Ends { effect, .. } | Mark::Happens { effect, .. } => Some(effect),
-            Mark::Started(_)
-            | Mark::Ended(_)
-            | Mark::Wiped(_)
-            | Mark::ToolKilled(_)
-            | Mark::Restored(_)
-            | Mark::Elsewhere(_)
-            | Mark::Forced(_)
-            | Mark::PowerLost(_)
-            | Mark::Copied { .. }
-            | Mark::Begins(_) => None,
+            FaultEvent::Ends { effect, .. } | FaultEvent::Happens { effect, .. } => Some(effect),
+            FaultEvent::Started(_)
+            | FaultEvent::Ended(_)
+            | FaultEvent::Wiped(_)
+            | FaultEvent::ToolKilled(_)
+            | FaultEvent::Restored(_)
+            | FaultEvent::Elsewhere(_)
+            | FaultEvent::Forced(_)
+            | FaultEvent::PowerLost(_)
+            | FaultEvent::Copied { .. }
+            | FaultEvent::Begins(_) => None,
         }
     }
 }
@@ -145,21 +146,21 @@ pub struct LastingFault<'a> {
 }
 
 /// All faults with a duration, ordered by start time.
-pub fn lasting_faults(incidents: &[Incident]) -> Vec<LastingFault<'_>> {
+pub fn lasting_faults(nemesis_events: &[NemesisEvent]) -> Vec<LastingFault<'_>> {
     let mut all: Vec<LastingFault<'_>> = Vec::new();
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
-    for incident in incidents {
-        for mark in &incident.marks {
-            match mark {
-                Mark::Begins(fault) => {
+    for event in nemesis_events {
+        for fault_event in &event.fault_events {
+            match fault_event {
+                FaultEvent::Begins(fault) => {
                     open.insert(fault.id, all.len());
-                    let (from, to) = (incident.at, Time::NEVER);
+                    let (from, to) = (event.at, Time::NEVER);
                     all.push(LastingFault { fault, from, to, felt_until: to });
                 }
-                Mark::Ends { fault, felt_until, .. } => {
+                FaultEvent::Ends { fault, felt_until, .. } => {
                     if let Some(index) = open.remove(fault) {
-                        all[index].to = incident.at;
-                        all[index].felt_until = felt_until.unwrap_or(incident.at).max(incident.at);
+                        all[index].to = event.at;
+                        all[index].felt_until = felt_until.unwrap_or(event.at).max(event.at);
                     }
                 }
                 _ => {}
@@ -192,7 +193,8 @@ pub enum FaultKind {
     /// Each step of a process is slow.
     Processor,
     /// A process is set to be killed later.
-    KillToCome,
+    #[serde(alias = "kill-to-come", alias = "kill_to_come", alias = "KillToCome")]
+    CrashPoint,
     /// A process was asked to stop or restart.
     Stop,
     /// A disk hangs.

@@ -98,7 +98,7 @@ fn owner_read(script: &mut Script, at: u64, owner: Option<&KeyValue>, revision: 
 }
 
 fn rules(script: &Script) -> Vec<String> {
-    let findings = check(&script.history, Kind::Lock).findings;
+    let findings = check(&script.history, ContestKind::Lock).findings;
     findings.into_iter().map(|finding| finding.rule).collect()
 }
 
@@ -119,7 +119,7 @@ fn good() -> (Script, KeyValue, KeyValue) {
 #[test]
 fn a_valid_lock_handover_passes() {
     let (script, ..) = good();
-    let report = check(&script.history, Kind::Lock);
+    let report = check(&script.history, ContestKind::Lock);
     assert_eq!(report.findings, Vec::new());
     let counts = ["2 tokens of locks", "3 responses that showed no", "2 writes admitted"];
     for (count, line) in counts.iter().zip(&report.checked) {
@@ -270,7 +270,7 @@ fn overlapping_beliefs_are_counted_but_are_not_findings() {
     own_read(&mut script, 80, &first, false, 7);
     let second = script.history.operations[1].client;
     script.history.operations[3].client = second;
-    let report = check(&script.history, Kind::Lock);
+    let report = check(&script.history, ContestKind::Lock);
     assert_eq!(report.findings, Vec::new());
     assert!(report.not_checked[0].starts_with("1 time two clients"), "{:?}", report.not_checked);
 }
@@ -289,7 +289,7 @@ fn a_contest_with_values_is_an_election() {
     }
     write(&mut script, 70, &first, 7);
     assert_eq!(rules(&script), NOTHING);
-    let findings = check(&script.history, Kind::Election).findings;
+    let findings = check(&script.history, ContestKind::Election).findings;
     assert!(!findings.is_empty());
     assert!(findings.iter().all(|finding| finding.rule == "stale-proclaim"));
 }
@@ -298,8 +298,8 @@ fn a_contest_with_values_is_an_election() {
 fn played_contests_pass_and_their_mutants_do_not() {
     use detsim::workload::stage::play;
     let kinds = [
-        ("lock", Kind::Lock, "stale-fenced-write"),
-        ("election", Kind::Election, "stale-proclaim"),
+        ("lock", ContestKind::Lock, "stale-fenced-write"),
+        ("election", ContestKind::Election, "stale-proclaim"),
     ];
     for (name, kind, rule) in kinds {
         for trouble in [0, 500] {

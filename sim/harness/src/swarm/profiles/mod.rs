@@ -1,5 +1,5 @@
 //! Subjects: combinations of features that a seed focuses on. Independent draws rarely hit a bug
-//! that needs four features at once. A subject fixes such a combination; the rest is drawn as
+//! that needs four features at once. A profile fixes such a combination; the rest is drawn as
 //! usual.
 //!
 //! Subjects use the scenario language with extensions: `{a|b}` picks one alternative and may be
@@ -12,16 +12,16 @@ mod table;
 
 use std::time::Duration;
 
-pub use self::table::SUBJECTS;
+pub use self::table::PROFILES;
 use super::read;
 use crate::language::ast::{Flag, Named, Statement};
 use crate::seed::{Draw, Streams};
 
-/// The number of seeds without a subject in each rotation.
+/// The number of seeds without a profile in each rotation.
 const FREE: usize = 11;
 
 /// A combination of features for a seed to focus on.
-pub struct Subject {
+pub struct SwarmProfile {
     /// Its name in a seed's feature list.
     pub name: &'static str,
     /// How many seeds it gets in each rotation.
@@ -35,9 +35,9 @@ pub struct Subject {
     lines: &'static [&'static str],
 }
 
-/// A subject expanded for one seed.
+/// A profile expanded for one seed.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct SubjectLines {
+pub struct ProfileLines {
     /// Options; later ones override earlier ones.
     pub options: Vec<Statement>,
     /// Flags of all members.
@@ -52,17 +52,17 @@ pub struct SubjectLines {
     pub acts: Vec<Statement>,
 }
 
-/// A seed's subject, if any. Subjects rotate, so a few dozen consecutive seeds cover all of them.
-pub fn of(seed: u64) -> Option<&'static Subject> {
-    let most = SUBJECTS.iter().map(|subject| subject.turns).max().unwrap_or(0);
-    let rounds = (0..most).flat_map(|round| SUBJECTS.iter().filter(move |it| it.turns > round));
-    let turns: Vec<&Subject> = rounds.collect();
+/// A seed's profile, if any. Subjects rotate, so a few dozen consecutive seeds cover all of them.
+pub fn of(seed: u64) -> Option<&'static SwarmProfile> {
+    let most = PROFILES.iter().map(|profile| profile.turns).max().unwrap_or(0);
+    let rounds = (0..most).flat_map(|round| PROFILES.iter().filter(move |it| it.turns > round));
+    let turns: Vec<&SwarmProfile> = rounds.collect();
     turns.get((seed % (turns.len() + FREE) as u64) as usize).copied()
 }
 
-impl Subject {
-    /// Expands the subject for a cluster of these members.
-    pub fn expand(&self, members: &[String], streams: &Streams) -> SubjectLines {
+impl SwarmProfile {
+    /// Expands the profile for a cluster of these members.
+    pub fn expand(&self, members: &[String], streams: &Streams) -> ProfileLines {
         let mut stream = streams.stream(&format!("swarm/subject/{}", self.name));
         let mut text =
             format!("cluster {} {}\n", members.join(" "), choose(self.flags, &mut stream));
@@ -80,13 +80,13 @@ impl Subject {
                 false => text += &(chosen + "\n"),
             }
         }
-        let mut said = SubjectLines::default();
-        read(&text).for_each(|statement| said.add(statement));
-        said
+        let mut given = ProfileLines::default();
+        read(&text).for_each(|statement| given.add(statement));
+        given
     }
 }
 
-impl SubjectLines {
+impl ProfileLines {
     fn add(&mut self, statement: Statement) {
         match statement {
             // After the first action, all statements keep their position.

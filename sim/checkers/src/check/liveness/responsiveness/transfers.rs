@@ -1,6 +1,8 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
-use detsim_record::{FaultKind, History, Internals, Mark, MemberIndex, RaftRole, Severity, Time};
+use detsim_record::{
+    FaultEvent, FaultKind, History, Internals, MemberIndex, RaftRole, Severity, Time,
+};
 
 use crate::check::exemptions::Exemption;
 use crate::check::health::{Health, Scope, Window};
@@ -14,30 +16,35 @@ pub(super) fn check(
     health: &Health<'_>,
     report: &mut Report,
 ) {
-    for (member, asked) in stops(history) {
-        let voters = health.voters(member, asked);
-        let Some(ended) = end_of(history, member, asked).filter(|_| voters.len() > 1) else {
+    for (member, requested) in stops(history) {
+        let voters = health.voters(member, requested);
+        let Some(ended) = end_of(history, member, requested).filter(|_| voters.len() > 1) else {
             continue;
         };
         let states = || internals.raft.iter().filter(|state| state.at <= ended);
-        let Some(led) = states().rfind(|it| it.member == member && it.at < asked) else { continue };
+        let Some(led) = states().rfind(|it| it.member == member && it.at < requested) else {
+            continue;
+        };
         let has_successor = states().any(|it| it.role == RaftRole::Leader && it.term > led.term);
-        let mut own = states().filter(|it| it.member == member && it.at >= asked);
+        let mut own = states().filter(|it| it.member == member && it.at >= requested);
         let is_deposed = own.any(|state| state.role != RaftRole::Leader);
         // An event in the meantime may have aborted the transfer.
         let intervenes = |it: &&Window| {
             let is_own = it.exemption == Exemption::MemberDown && it.scope == Scope::Member(member);
-            it.from >= asked && it.impairs() && !is_own && !matches!(it.scope, Scope::Link(None, _))
+            it.from >= requested
+                && it.impairs()
+                && !is_own
+                && !matches!(it.scope, Scope::Link(None, _))
         };
-        let aborted = health.during(asked, ended).find(intervenes).map(|it| it.exemption);
+        let aborted = health.during(requested, ended).find(intervenes).map(|it| it.exemption);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader));
-        let exemption = obstacle(voters, asked, health).or(aborted).filter(|_| !has_successor);
+        let exemption = obstacle(voters, requested, health).or(aborted).filter(|_| !has_successor);
         if report.is_owed("no-successor", exemption) && !has_successor {
             let text = format!(
                 "{} led when it was asked to stop, and ended {} ms later without a successor, \
                  though all voters followed it",
                 describe::member(history, member),
-                ended.since(asked).as_millis()
+                ended.since(requested).as_millis()
             );
             let evidence = Evidence::internal(vec![member], ended);
             report.find(Severity::Liveness, "no-successor", evidence, text);
@@ -50,7 +57,7 @@ pub(super) fn check(
 /// connected longest, which may be impaired, or not have caught up.
 fn obstacle(
     voters: Vec<Result<Time, Exemption>>,
-    asked: Time,
+    requested: Time,
     health: &Health<'_>,
 ) -> Option<Exemption> {
     let mut since = match voters.into_iter().collect::<Result<Vec<Time>, Exemption>>() {
@@ -60,20 +67,20 @@ fn obstacle(
     let leader = since[0];
     since.sort_unstable();
     let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());
-    (caught_up > asked).then_some(Exemption::NoQuorum)
+    (caught_up > requested).then_some(Exemption::NoQuorum)
 }
 
 /// Who was asked to stop, and when.
 fn stops(history: &History) -> impl Iterator<Item = (MemberIndex, Time)> {
-    history.incidents.iter().flat_map(|incident| {
-        let stops = incident.faults().filter(|fault| fault.kind == FaultKind::Stop);
-        stops.flat_map(|fault| &fault.members).map(|member| (*member, incident.at))
+    history.nemesis_events.iter().flat_map(|event| {
+        let stops = event.faults().filter(|fault| fault.kind == FaultKind::Stop);
+        stops.flat_map(|fault| &fault.members).map(|member| (*member, event.at))
     })
 }
 
-/// When the member's process first exited at or after `asked`.
-fn end_of(history: &History, member: MemberIndex, asked: Time) -> Option<Time> {
-    let later = history.incidents.iter().filter(|incident| incident.at >= asked);
-    let ended = later.filter(|incident| incident.marks.contains(&Mark::Ended(member)));
-    ended.map(|incident| incident.at).next()
+/// When the member's process first exited at or after `requested`.
+fn end_of(history: &History, member: MemberIndex, requested: Time) -> Option<Time> {
+    let later = history.nemesis_events.iter().filter(|event| event.at >= requested);
+    let ended = later.filter(|event| event.fault_events.contains(&FaultEvent::Ended(member)));
+    ended.map(|event| event.at).next()
 }

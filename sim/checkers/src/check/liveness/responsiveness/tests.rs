@@ -2,8 +2,8 @@
 
 use detsim_record::samples::indices;
 use detsim_record::{
-    Blob, Call, DeleteRange, Fault, FaultKind, Incident, Mark, MemberIndex, OpId, RaftEvent,
-    RaftFact, RaftRole, RaftState, Ready, Txn, TxnOp,
+    Blob, Call, DeleteRange, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, OpId,
+    RaftEvent, RaftFact, RaftRole, RaftState, Ready, Txn, TxnOp,
 };
 
 use super::*;
@@ -18,7 +18,7 @@ fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
 fn led() -> Script {
     let mut script = Script::new();
     script.history.settings.election_timeout_ms = 100;
-    let started = MemberIndex::below(3).map(Mark::Started).collect();
+    let started = MemberIndex::below(3).map(FaultEvent::Started).collect();
     change(&mut script, 0, started);
     for member in 0..3 {
         let event = RaftEvent::Configured { index: 3, voters: vec![1, 2, 3], learners: Vec::new() };
@@ -49,9 +49,14 @@ fn fails(script: &mut Script, at: u64, call: Call, after: u64) -> OpId {
     op
 }
 
-fn change(script: &mut Script, at: u64, marks: Vec<Mark>) {
+fn change(script: &mut Script, at: u64, fault_events: Vec<FaultEvent>) {
     let what = "something happens".to_owned();
-    script.history.incidents.push(Incident { at: ms(at), members: Vec::new(), what, marks });
+    script.history.nemesis_events.push(NemesisEvent {
+        at: ms(at),
+        members: Vec::new(),
+        what,
+        fault_events,
+    });
 }
 
 /// Records a member's leader in term 2, which may be the member itself.
@@ -160,11 +165,11 @@ fn only_faults_on_the_request_path_excuse_a_hang() {
         (cut(None, Some(MemberIndex(2))), true),
     ] {
         let mut script = led();
-        change(&mut script, 15_000, vec![Mark::Begins(fault.clone())]);
+        change(&mut script, 15_000, vec![FaultEvent::Begins(fault.clone())]);
         assert_eq!(hangs(&mut script), is_found, "{fault:?}");
         let mut script = led();
-        change(&mut script, 15_000, vec![Mark::Begins(fault)]);
-        let ends = Mark::ends(0, Default::default());
+        change(&mut script, 15_000, vec![FaultEvent::Begins(fault)]);
+        let ends = FaultEvent::ends(0, Default::default());
         change(&mut script, 16_000, vec![ends]);
         assert!(hangs(&mut script), "it is over");
     }
@@ -178,8 +183,8 @@ fn a_cut_lingers_for_as_long_again_as_it_lasted() {
     {
         let mut script = led();
         let cut = fault(FaultKind::Cut, &[], &[(None, Some(MemberIndex(1)))]);
-        change(&mut script, 15_000 - lasted, vec![Mark::Begins(cut)]);
-        let ends = Mark::ends(0, Default::default());
+        change(&mut script, 15_000 - lasted, vec![FaultEvent::Begins(cut)]);
+        let ends = FaultEvent::ends(0, Default::default());
         change(&mut script, 15_000, vec![ends]);
         fails(&mut script, 15_000 + after, get("a"), 2_400);
         assert_eq!(!rules(&script).is_empty(), is_found, "{after} ms after a cut of {lasted} ms");
@@ -191,9 +196,9 @@ fn a_slow_disk_lingers_until_its_pending_operations_finish() {
     for (felt, is_found) in [(None, true), (Some(17_000), true), (Some(59_000), false)] {
         let mut script = led();
         let slow = fault(FaultKind::Disk, &[1], &[]);
-        change(&mut script, 14_000, vec![Mark::Begins(slow)]);
+        change(&mut script, 14_000, vec![FaultEvent::Begins(slow)]);
         let felt_until = felt.map(|at| Time::ZERO.after(Duration::from_millis(at)));
-        let ends = Mark::Ends { fault: 0, felt_until, effect: Default::default() };
+        let ends = FaultEvent::Ends { fault: 0, felt_until, effect: Default::default() };
         change(&mut script, 15_000, vec![ends]);
         assert_eq!(hangs(&mut script), is_found, "{felt:?}");
     }
@@ -202,10 +207,10 @@ fn a_slow_disk_lingers_until_its_pending_operations_finish() {
 #[test]
 fn a_leader_without_a_majority_does_not_work() {
     let mut script = led();
-    change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(2))]);
+    change(&mut script, 15_000, vec![FaultEvent::Ended(MemberIndex(2))]);
     assert!(hangs(&mut script));
     let mut script = led();
-    change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(2))]);
+    change(&mut script, 15_000, vec![FaultEvent::Ended(MemberIndex(2))]);
     follow(&mut script, 16_000, 0, 0);
     assert!(!hangs(&mut script));
 }
@@ -217,7 +222,7 @@ fn a_reset_restarts_the_wait_only_of_members_that_need_the_link() {
         let reset =
             fault(FaultKind::Connection, &[], &[(Some(MemberIndex(peer)), Some(MemberIndex(0)))]);
         for at in (21_000..60_000).step_by(2_000) {
-            let happens = Mark::Happens { fault: reset.clone(), effect: Default::default() };
+            let happens = FaultEvent::Happens { fault: reset.clone(), effect: Default::default() };
             change(&mut script, at, vec![happens]);
         }
         assert_eq!(hangs(&mut script), is_found, "{peer}");
@@ -231,7 +236,11 @@ fn maintenance_and_faults_that_delay_nothing_excuse_no_hang() {
         fails(&mut script, at, Call::Defragment, 1);
     }
     for (id, kind) in (0..).zip([FaultKind::Clock, FaultKind::DiskError, FaultKind::Damage]) {
-        change(&mut script, 15_000, vec![Mark::Begins(Fault { id, ..fault(kind, &[1], &[]) })]);
+        change(
+            &mut script,
+            15_000,
+            vec![FaultEvent::Begins(Fault { id, ..fault(kind, &[1], &[]) })],
+        );
     }
     assert!(hangs(&mut script));
 }
@@ -252,7 +261,11 @@ fn a_half_open_client_connection_excuses_a_hang() {
     let lost = |links: (LinkEnd, LinkEnd)| {
         let fault = fault(FaultKind::HalfOpen, &[], &[links]);
         let mut script = led();
-        change(&mut script, 20_100, vec![Mark::Happens { fault, effect: Default::default() }]);
+        change(
+            &mut script,
+            20_100,
+            vec![FaultEvent::Happens { fault, effect: Default::default() }],
+        );
         fails(&mut script, 20_000, get("a"), 5_000);
         rules(&script).is_empty()
     };
@@ -275,7 +288,7 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
     ] {
         let mut script = led();
         if let Some(down) = down {
-            change(&mut script, 100, vec![Mark::Ended(MemberIndex(down))]);
+            change(&mut script, 100, vec![FaultEvent::Ended(MemberIndex(down))]);
         }
         let op = script.invoke_at(member, at * 1_000, add());
         script.fail(op, at * 1_000 + 10, "etcdserver: unhealthy cluster");
@@ -289,8 +302,8 @@ fn a_leader_with_a_majority_of_the_enlarged_cluster_must_add_members() {
 fn a_recently_restarted_voter_does_not_count_for_member_add() {
     for (at, is_found) in [(20_000, false), (26_000, true)] {
         let mut script = led();
-        change(&mut script, 100, vec![Mark::Ended(MemberIndex(2))]);
-        change(&mut script, 17_000, vec![Mark::Started(MemberIndex(2))]);
+        change(&mut script, 100, vec![FaultEvent::Ended(MemberIndex(2))]);
+        change(&mut script, 17_000, vec![FaultEvent::Started(MemberIndex(2))]);
         script.internals.ready.push(Ready { at: ms(17_100), member: MemberIndex(2) });
         follow(&mut script, 17_100, 2, 1);
         let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
@@ -313,16 +326,16 @@ fn a_stopping_leader_transfers_leadership_before_it_exits() {
     ] {
         let mut script = led();
         if let Some(down) = down {
-            change(&mut script, 15_000, vec![Mark::Ended(MemberIndex(down))]);
+            change(&mut script, 15_000, vec![FaultEvent::Ended(MemberIndex(down))]);
         }
         let fault = fault(FaultKind::Stop, &[member], &[]);
-        let asked = Mark::Happens { fault, effect: Default::default() };
-        change(&mut script, 20_000, vec![asked]);
+        let requested = FaultEvent::Happens { fault, effect: Default::default() };
+        change(&mut script, 20_000, vec![requested]);
         if let Some(at) = successor {
             follow(&mut script, at, 1, 2);
             script.internals.raft.last_mut().unwrap().term = 3;
         }
-        change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(member))]);
+        change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(member))]);
         let expected: &[&str] = if is_found { &["no-successor"] } else { &[] };
         assert_eq!(rules(&script), expected, "{member} stops, {successor:?}, {down:?} is down");
     }
@@ -332,14 +345,14 @@ fn a_stopping_leader_transfers_leadership_before_it_exits() {
 fn no_transfer_is_required_while_followers_restart() {
     let mut script = led();
     let fault = fault(FaultKind::Stop, &[0], &[]);
-    change(&mut script, 20_000, vec![Mark::Happens { fault, effect: Default::default() }]);
+    change(&mut script, 20_000, vec![FaultEvent::Happens { fault, effect: Default::default() }]);
     for follower in [1, 2] {
         follow(&mut script, 20_000, follower, 1);
-        change(&mut script, 20_000, vec![Mark::Ended(MemberIndex(follower))]);
-        change(&mut script, 20_000, vec![Mark::Started(MemberIndex(follower))]);
+        change(&mut script, 20_000, vec![FaultEvent::Ended(MemberIndex(follower))]);
+        change(&mut script, 20_000, vec![FaultEvent::Started(MemberIndex(follower))]);
         follow(&mut script, 20_100, follower, 1);
     }
-    change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(0))]);
+    change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(0))]);
     assert_eq!(rules(&script), Vec::<String>::new());
 }
 
@@ -347,12 +360,12 @@ fn no_transfer_is_required_while_followers_restart() {
 fn a_leader_that_is_stopped_with_others_may_hand_over_to_one_of_them() {
     for (stopped, is_found) in [(&[0][..], true), (&[0, 2], false)] {
         let mut script = led();
-        let asked = Mark::Happens {
+        let requested = FaultEvent::Happens {
             fault: fault(FaultKind::Stop, stopped, &[]),
             effect: Default::default(),
         };
-        change(&mut script, 20_000, vec![asked]);
-        change(&mut script, 27_000, vec![Mark::Ended(MemberIndex(0))]);
+        change(&mut script, 20_000, vec![requested]);
+        change(&mut script, 27_000, vec![FaultEvent::Ended(MemberIndex(0))]);
         assert_eq!(!rules(&script).is_empty(), is_found, "{stopped:?}");
     }
 }
@@ -366,7 +379,11 @@ fn a_recently_reconnected_voter_does_not_count_for_member_add() {
     {
         let mut script = led();
         let fault = fault(FaultKind::Connection, &[], &[link]);
-        change(&mut script, 17_000, vec![Mark::Happens { fault, effect: Default::default() }]);
+        change(
+            &mut script,
+            17_000,
+            vec![FaultEvent::Happens { fault, effect: Default::default() }],
+        );
         let add = Call::MemberAdd { peer_urls: Vec::new(), is_learner: false };
         let op = script.invoke_at(0, at * 1_000, add);
         script.fail(op, at * 1_000 + 10, "etcdserver: unhealthy cluster");

@@ -39,7 +39,7 @@ pub fn is_no_space_error(outcome: &Outcome) -> bool {
 
 /// How an operation ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::check) enum Fate<'a> {
+pub(in crate::check) enum Completion<'a> {
     /// The operation succeeded.
     Answered(&'a Reply),
     /// The request was invalid, in itself or in the state at that moment.
@@ -51,15 +51,15 @@ pub(in crate::check) enum Fate<'a> {
 }
 
 /// How the operation ended.
-pub(in crate::check) fn fate(operation: &Operation) -> Fate<'_> {
+pub(in crate::check) fn completion(operation: &Operation) -> Completion<'_> {
     match &operation.outcome {
-        Some(Outcome::Ok(reply)) => Fate::Answered(reply),
+        Some(Outcome::Ok(reply)) => Completion::Answered(reply),
         Some(Outcome::Fail(text)) => match Refusal::from_text(text) {
-            Some(refusal) => Fate::Refused(refusal),
-            None if text == NO_SPACE => Fate::Unknown,
-            None => Fate::Failed,
+            Some(refusal) => Completion::Refused(refusal),
+            None if text == NO_SPACE => Completion::Unknown,
+            None => Completion::Failed,
         },
-        Some(Outcome::Unknown(_)) | None => Fate::Unknown,
+        Some(Outcome::Unknown(_)) | None => Completion::Unknown,
     }
 }
 
@@ -105,8 +105,8 @@ pub(in crate::check) fn is_one_cluster(history: &History) -> bool {
 
 /// The request with the server-chosen lease id filled in; `None` if that id is unknown.
 pub(in crate::check) fn resolved(operation: &Operation) -> Option<Call> {
-    match (&operation.call, fate(operation)) {
-        (&Call::LeaseGrant { id: 0, ttl_s }, Fate::Answered(reply)) => match reply.body {
+    match (&operation.call, completion(operation)) {
+        (&Call::LeaseGrant { id: 0, ttl_s }, Completion::Answered(reply)) => match reply.body {
             Body::LeaseGrant { id, .. } => Some(Call::LeaseGrant { id, ttl_s }),
             _ => None,
         },

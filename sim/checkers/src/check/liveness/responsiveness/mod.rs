@@ -18,8 +18,10 @@ use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::{
+    TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal,
+};
 use crate::check::support::describe;
-use crate::check::support::fate::{TOO_LARGE, is_client_timeout, is_no_space_error, is_proposal};
 use crate::check::support::replay::takes_space;
 use crate::model::Model;
 
@@ -29,7 +31,7 @@ pub(in crate::check) fn check(
     internals: Option<&Internals>,
     health: &Health<'_>,
 ) -> CheckReport {
-    let mut report = Report::new(Checker::Answers);
+    let mut report = Report::new(Checker::Responsiveness);
     refusals(history, health, &mut report);
     let Some(internals) = internals else {
         report.not_checked("answers: who leads, because the world shows no internals");

@@ -57,8 +57,8 @@ struct Cost {
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let value = |name: &str| {
-        let place = arguments.iter().position(|it| it == name)?;
-        arguments.get(place + 1).cloned()
+        let index = arguments.iter().position(|it| it == name)?;
+        arguments.get(index + 1).cloned()
     };
     let work = value("--work").map_or_else(
         || std::env::temp_dir().join(format!("detcd-databases-{}", std::process::id())),
@@ -77,17 +77,17 @@ fn main() {
     let mut ours: [Vec<Cost>; 3] = Default::default();
     let mut theirs: [Vec<Cost>; 3] = Default::default();
     for _ in 0..rounds {
-        for (place, phase) in ["save", "restore", "start"].iter().enumerate() {
-            ours[place].push(in_a_process(phase, &work));
+        for (index, phase) in ["save", "restore", "start"].iter().enumerate() {
+            ours[index].push(in_a_process(phase, &work));
         }
         if let Some(etcd) = &etcd {
-            for (place, cost) in theirs_in_turn(etcd, &work).into_iter().enumerate() {
-                theirs[place].push(cost);
+            for (index, cost) in theirs_in_turn(etcd, &work).into_iter().enumerate() {
+                theirs[index].push(cost);
             }
         }
     }
-    for (place, phase) in ["save", "restore", "start"].iter().enumerate() {
-        let (ours, theirs) = (median(&ours[place]), median(&theirs[place]));
+    for (index, phase) in ["save", "restore", "start"].iter().enumerate() {
+        let (ours, theirs) = (median(&ours[index]), median(&theirs[index]));
         println!("{phase:8} detcd {}   etcd {}", shown(ours, size), shown(theirs, size));
     }
     fs::remove_dir_all(&work).expect("what was made here");

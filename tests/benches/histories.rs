@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 fn main() {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let value = |name: &str| {
-        let place = arguments.iter().position(|it| it == name)?;
-        arguments.get(place + 1).cloned()
+        let index = arguments.iter().position(|it| it == name)?;
+        arguments.get(index + 1).cloned()
     };
     let Some(detsim) = value("--detsim").map(PathBuf::from) else {
         return println!("nothing to measure without `--detsim PATH`");

@@ -270,8 +270,8 @@ fn a_snapshot_body_is_a_valid_bbolt_file() {
     let mut bolt = Bolt::open(test_dir.disk(), DB, test_dir.options).unwrap();
     let tx = bolt.read();
     let mut body = Vec::new();
-    for piece in tx.body(32 << 10) {
-        body.extend_from_slice(&piece.unwrap());
+    for chunk in tx.body(32 << 10) {
+        body.extend_from_slice(&chunk.unwrap());
         bolt.commit([BucketChange {
             bucket: "meta",
             key: Bytes::from_static(b"later"),
@@ -306,8 +306,8 @@ fn our_files_grow_as_bbolts_do() {
         theirs.bbolt_writes(false, &transactions);
         theirs.expected = ours.expected.clone();
         // The format does not specify which free pages are used, so sizes may differ slightly.
-        let (size, wanted) = (ours.bbolt_reads(DB), theirs.bbolt_reads(DB));
-        assert!(size.abs_diff(wanted) * 20 <= wanted, "{size} bytes and {wanted}");
+        let (size, expected) = (ours.bbolt_reads(DB), theirs.bbolt_reads(DB));
+        assert!(size.abs_diff(expected) * 20 <= expected, "{size} bytes and {expected}");
     }
     ours.end();
     theirs.end();
@@ -325,9 +325,9 @@ fn statistics_match_bbolt_after_each_transaction() {
         .collect();
     // No page overflows, so the choice of free pages does not affect the sizes.
     let puts = |round: u64| -> Transaction {
-        let row = |place| BucketChange {
+        let row = |position| BucketChange {
             bucket: "key",
-            key: number(round * 20 + place),
+            key: number(round * 20 + position),
             value: Some(vec![b'v'; 60].into()),
         };
         let index = BucketChange {

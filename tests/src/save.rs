@@ -17,13 +17,13 @@ fn a_failed_save_preserves_the_existing_file() {
         let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
         disk.begin(0);
         let file = NamedPath::new("s.db", "s.db");
-        let piece = |byte| {
+        let chunk = |byte| {
             let blob = vec![byte; 544].into();
             std::iter::once(Ok(SnapshotResponse { blob, ..SnapshotResponse::default() }))
         };
-        save(&disk, &file, piece(1)).unwrap();
+        save(&disk, &file, chunk(1)).unwrap();
         // The disk fails once the file is open.
-        let failing = piece(2).inspect(|_| disk.inject(fault));
+        let failing = chunk(2).inspect(|_| disk.inject(fault));
         let error = save(&disk, &file, failing).unwrap_err();
         assert_eq!((error.to_string().as_str(), error.exit_code()), (text, 5));
         assert_eq!(disk.list("").unwrap(), ["s.db"]);

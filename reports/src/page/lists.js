@@ -4,7 +4,7 @@
 const events = [];
 for (let op = 0; op < many; op++) events.push([ops.invoked[op], "op", op]);
 run.watched.forEach(([at], place) => events.push([at, "watch", place]));
-run.incidents.forEach(([at], place) => events.push([at, "fault", place]));
+run.nemesis_events.forEach(([at], place) => events.push([at, "fault", place]));
 run.findings.forEach(({ at }, place) => events.push([at, "found", place]));
 run.lives.forEach((life, member) => life.forEach(([from, , what], place) => {
   if (what > FOLLOWER || what === FOLLOWER && place > 0 && life[place - 1][2] === LEADER) {
@@ -61,8 +61,8 @@ function passes([at, kind, what], wanted, lit) {
   }
   if (wanted.client !== "" || wanted.outcome !== "" || wanted.keys) return false;
   if (kind === "found") return !wanted.text || has(run.findings[what].name, wanted.text);
-  const members = kind === "fault" ? run.incidents[what][2] : [what[0]];
-  const words = kind === "fault" ? run.incidents[what][1] : `${memberName(what[0])} ${roleText(what)}`;
+  const members = kind === "fault" ? run.nemesis_events[what][2] : [what[0]];
+  const words = kind === "fault" ? run.nemesis_events[what][1] : `${memberName(what[0])} ${roleText(what)}`;
   return (wanted.member === "" || members.length === 0 || members.includes(+wanted.member))
     && (!wanted.text || has(words, wanted.text));
 }
@@ -103,9 +103,9 @@ const log = new ScrollList(byId("log"), 22, (row, at) => {
       element("span", "v dim", `${label(op)} ${ops.call[op]}`), element("span", "v", words));
     mark(row, op);
   } else {
-    const who = kind === "fault" ? run.incidents[what][2].map(memberName).join(" ")
+    const who = kind === "fault" ? run.nemesis_events[what][2].map(memberName).join(" ")
       : kind === "role" ? memberName(what[0]) : "";
-    const words = kind === "fault" ? run.incidents[what][1] : kind === "role" ? roleText(what)
+    const words = kind === "fault" ? run.nemesis_events[what][1] : kind === "role" ? roleText(what)
       : `${run.findings[what].is_expected ? "expected" : "found"} ${run.findings[what].name}`;
     const text = element("span", `wide ${kind}`, words);
     cells.push(element("span"), element("span", "dim", who), text);

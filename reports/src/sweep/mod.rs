@@ -247,7 +247,7 @@ mod tests {
     fn failures_are_grouped_with_links_to_their_pages() {
         let text = index("nightly", &runs(3), &Catalog::default(), &html! {});
         assert_eq!(text.matches("<article").count(), 1);
-        assert!(text.contains("linearizability/stale-read <span class=\"many\">2 runs</span>"));
+        assert!(text.contains("linearizability/stale-read <span class=\"count\">2 runs</span>"));
         assert!(text.contains("<a href=\"./partition/leader%20%237.html\">7</a>"));
         assert!(text.contains("detsim replay partition/leader-isolated --seed 7"));
         assert!(text.contains("title=\"seed 3: passed\""));

@@ -31,6 +31,7 @@ pub fn labels<T: AsRef<str>>(names: &[T]) -> Vec<Label> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeedResult {
     /// Its run.
+    #[serde(rename = "outline")]
     pub summary: RunSummary,
     /// The names of the drawn features: `nemesis kill`.
     pub features: Vec<Label>,

@@ -60,7 +60,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
         let mut finding = |line, message| {
             findings.push(Finding { path: path.to_owned(), line, rule: "layer", message });
         };
-        let Some(place) = order.iter().position(|known| *known == name) else {
+        let Some(index) = order.iter().position(|known| *known == name) else {
             finding(0, format!("`{name}` has no layer: add it to `scripts/src/tidy/layers.rs`"));
             continue;
         };
@@ -76,7 +76,7 @@ pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
             let used = line.split("crate::").skip(1).map(|rest| {
                 rest.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
             });
-            for behind in used.filter(|used| order[place + 1..].contains(used)) {
+            for behind in used.filter(|used| order[index + 1..].contains(used)) {
                 let message = format!(
                     "`{name}` uses `{behind}`, which is in a higher layer: move what both need"
                 );

@@ -34,7 +34,7 @@ const ROOT_FILES: [&str; 5] =
 /// Checks every path.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     for (path, bytes) in &tree.sizes {
-        place(path, findings);
+        location(path, findings);
         name(path, findings);
         if *bytes > BLOB_BYTES_MAX {
             let message =
@@ -81,7 +81,7 @@ fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
     }
 }
 
-fn place(path: &str, findings: &mut Vec<Finding>) {
+fn location(path: &str, findings: &mut Vec<Finding>) {
     let message = match path.split_once('/') {
         Some((folder, _)) if FOLDERS.contains(&folder) => return,
         Some((folder, _)) => format!("`{folder}/` is none of the folders of ARCHITECTURE.md"),

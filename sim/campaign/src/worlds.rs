@@ -22,7 +22,7 @@ pub struct WorldArgs {
     #[arg(long, value_name = "WORLD", default_value = "loop")]
     pub world: String,
     /// The server binary for the process world: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. A
-    /// second one is used by members started with `server=2`.
+    /// second one is used by members started with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
     /// In the process world, clients and members use mutual TLS. It needs a build with

@@ -102,7 +102,7 @@ fn increments(history: &History, _: Option<&Internals>, report: &mut CheckReport
         {
             report.add(Finding {
                 checker: report.checker.clone(),
-                rule: "lost-update".to_owned(),
+                rule: "duplicate-number".to_owned(),
                 severity: Severity::Safety,
                 explanation: "two increments were acknowledged with the same number".to_owned(),
                 operations: vec![earlier, operation.id],

@@ -139,6 +139,12 @@ fn time_of_day(text: &str) -> Option<i64> {
     Some((seconds * 1e9).round() as i64)
 }
 
+/// The last raft state that the log of one process tells.
+pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
+    let changes = log.lines().filter(|line| line.contains(" at term "));
+    changes.fold(None, |before, line| role(&parse(line).1, before, (member, 0)).or(before))
+}
+
 /// The raft state after a line that tells a change of role or leader.
 fn role(
     line: &LogEvent,

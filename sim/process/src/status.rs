@@ -1,42 +1,48 @@
-//! What members say of themselves, asked by the harness outside the history.
+//! What members say of themselves, asked by the harness outside the history. A member that
+//! refuses to say, for lack of a login, has its leader and term in its log.
 
 use std::time::Duration;
 
 use detcd::api::ApiError;
+use detcd::member::io::Credentials;
 use detsim::world::{MemberStatus, WorldEvent};
-use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember};
+use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 
-use crate::{ProcessWorld, direct};
+use crate::{ProcessWorld, direct, evidence};
 
 /// A member answers from memory or not at all.
 const TIMEOUT: Duration = Duration::from_millis(250);
-/// The errors that a serving member returns for missing or stale credentials.
-const ASKS_WHO: [&str; 3] = [
+/// The errors that a serving member returns for missing, stale or insufficient credentials.
+const REFUSALS: [&str; 4] = [
     ApiError::UserEmpty.text(),
     ApiError::InvalidAuthToken.text(),
     ApiError::AuthRevisionOld.text(),
+    ApiError::PermissionDenied.text(),
 ];
 
 impl ProcessWorld {
     /// A member's status; `None` if it does not answer.
     pub(crate) fn ask_status(&mut self, member: MemberIndex) -> Option<MemberStatus> {
-        let outcome = self.probe(member)?;
-        let requested = &self.members[member];
-        let (ready, identity) = (!requested.host.is_stopping(), requested.identity);
-        let serving = MemberStatus { running: true, ready, identity, ..MemberStatus::default() };
-        let reply = match outcome {
-            Outcome::Ok(reply) => reply,
-            Outcome::Fail(error) if ASKS_WHO.contains(&&*error) => return Some(serving),
+        let mut status = MemberStatus { running: true, ..MemberStatus::default() };
+        let leader = match self.probe(member)? {
+            Outcome::Ok(Reply {
+                header,
+                body: Body::Status { leader, raft_applied_index, .. },
+            }) => {
+                (status.term, status.revision) = (header.raft_term, header.revision);
+                status.applied = raft_applied_index;
+                leader
+            }
+            Outcome::Fail(error) if REFUSALS.contains(&&*error) => {
+                let logged = evidence::last_role(&self.members[member].host.log(), member);
+                status.term = logged.map_or(0, |it| it.term);
+                logged.map_or(0, |it| it.leader)
+            }
             _ => return None,
         };
-        let Body::Status { leader, raft_applied_index, .. } = reply.body else { return None };
-        Some(MemberStatus {
-            leader: self.index_of(leader),
-            term: reply.header.raft_term,
-            applied: raft_applied_index,
-            revision: reply.header.revision,
-            ..serving
-        })
+        status.ready = !self.members[member].host.is_stopping();
+        status.identity = self.members[member].identity;
+        Some(MemberStatus { leader: self.index_of(leader), ..status })
     }
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
@@ -45,6 +51,24 @@ impl ProcessWorld {
         if !host.is_running() || host.is_paused() {
             return None;
         }
+        let mut outcome = self.call_status(member);
+        let has_timed_out = outcome == Outcome::Fail("context deadline exceeded".to_owned());
+        if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
+            // A member waits for a token's index, which a restored cluster may never reach.
+            let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);
+            outcome = self.call_status(member);
+            self.clients.credentials = token;
+        }
+        let probed = &mut self.members[member];
+        probed.identity = match &outcome {
+            Outcome::Ok(reply) => Some(reply.header.member_id),
+            _ if probed.identity.is_some() => probed.identity,
+            _ => evidence::last_role(&probed.host.log(), member).map(|it| it.identity),
+        };
+        Some(outcome)
+    }
+
+    fn call_status(&mut self, member: MemberIndex) -> Outcome {
         self.last_probe = OpId(self.last_probe.0 - 1);
         let probe = self.last_probe;
         self.clients.invoke(&mut self.sockets, probe, direct(member), &Call::Status, TIMEOUT);
@@ -59,10 +83,7 @@ impl ProcessWorld {
         let Some(WorldEvent::Completed { outcome, .. }) = self.waiting.remove(at) else {
             unreachable!("it was found")
         };
-        if let Outcome::Ok(reply) = &outcome {
-            self.members[member].identity = Some(reply.header.member_id);
-        }
-        Some(outcome)
+        outcome
     }
 
     /// The index of the member with this ID, if any running member reports it.

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use detcd::api::{ApiError, CallError, Response};
+use detcd::api::{ApiError, CallError, Request, Response};
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
 use detsim_record::{Call, OpId, Outcome, Time, WatchMessage};
@@ -210,7 +210,15 @@ impl Clients {
         let frame = match (shape, std::mem::replace(&mut call.is_begun, true)) {
             (Shape::Stream(_, message), true) => ClientFrame::Message(pending.call, message),
             (shape, _) => {
-                let options = CallOptions { require_leader, credentials: self.credentials.clone() };
+                // As in etcd's client: a member waits for a token's index, which a restored
+                // cluster may never reach.
+                let is_login =
+                    matches!(&shape, Shape::Unary(it) if matches!(**it, Request::Authenticate(_)));
+                let credentials = match &self.credentials {
+                    Credentials::Token(_) if is_login => Credentials::None,
+                    credentials => credentials.clone(),
+                };
+                let options = CallOptions { require_leader, credentials };
                 ClientFrame::Begin(pending.call, shape, options)
             }
         };

@@ -5,5 +5,6 @@ mod exemptions;
 mod explorer;
 mod hints;
 mod nemeses;
+mod registry;
 mod runs;
 mod shrinking;

@@ -53,9 +53,9 @@ struct Member {
 }
 
 /// Starts a member whose disk survives a kill.
-fn add_member(place: usize) -> Member {
-    let name = MEMBERS[place];
-    let address = format!("10.0.0.{}", place + 1).parse().expect("it is an address");
+fn add_member(index: usize) -> Member {
+    let name = MEMBERS[index];
+    let address = format!("10.0.0.{}", index + 1).parse().expect("it is an address");
     NetSim::current().add_dns_record(name, address);
     let disk = VirtualDisk::new(DiskTimes::SSD, Streams::new(7).stream(name));
     let own = disk.clone();

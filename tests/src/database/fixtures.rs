@@ -29,7 +29,7 @@ fn folder(minor: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/database").join(minor)
 }
 
-fn said(minor: &str, name: &str) -> Value {
+fn output(minor: &str, name: &str) -> Value {
     let text = std::fs::read_to_string(folder(minor).join(name)).unwrap();
     serde_json::from_str(&text).unwrap()
 }
@@ -67,12 +67,12 @@ fn snapshot_status_matches_etcdutl() {
 fn hashes_match_etcds() {
     for (minor, compat) in MINORS {
         let image = image(minor);
-        let whole = said(minor, "HASH");
+        let whole = output(minor, "HASH");
         let ours = image.hash(HashScope::Replicated(compat));
         assert_eq!(whole["hash"], ours, "{minor}: {whole}");
         let (store, _) = load(&image);
         let ours = store.view().hash_kv(0).unwrap();
-        let keys = &said(minor, "HASHKV")[0]["HashKV"];
+        let keys = &output(minor, "HASHKV")[0]["HashKV"];
         assert_eq!(keys["hash"], ours.hash, "{minor}: {keys}");
         assert_eq!(keys["compact_revision"], ours.compact_revision, "{minor}");
         assert_eq!(keys["header"]["revision"], store.revision(), "{minor}");

@@ -136,8 +136,8 @@ impl Process {
 
     /// Accepts incoming connections and completes outgoing ones.
     fn connect(&mut self, cx: &mut Context<'_>) {
-        for place in 0..self.acceptors.len() {
-            let acceptor = &mut self.acceptors[place];
+        for index in 0..self.acceptors.len() {
+            let acceptor = &mut self.acceptors[index];
             while self.node.accepts(acceptor.port)
                 && let Poll::Ready(stream) = acceptor.next.as_mut().poll(cx)
             {

@@ -58,8 +58,8 @@ fn inject_fault(sim: &mut turmoil::Sim<'_>, disks: &[detsim::disk::VirtualDisk],
 
 /// Heals all links and restarts crashed members.
 fn heal(sim: &mut turmoil::Sim<'_>) {
-    for (place, one) in MEMBERS.into_iter().enumerate() {
-        for other in &MEMBERS[place + 1..] {
+    for (index, one) in MEMBERS.into_iter().enumerate() {
+        for other in &MEMBERS[index + 1..] {
             sim.release(one, *other);
             sim.repair(one, *other);
         }

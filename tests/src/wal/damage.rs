@@ -102,8 +102,8 @@ fn a_short_segment_gives_a_prefix_or_is_refused_with_file_and_cause() {
                         assert_eq!(found.metadata, image.metadata, "{what}");
                         let newer = image.snapshot.index;
                         for entry in found.entries.iter().filter(|entry| entry.index > newer) {
-                            let place = image.entries.iter().find(|held| held.index == entry.index);
-                            assert!(place.is_none_or(|held| held.term >= entry.term), "{what}");
+                            let index = image.entries.iter().find(|held| held.index == entry.index);
+                            assert!(index.is_none_or(|held| held.term >= entry.term), "{what}");
                         }
                     }
                 }

@@ -40,14 +40,14 @@ pub struct Answer {
 
 /// A checkpoint for `Model::undo`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct Checkpoint {
     changes: usize,
     lease_steps: usize,
     revision: i64,
     compact_revision: i64,
 }
 
-impl Mark {
+impl Checkpoint {
     /// The revision at the checkpoint.
     pub fn revision(&self) -> i64 {
         self.revision
@@ -261,8 +261,8 @@ impl Model {
     }
 
     /// A checkpoint of the current state.
-    pub fn mark(&self) -> Mark {
-        Mark {
+    pub fn mark(&self) -> Checkpoint {
+        Checkpoint {
             changes: self.store.changes().len(),
             lease_steps: self.leases.steps(),
             revision: self.revision,
@@ -271,7 +271,7 @@ impl Model {
     }
 
     /// Undoes the one request executed since the mark was taken.
-    pub fn undo(&mut self, to: Mark) {
+    pub fn undo(&mut self, to: Checkpoint) {
         while self.leases.steps() > to.lease_steps {
             self.leases.undo();
         }

@@ -64,6 +64,13 @@ pub(crate) fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
                     false => println!("{name:16} {meaning}\n{:16} rules: {}", "", rules.join(", ")),
                 }
             }
+            for name in registry().checkers() {
+                let meaning = "registered by this program";
+                match is_json {
+                    true => println!("{}", json!({"name": name, "meaning": meaning, "rules": []})),
+                    false => println!("{name:16} {meaning}"),
+                }
+            }
         }
         ListTopic::Exemptions => {
             for exemption in Exemption::ALL {

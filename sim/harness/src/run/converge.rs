@@ -20,6 +20,13 @@ const BEYOND: Duration = Duration::from_secs(2);
 const LOOKS_ON: Duration = Duration::from_secs(12);
 /// A key that no workload uses.
 const PROBE: &str = "detsim-probe";
+/// A second of probes: longer than a login or a change of permissions is under way.
+const DENIALS_MAX: u32 = 20;
+
+fn is_denial(outcome: &Outcome) -> bool {
+    const DENIALS: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
+    matches!(outcome, Outcome::Fail(text) if DENIALS.contains(&text.as_str()))
+}
 
 impl Runner<'_> {
     /// Waits until all required members serve requests and have applied the same entries.
@@ -185,6 +192,7 @@ impl Runner<'_> {
     /// if anything.
     fn probe(&mut self, cluster: &[MemberIndex], until: Time) -> Result<Option<String>, Stop> {
         let value = Blob::text(&format!("at {}", self.world.now().0));
+        let mut denials = 0;
         loop {
             let Some(leader) = self.leader_among(cluster) else {
                 // A restart requested before the faults ended may take the leader down only now.
@@ -197,6 +205,11 @@ impl Runner<'_> {
             let put = Put { key: Blob::text(PROBE), value: value.clone(), ..Put::default() };
             let left = until.since(self.world.now()).max(Duration::from_millis(1));
             let ended = self.ask(leader, Call::Put(put), left)?;
+            denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
+            if denials == DENIALS_MAX {
+                let why = format!("`converge` writes the key `{PROBE}`, and its client may not");
+                return Err(Stop::Undecided(format!("{why}: `login` as a user who may, first")));
+            }
             match &ended.outcome {
                 Outcome::Ok(_) => break,
                 // `NOSPACE` counts as recovered. The checkers decide whether it is justified.

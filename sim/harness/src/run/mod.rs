@@ -22,6 +22,7 @@ use detsim_record::{
     CheckReport, Finding, Internals, RunRecord, Severity, Time, Verdict, diagnosis, lasting_faults,
 };
 
+use crate::capability::Capability;
 use crate::check::{self, Checker, Selection};
 use crate::language::ast::{Action, Statement};
 use crate::language::value::show_duration;
@@ -76,6 +77,8 @@ pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
 pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     let options = Options::of(setup.script, setup.seed);
     let mut runner = Runner::new(world, *registry, setup.seed, options.clone());
+    runner.streams_ranges = needs(setup.script, registry.vocabulary())
+        .any(|it| it.capability == Capability::RangeStream);
     let (stop, executed) = match obstacle(registry, setup.script, runner.world) {
         Some(why) => (Some(Stop::Skipped(why)), 0),
         None => execute(setup.script, &mut runner),
@@ -234,20 +237,14 @@ fn conclude(
 /// Runs the script's checkers. Exits are checked in every run.
 fn check(runner: &Runner<'_>, internals: &Internals) -> Vec<CheckReport> {
     let names = runner.checkers.iter().flatten().map(String::as_str);
-    let own = runner.registry.own_checkers();
-    let built_in = names.clone().filter(|name| own.iter().all(|(own, _)| own != name));
+    let built_in = names.clone().filter(|name| runner.registry.checkers().all(|it| it != *name));
     let selection = Selection::named(built_in.chain([Checker::Process.name()]))
         .expect("the parser knows the checkers' names")
         .without(runner.options.withheld());
     let seen = (*internals != Internals::default()).then_some(internals);
     let mut reports = check::all(&runner.history, seen, &selection);
-    for (name, check) in own {
-        if names.clone().any(|it| it == "all" || it == *name) {
-            let mut report = CheckReport { checker: (*name).to_owned(), ..CheckReport::default() };
-            check(&runner.history, seen, &mut report);
-            reports.push(report);
-        }
-    }
+    let is_selected = |name: &str| names.clone().any(|it| it == "all" || it == name);
+    reports.extend(runner.registry.check(&runner.history, seen, is_selected));
     reports
 }
 

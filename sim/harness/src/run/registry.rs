@@ -148,8 +148,24 @@ impl Registry {
         self.nemeses.iter().find(|(known, _)| *known == name).map(|(_, draw)| *draw)
     }
 
-    /// The checkers that are not built in.
-    pub(super) fn own_checkers(&self) -> &'static [(&'static str, Check)] {
-        self.checkers
+    /// The names of the checkers that are not built in.
+    pub fn checkers(&self) -> impl Iterator<Item = &'static str> {
+        self.checkers.iter().map(|(name, _)| *name)
+    }
+
+    /// Runs those of them whose names are selected.
+    pub fn check(
+        &self,
+        history: &History,
+        internals: Option<&Internals>,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Vec<CheckReport> {
+        let selected = self.checkers.iter().filter(|(name, _)| is_selected(name));
+        let reports = selected.map(|(name, check)| {
+            let mut report = CheckReport { checker: (*name).to_owned(), ..CheckReport::default() };
+            check(history, internals, &mut report);
+            report
+        });
+        reports.collect()
     }
 }

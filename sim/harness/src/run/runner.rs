@@ -57,6 +57,18 @@ impl From<WorldError> for Stop {
     }
 }
 
+/// Makes members behave as the first etcd that has `RangeStream`, unless they are to be older.
+fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
+    match flags.iter().find(|flag| flag.name == "compat-version").map(|flag| &*flag.choices[0]) {
+        None => flags.push(Flag::new("compat-version", "3.7")),
+        Some(old @ ("3.5" | "3.6")) => {
+            return Err(Stop::Skipped(format!("`streams=` needs RangeStream, and {old} has none")));
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}
+
 /// A run under way.
 pub struct Runner<'w> {
     pub(super) world: &'w mut dyn World,
@@ -68,6 +80,8 @@ pub struct Runner<'w> {
     /// Pending branches, latest first.
     pub(super) branches: Vec<Branch>,
     pub(super) options: Options,
+    /// Some workload calls `RangeStream`.
+    pub(super) streams_ranges: bool,
     pub(super) members: Vec<Member>,
     /// How many members the cluster began with.
     pub(super) founders: usize,
@@ -142,6 +156,7 @@ impl<'w> Runner<'w> {
             traffic: Traffic::new(options.client_timeout()),
             prefixes: BTreeSet::new(),
             options,
+            streams_ranges: false,
             members: Vec::new(),
             founders: 0,
             names: BTreeMap::new(),
@@ -264,7 +279,10 @@ impl<'w> Runner<'w> {
             sizes => *self.streams.stream("size").pick(sizes),
         };
         let members = &members[..size];
-        let flags = self.draw_flags(flags, &[]);
+        let mut flags = self.draw_flags(flags, &[]);
+        if self.streams_ranges {
+            require_range_stream(&mut flags)?;
+        }
         for name in members {
             self.add_member(name, &flags, Role::Voter)?;
         }

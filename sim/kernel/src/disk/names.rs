@@ -113,8 +113,8 @@ impl Names {
         }
         // The other lane may already have queued changes that end later.
         let later = self.changes.iter().rev().take_while(|change| change.end > end).count();
-        let place = self.changes.len() - later;
-        self.changes.insert(place, Change { end, durable: u64::MAX, edits });
+        let index = self.changes.len() - later;
+        self.changes.insert(index, Change { end, durable: u64::MAX, edits });
     }
 
     /// Makes a directory's entries durable at `end`, along with the changes they depend on.

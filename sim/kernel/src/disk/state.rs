@@ -114,7 +114,7 @@ fn mix(hash: u64, word: u64) -> u64 {
 }
 
 /// Formats an operation for the trace: its name, then its path or its offset, size and digest.
-fn line(place: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) -> String {
+fn line(index: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) -> String {
     let seconds = |at: u64| format!("{:4}.{:09}", at / 1_000_000_000, at % 1_000_000_000);
     let (code, rest) = what.split_first().expect("an operation has a code");
     let content = match *code {
@@ -122,7 +122,7 @@ fn line(place: usize, what: &[u64], content: &[u8], (begun, end): (u64, u64)) ->
         _ => format!("file and place {rest:?}, {} bytes {:016x}", content.len(), digest(content)),
     };
     let (name, begun, end) = (NAMES[*code as usize], seconds(begun), seconds(end));
-    format!("{begun} {place} disk {name} {content} until {}", end.trim_start())
+    format!("{begun} {index} disk {name} {content} until {}", end.trim_start())
 }
 
 fn injected() -> io::Error {
@@ -168,8 +168,8 @@ impl State {
         self.fault_rng = Streams::new(seed).stream("disk");
     }
 
-    pub(super) fn trace_to(&mut self, place: usize, lines: Lines) {
-        self.trace_sink = Some((place, lines));
+    pub(super) fn trace_to(&mut self, index: usize, lines: Lines) {
+        self.trace_sink = Some((index, lines));
     }
 
     pub(super) fn operations(&self) -> u64 {
@@ -209,8 +209,8 @@ impl State {
         }
         let trace = what.iter().fold(self.trace, |trace, &word| mix(trace, word));
         self.trace = mix(mix(trace, end), digest(content));
-        if let Some((place, lines)) = &self.trace_sink {
-            lines.push(line(*place, what, content, (begun, end)));
+        if let Some((index, lines)) = &self.trace_sink {
+            lines.push(line(*index, what, content, (begun, end)));
         }
         end
     }

@@ -84,3 +84,25 @@ fn a_cluster_without_names_need_not_recover() {
     assert_eq!(simulate(&format!("{text}converge\ncheck all\n")).verdict, Verdict::Undecided);
     assert_eq!(simulate(&format!("{text}heal\nconverge\ncheck all\n")).verdict, Verdict::Passed);
 }
+
+#[test]
+fn converge_is_undecided_if_its_client_may_not_write() {
+    let users = "user add root password=root\nuser grant root root\nauth enable";
+    let script =
+        script(&format!("cluster n1 bcrypt-cost=4\nstart n1\n{users}\nconverge\ncheck all\n"));
+    let record =
+        run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1));
+    assert_eq!(record.verdict, Verdict::Undecided, "{:?}", record.findings);
+    assert!(record.reason.contains("`login` as a user who may"), "{}", record.reason);
+}
+
+#[test]
+fn streamed_ranges_get_members_that_have_the_method_or_are_skipped() {
+    let with = |flags| {
+        let script =
+            script(&format!("cluster n1 {flags}\nstart n1\nworkload mixed streams=50%\nrun 1s\n"));
+        run(&Setup { scenario: "test", script: &script, seed: 1 }, &mut loop_world(&script, 1))
+    };
+    assert!(with("").plan.contains("cluster n1 compat-version=3.7"));
+    assert_eq!(with("compat-version=3.6").verdict, Verdict::Skipped);
+}

@@ -213,7 +213,14 @@ fn inherit(
     let samples = own.samples.iter();
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let mut whole = generation.own.clone();
-    for op in held.iter().filter_map(|entry| entry.op) {
+    let writes = held.iter().filter_map(|entry| entry.op);
+    // Who made a write follows from the logins before it, which no entry names.
+    let last = writes.clone().map(|op| history.operations[op.0 as usize].invoked).max();
+    let is_login = |it: &&Operation| {
+        matches!(it.call, Call::Authenticate { .. }) && Some(it.completed) <= last
+    };
+    let logins = parent.whole().operations.iter().filter(is_login).map(|it| it.id);
+    for op in writes.chain(logins) {
         let mut operation = history.operations[op.0 as usize].clone();
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = cluster;

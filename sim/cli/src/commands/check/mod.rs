@@ -18,7 +18,7 @@ use detsim::check::{self, Checker, Selection};
 use detsim::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim::objects::{self, End, Judgement};
 use detsim_campaign::folder::Folder;
-use detsim_campaign::library::shown;
+use detsim_campaign::library::{registry, shown};
 use detsim_campaign::{USAGE, Usage, binary, output};
 
 /// Checks every file and returns the worst verdict's exit code. An unreadable file does not stop
@@ -137,6 +137,7 @@ fn verdict(
     let (history, internals, checks, source) = match evidence {
         Evidence::Recorded { history, internals, checkers, locations } => {
             let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
+            checks.extend(registry().check(&history, internals.as_deref(), |_| true));
             let source = locate(&history, &mut checks, locations);
             (*history, internals, checks, source)
         }

@@ -143,10 +143,15 @@ fn needs(cursor: &mut Cursor) -> Parsed<Statement> {
 
 /// Earlier builds began every plan with its world, and archives of nights keep such plans.
 fn former_worlds(cursor: &mut Cursor) -> Parsed<Statement> {
-    Ok(Statement::Needs(vec![match cursor.one_of("a world", &["loop", "process"])? {
+    let capability = match cursor.one_of("a world", &["loop", "process"])? {
         "loop" => Capability::VirtualTime,
         _ => Capability::RealProcesses,
-    }]))
+    };
+    if !cursor.at_end() {
+        return cursor
+            .invalid("a scenario runs in every world that meets its `needs`: remove this line");
+    }
+    Ok(Statement::Needs(vec![capability]))
 }
 
 impl Scope {

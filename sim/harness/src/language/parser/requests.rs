@@ -448,8 +448,8 @@ fn role(cursor: &mut Cursor) -> Parsed<Request> {
         "add" => AuthCall::RoleAdd { role },
         "delete" => AuthCall::RoleDelete { role },
         "grant" => {
-            let rights = Right::WORDS.map(|(word, _)| word);
-            let word = cursor.one_of("read, write or readwrite", &rights)?;
+            let permission = Right::WORDS.map(|(word, _)| word);
+            let word = cursor.one_of("read, write or readwrite", &permission)?;
             let right = value::meant(&Right::WORDS, word).expect("one of them");
             let (key, range_end) = keys(cursor)?;
             AuthCall::RoleGrant { role, right, key, range_end }

@@ -51,15 +51,19 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         report.not_checked("permissions: some users predate the recorded history");
         return report.finish();
     }
-    let rights = Authorization::of(history, health);
-    history.operations.iter().for_each(|operation| rights.judge(operation, &mut report));
+    let authorization = Authorization::of(history, health);
+    history.operations.iter().for_each(|operation| authorization.judge(operation, &mut report));
     for watched in &history.watched {
-        rights.judge_cancellation(&history.operations[watched.op.0 as usize], watched, &mut report);
+        authorization.judge_cancellation(
+            &history.operations[watched.op.0 as usize],
+            watched,
+            &mut report,
+        );
     }
     report.summarize("not-allowed", "served operations checked against their users' permissions");
     report.summarize("denied", "denials checked against their users' permissions");
-    if rights.until() != Time::NEVER {
-        let at = rights.until().0 / 1_000_000;
+    if authorization.until() != Time::NEVER {
+        let at = authorization.until().0 / 1_000_000;
         report
             .undecided(format!("permissions from {at} ms on: too many changes may have happened"));
     }
@@ -91,7 +95,7 @@ struct Authorization<'a> {
 
 impl<'a> Authorization<'a> {
     fn of(history: &'a History, health: &Health<'_>) -> Authorization<'a> {
-        let mut rights = Authorization {
+        let mut authorization = Authorization {
             phases: phases::of(history),
             doubt: health.grant(Exemption::UnknownAuthChange),
             doubtful_since: Time::NEVER,
@@ -108,13 +112,13 @@ impl<'a> Authorization<'a> {
             event.fault_events.iter().filter_map(started)
         });
         for (member, start) in starts {
-            rights.known.entry(member).or_default().push(start);
+            authorization.known.entry(member).or_default().push(start);
         }
         for operation in &history.operations {
-            rights.note(operation);
+            authorization.note(operation);
         }
-        rights.logins.sort_unstable();
-        for known in rights.known.values_mut() {
+        authorization.logins.sort_unstable();
+        for known in authorization.known.values_mut() {
             known.sort_unstable();
             let mut newest = Time::ZERO;
             for (_, of) in known {
@@ -125,10 +129,10 @@ impl<'a> Authorization<'a> {
         }
         for watched in history.watched.iter().filter(|it| it.message.created) {
             if !watched.message.canceled {
-                rights.created.entry(watched.op.0).or_insert(watched.at);
+                authorization.created.entry(watched.op.0).or_insert(watched.at);
             }
         }
-        rights
+        authorization
     }
 
     /// Records an operation's auth change or login, and how current it shows its member to be.
@@ -222,7 +226,7 @@ impl<'a> Authorization<'a> {
             _ => return,
         };
         let find = |report: &mut Report, rule: &str, what: &str| {
-            let caller = callers.last().copied().flatten().unwrap_or("nobody");
+            let caller = callers.last().copied().flatten().unwrap_or("a client without a login");
             let text = format!("{}: {caller} {what}", describe::operation(operation));
             report.safety(rule, Evidence { at: ended, ..Evidence::of(&[operation]) }, text);
         };

@@ -17,7 +17,7 @@ use super::items::{Claim, Item, Items, puts, resource, touches};
 use super::observed::Observed;
 use crate::check::support::agreement::{Disagreement, disagreement};
 use crate::check::support::completion::is_linearizable_read;
-use crate::model::{Mark, Model};
+use crate::model::{Checkpoint, Model};
 use crate::objects::Calls;
 
 /// How a search ended.
@@ -75,7 +75,7 @@ pub(super) fn longest(
 /// A placed operation.
 struct Step {
     item: usize,
-    mark: Mark,
+    mark: Checkpoint,
     /// The hash sums before this step.
     sums: (u128, u128),
 }
@@ -426,7 +426,7 @@ impl<'a> Search<'a> {
     }
 
     /// Takes an item out of the list.
-    fn lift(&mut self, item: usize, mark: Mark, has_effect: bool) {
+    fn lift(&mut self, item: usize, mark: Checkpoint, has_effect: bool) {
         self.path.push(Step { item, mark, sums: self.sums });
         self.is_placed[item] = true;
         self.sums.0 = self.sums.0.wrapping_add(mix(item as u64, 0));

@@ -84,6 +84,7 @@ impl Cluster {
             WorldEvent::Completed { op, outcome } => return Some((op, outcome)),
             WorldEvent::Watched { message, .. } => self.watched.push(message),
             WorldEvent::Exited { member, exit } => self.exits.push((member, exit)),
+            WorldEvent::Failed(error) => panic!("{error}"),
             WorldEvent::Restored { .. } | WorldEvent::Crashed { .. } | WorldEvent::Reached => {}
         }
         None

@@ -20,7 +20,7 @@ use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, Li
 use crate::seed::RandomSource;
 
 /// A world cannot do what a scenario asks.
-#[derive(Debug, Error)]
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WorldError {
     /// The world does not support the action, so the scenario is skipped with this reason.
     #[error("the {world} world cannot {what}")]
@@ -164,6 +164,9 @@ pub enum WorldEvent {
         /// The tool's exit status, if it failed.
         result: Result<(), Exit>,
     },
+    /// The world cannot go on, as when a guest makes a system call that it lacks. The run ends at
+    /// once, and the world is not advanced again.
+    Failed(WorldError),
     /// The requested time was reached.
     Reached,
 }
@@ -320,6 +323,12 @@ pub trait Simulation {
     /// The hash of all member inputs and outputs, messages and disk operations so far, with their
     /// contents.
     fn trace_hash(&self) -> u64;
+    /// Makes the trace hash cover the members' memory too, if they have memory of their own.
+    fn hash_memory(&mut self) {}
+    /// The CPU time that the run has used outside the thread that advances the world.
+    fn guest_cpu_time(&self) -> Duration {
+        Duration::ZERO
+    }
     /// Starts recording the hashed events as human-readable lines.
     fn keep_trace(&mut self);
     /// The lines kept, one for each event.

@@ -152,8 +152,12 @@ fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, Stri
     };
     let settled =
         runner.settle().and_then(|()| if is_complete { runner.await_starts() } else { Ok(()) });
-    if let Err(Stop::Harness(what)) = settled {
-        harness_finding(&mut runner.findings, runner.world.now(), &what);
+    match settled {
+        Err(Stop::Skipped(why)) => return (Verdict::Skipped, why),
+        Err(Stop::Harness(what)) => {
+            harness_finding(&mut runner.findings, runner.world.now(), &what);
+        }
+        _ => {}
     }
     (verdict, reason)
 }

@@ -486,6 +486,7 @@ impl<'w> Runner<'w> {
             WorldEvent::Restored { member, result } => self.restored(member, result),
             WorldEvent::Crashed { member } if self.restore_crashed(member) => {}
             WorldEvent::Crashed { member } => self.crashed(member),
+            WorldEvent::Failed(error) => return Err(error.into()),
             WorldEvent::Reached => {}
         }
         self.kept.requested(&self.history.operations);

@@ -69,6 +69,11 @@ impl FakeWorld {
         }
     }
 
+    /// Makes the world fail at a time.
+    pub fn fail_at(&mut self, at: Time, error: WorldError) {
+        self.pending.push_back((at, WorldEvent::Failed(error)));
+    }
+
     fn note(&mut self, what: String) {
         let line = format!("{} {what}", self.now.0);
         self.trace.push(line);

@@ -9,13 +9,13 @@ mod plans;
 
 use std::time::Duration;
 
-use detsim_record::{FaultKind, MemberIndex, Outcome, RunRecord, Verdict};
+use detsim_record::{FaultKind, MemberIndex, Outcome, RunRecord, Time, Verdict};
 
 use detsim::capability::Capability;
 use detsim::language::{Script, parse};
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, planned_seed, run};
-use detsim::world::{Bypass, Exit, KnownDefect, Simulation};
+use detsim::world::{Bypass, Exit, KnownDefect, Simulation, WorldError};
 use fake::FakeWorld;
 
 fn script(text: &str) -> Script {
@@ -292,6 +292,21 @@ fn an_unsupported_scenario_is_skipped_with_a_reason() {
     assert_eq!(record.verdict, Verdict::Skipped);
     let why = "`needs real-processes` at line 1: the loop world cannot run real processes";
     assert_eq!(record.reason, why);
+}
+
+#[test]
+fn a_world_that_meets_what_it_lacks_skips_the_run_at_once() {
+    let text = "cluster n1\nstart n1\nworkload register\nrun 2s\n";
+    let ended_ns = run_text(text).simulated_ns;
+    // During a statement, and while the last operations complete.
+    for at_ns in [1_000_000_000, ended_ns - 1] {
+        let mut world = FakeWorld::new(1);
+        let error = WorldError::Unsupported { world: "loop", what: "fork".to_owned() };
+        world.fail_at(Time(at_ns), error);
+        let record = run_in(text, 1, &mut world);
+        assert_eq!((record.verdict, record.simulated_ns), (Verdict::Skipped, at_ns));
+        assert_eq!((&*record.reason, record.findings.len()), ("the loop world cannot fork", 0));
+    }
 }
 
 #[test]

@@ -19,7 +19,7 @@ use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema;
 use detcd::storage::snap::MembersImage;
 use detcd::storage::wal::WalSettings;
-use detsim::disk::{DiskTimes, VirtualDisk};
+use detsim::disk::{DiskTimes, Time, VirtualDisk};
 use detsim::seed::Streams;
 
 const WAL: WalSettings = WalSettings { segment_bytes: 2000, ..WalSettings::ETCD };
@@ -89,7 +89,7 @@ struct Life {
 impl Life {
     fn begin(seed: u64) -> Life {
         let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(seed).stream("disk"));
-        disk.begin(0);
+        disk.begin(Time(0));
         let opened = open(Arc::new(disk.clone())).unwrap();
         let mut life = Life { disk, opened, number: 0, promises: Vec::new() };
         life.log(&[LogWrite::create(Bytes::from_static(b"m"))]);
@@ -120,7 +120,7 @@ impl Life {
     }
 
     fn promise(&mut self, consistent: u64) {
-        self.promises.push(Promise { from: self.disk.completion(), consistent });
+        self.promises.push(Promise { from: self.disk.completion().0, consistent });
     }
 
     fn save(&mut self, index: u64) {
@@ -207,9 +207,9 @@ fn restart(disk: &VirtualDisk, promised: u64, what: &str) {
 #[test]
 fn a_member_restarts_after_a_kill_at_any_operation() {
     let life = Life::live(1);
-    for moment in 0..=life.disk.completion() {
+    for moment in 0..=life.disk.completion().0 {
         let fork = life.disk.fork(0);
-        fork.kill(moment);
+        fork.kill(Time(moment));
         restart(&fork, life.promised_at(moment), &format!("kill at {moment}"));
     }
 }
@@ -217,10 +217,10 @@ fn a_member_restarts_after_a_kill_at_any_operation() {
 #[test]
 fn a_member_restarts_after_a_power_loss_at_any_operation() {
     let life = Life::live(2);
-    for moment in 0..=life.disk.completion() {
+    for moment in 0..=life.disk.completion().0 {
         for seed in 0..3 {
             let fork = life.disk.fork(seed);
-            fork.power_loss(moment);
+            fork.power_loss(Time(moment));
             let what = format!("power loss {seed} at {moment}");
             restart(&fork, life.promised_at(moment), &what);
         }

@@ -4,7 +4,7 @@
 use detcd::backup::{NamedPath, save};
 use detcd::proto::etcdserverpb::SnapshotResponse;
 use detcd::storage::disk::Disk;
-use detsim::disk::{DiskTimes, Fault, VirtualDisk};
+use detsim::disk::{DiskTimes, Fault, Time, VirtualDisk};
 use detsim::seed::Streams;
 
 #[test]
@@ -15,7 +15,7 @@ fn a_failed_save_preserves_the_existing_file() {
         (Fault::SyncError, "could not fsync snapshot: fsync s.db.part: input/output error"),
     ] {
         let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
-        disk.begin(0);
+        disk.begin(Time(0));
         let file = NamedPath::new("s.db", "s.db");
         let chunk = |byte| {
             let blob = vec![byte; 544].into();

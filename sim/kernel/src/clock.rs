@@ -4,6 +4,9 @@
 //! Rates are exact: a reading is a function of virtual time and the faults before it, so no error
 //! adds up.
 
+use std::ops::Add;
+use std::time::Duration;
+
 /// Virtual time: nanoseconds since the run began. No host can read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
@@ -11,15 +14,49 @@ pub struct Time(pub u64);
 impl Time {
     /// Later than any event.
     pub const NEVER: Time = Time(u64::MAX);
+
+    /// The time that has passed since `earlier`; none if that is later.
+    pub fn since(self, earlier: Time) -> Duration {
+        Duration::from_nanos(self.0.saturating_sub(earlier.0))
+    }
 }
+
+impl Add<Duration> for Time {
+    type Output = Time;
+
+    fn add(self, duration: Duration) -> Time {
+        Time(later(self.0, duration))
+    }
+}
+
+/// A reading of one host's `CLOCK_MONOTONIC` in nanoseconds. It is 0 when the run begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Monotonic(pub u64);
+
+impl Add<Duration> for Monotonic {
+    type Output = Monotonic;
+
+    fn add(self, duration: Duration) -> Monotonic {
+        Monotonic(later(self.0, duration))
+    }
+}
+
+/// Saturates, because guests ask for timeouts that stand for "never".
+fn later(nanos: u64, duration: Duration) -> u64 {
+    nanos.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX))
+}
+
+/// A reading of one host's `CLOCK_REALTIME`: nanoseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Wall(pub i64);
 
 /// What a host's clocks show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// `CLOCK_MONOTONIC`, which is 0 when the run begins.
-    pub monotonic_ns: u64,
-    /// `CLOCK_REALTIME`, since the Unix epoch.
-    pub wall_ns: i64,
+    /// The clock that never jumps.
+    pub monotonic: Monotonic,
+    /// The time of day.
+    pub wall: Wall,
 }
 
 /// A change of one host's clocks.
@@ -90,8 +127,8 @@ impl Default for Clocks {
 impl Clocks {
     /// Both clocks at a virtual time.
     pub fn at(&self, time: u64) -> Reading {
-        let wall_ns = self.wall + passed(self.since, time, self.wall_ppm) as i64;
-        Reading { monotonic_ns: self.monotonic(time), wall_ns }
+        let wall = Wall(self.wall + passed(self.since, time, self.wall_ppm) as i64);
+        Reading { monotonic: Monotonic(self.monotonic(time)), wall }
     }
 
     fn monotonic(&self, time: u64) -> u64 {
@@ -153,8 +190,8 @@ mod tests {
             for ahead in [0, 1, 999, 1_000_003, 100_000_000] {
                 let reading = clocks.reading + ahead;
                 let Time(at) = clocks.when(reading, 12_345);
-                assert!(clocks.at(at).monotonic_ns >= reading);
-                assert!(at == 12_345 || clocks.at(at - 1).monotonic_ns < reading);
+                assert!(clocks.at(at).monotonic.0 >= reading);
+                assert!(at == 12_345 || clocks.at(at - 1).monotonic.0 < reading);
             }
         }
     }
@@ -166,8 +203,8 @@ mod tests {
         let before = clocks.at(1_000_000);
         clocks.apply(1_000_000, ClockFault::Drift { ppm: -200_000 });
         assert_eq!(clocks.at(1_000_000), before);
-        assert_eq!(before.monotonic_ns, 1_300_000);
-        assert_eq!(clocks.at(2_000_000).monotonic_ns, 2_100_000);
+        assert_eq!(before.monotonic.0, 1_300_000);
+        assert_eq!(clocks.at(2_000_000).monotonic.0, 2_100_000);
     }
 
     #[test]
@@ -185,10 +222,10 @@ mod tests {
     #[test]
     fn the_wall_clock_drifts_and_freezes_independently() {
         let mut clocks = Clocks::default();
-        let begun = clocks.at(0).wall_ns;
+        let begun = clocks.at(0).wall.0;
         let read = |clocks: &Clocks, time| {
             let now = clocks.at(time);
-            (now.monotonic_ns, now.wall_ns - begun)
+            (now.monotonic.0, now.wall.0 - begun)
         };
         clocks.apply(0, ClockFault::DriftWall { ppm: 200_000 });
         assert_eq!(read(&clocks, 1_000_000), (1_000_000, 1_200_000));
@@ -204,7 +241,7 @@ mod tests {
         let before = clocks.at(5);
         clocks.apply(5, ClockFault::JumpWall { by_ms: -2_000 });
         let after = clocks.at(5);
-        assert_eq!(after.monotonic_ns, before.monotonic_ns);
-        assert_eq!(after.wall_ns, before.wall_ns - 2_000_000_000);
+        assert_eq!(after.monotonic.0, before.monotonic.0);
+        assert_eq!(after.wall.0, before.wall.0 - 2_000_000_000);
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::clock::{ClockFault, Clocks, Reading, Time};
+use crate::clock::{ClockFault, Clocks, Monotonic, Reading, Time};
 use crate::disk::Disk;
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::Stream;
@@ -45,7 +45,7 @@ struct Process<M, T> {
     /// When a `Scheduled::Runnable` is due.
     runnable_at: Option<u64>,
     /// The reading of the monotonic clock at which it wants to be woken.
-    deadline_ns: u64,
+    deadline: Option<Monotonic>,
     /// When a `Scheduled::Deadline` is due; not after the deadline.
     armed_at: u64,
 }
@@ -82,7 +82,7 @@ impl<M, T> Kernel<M, T> {
             waiting: VecDeque::new(),
             batched: 0,
             runnable_at: None,
-            deadline_ns: u64::MAX,
+            deadline: None,
             armed_at: u64::MAX,
         });
         if !std::mem::replace(&mut host.is_powered, true) {
@@ -94,7 +94,7 @@ impl<M, T> Kernel<M, T> {
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         assert!(host.process.take().is_some(), "{} runs a process", host.name);
-        host.storage.disk.kill(self.now);
+        host.storage.disk.kill(Time(self.now));
         host.storage.forget_process();
         self.close_all(id);
     }
@@ -103,7 +103,7 @@ impl<M, T> Kernel<M, T> {
     pub fn power_off(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         (host.process, host.is_powered) = (None, false);
-        host.storage.disk.power_loss(self.now);
+        host.storage.disk.power_loss(Time(self.now));
         host.storage.forget_process();
         self.network.forget(id);
     }
@@ -171,11 +171,12 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Asks for one `Event::Deadline` when the monotonic clock reads `monotonic_ns`, in place of
-    /// any earlier request; for none with `u64::MAX`.
-    pub fn set_deadline(&mut self, id: HostId, monotonic_ns: u64) {
+    /// Asks for one `Event::Deadline` when the monotonic clock reads `deadline`, in place of
+    /// any earlier request, which `None` only withdraws.
+    pub fn set_deadline(&mut self, id: HostId, deadline: Option<Monotonic>) {
         let process = self.hosts[id.0].process();
-        if std::mem::replace(&mut process.deadline_ns, monotonic_ns) > monotonic_ns {
+        let before = std::mem::replace(&mut process.deadline, deadline);
+        if deadline.is_some_and(|deadline| before.is_none_or(|before| deadline < before)) {
             self.arm(id);
         }
     }
@@ -264,10 +265,8 @@ impl<M, T> Kernel<M, T> {
         let Host { process: Some(process), clocks, .. } = &mut self.hosts[id.0] else {
             unreachable!("only processes have deadlines")
         };
-        if process.deadline_ns == u64::MAX {
-            return;
-        }
-        let Time(at) = clocks.when(process.deadline_ns, self.now);
+        let Some(Monotonic(deadline)) = process.deadline else { return };
+        let Time(at) = clocks.when(deadline, self.now);
         if at < process.armed_at {
             process.armed_at = at;
             self.queue.push(at, Scheduled::Deadline(id));
@@ -278,11 +277,11 @@ impl<M, T> Kernel<M, T> {
         let Host { process, clocks, .. } = &mut self.hosts[id.0];
         let process = process.as_mut().filter(|it| it.armed_at == self.now)?;
         process.armed_at = u64::MAX;
-        if clocks.at(self.now).monotonic_ns < process.deadline_ns {
+        if clocks.at(self.now).monotonic < process.deadline? {
             self.arm(id);
             return None;
         }
-        process.deadline_ns = u64::MAX;
+        process.deadline = None;
         Some(Event::Deadline)
     }
 }

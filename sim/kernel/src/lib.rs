@@ -43,7 +43,7 @@ use std::hash::Hasher;
 
 use bytes::Bytes;
 
-pub use self::clock::Time;
+pub use self::clock::{Monotonic, Time};
 use self::disk::{Disk, DiskTimes};
 use self::host::Host;
 pub use self::host::HostId;

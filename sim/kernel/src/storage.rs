@@ -9,7 +9,7 @@ use rand_chacha::rand_core::RngCore;
 use crate::disk::{Disk, LANES, OperationKind};
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::Stream;
-use crate::{Event, HostId, Kernel, Scheduled};
+use crate::{Event, HostId, Kernel, Scheduled, Time};
 
 /// When a process is killed, relative to an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Storage {
 
     /// When the process is to crash, once its operation is issued. The other lane may delay it.
     fn crash_time(&self) -> Option<u64> {
-        let (side, (begins, ends)) = (self.crash_point?.side, self.disk.awaited()?);
+        let (side, (Time(begins), Time(ends))) = (self.crash_point?.side, self.disk.awaited()?);
         Some(match side {
             Side::Before => begins,
             Side::Within => begins + (ends - begins) / 2,
@@ -101,7 +101,7 @@ impl<M, T> Kernel<M, T> {
             return false;
         }
         // On a slow processor, the previous process may have been ahead of time.
-        disk.begin_in(lane, self.departure(id).max(disk.issue_time()));
+        disk.begin_in(lane, Time(self.departure(id)).max(disk.issue_time()));
         true
     }
 
@@ -119,7 +119,7 @@ impl<M, T> Kernel<M, T> {
 
     fn await_lane(&mut self, id: HostId, lane: usize) {
         let storage = &mut self.hosts[id.0].storage;
-        let at = *storage.due[lane].insert(storage.disk.completion_in(lane).max(self.now));
+        let at = *storage.due[lane].insert(storage.disk.completion_in(lane).0.max(self.now));
         self.queue.push(at, Scheduled::Disk(id, lane));
     }
 
@@ -128,7 +128,7 @@ impl<M, T> Kernel<M, T> {
         if storage.due[lane] != Some(self.now) || storage.disk.is_hung() {
             return None;
         }
-        if storage.disk.completion_in(lane) > self.now {
+        if storage.disk.completion_in(lane) > Time(self.now) {
             self.await_lane(id, lane);
             return None;
         }
@@ -166,14 +166,14 @@ impl<M, T> Kernel<M, T> {
 
     /// Hangs a disk: nothing completes until `recover_disk`.
     pub fn hang_disk(&mut self, id: HostId) {
-        self.disk(id).hang(self.now);
+        self.disk(id).hang(self.now());
     }
 
     /// Ends a disk's lasting faults.
     pub fn recover_disk(&mut self, id: HostId) {
         let Storage { disk, due, .. } = &self.hosts[id.0].storage;
         let (was_hung, busy) = (disk.is_hung(), due.map(|it| it.is_some()));
-        disk.recover(self.now);
+        disk.recover(self.now());
         for lane in (0..LANES).filter(|lane| busy[*lane]) {
             self.count_on_host(id, FaultEffect::OperationHung, usize::from(was_hung));
             self.await_lane(id, lane);

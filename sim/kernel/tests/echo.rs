@@ -412,9 +412,9 @@ fn disks_are_rolled_back_damaged_and_wiped() {
 fn a_deadline_follows_the_hosts_clock_and_its_last_setting() {
     let due_after_ms = |faults: &[ClockFault]| {
         let mut world = World::new(1);
-        let now_ns = world.kernel.clocks(SERVER).monotonic_ns;
-        world.kernel.set_deadline(SERVER, now_ns + 100 * MS);
-        world.kernel.set_deadline(SERVER, now_ns + 300 * MS);
+        let now = world.kernel.clocks(SERVER).monotonic;
+        world.kernel.set_deadline(SERVER, Some(now + Duration::from_millis(100)));
+        world.kernel.set_deadline(SERVER, Some(now + Duration::from_millis(300)));
         faults.iter().for_each(|fault| world.kernel.skew_clocks(SERVER, *fault));
         (1..1_000).find(|_| {
             world.run(1);

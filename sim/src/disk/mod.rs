@@ -10,6 +10,7 @@ use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use detcd::storage::disk::{Disk, File, Mapped, Path};
+pub use detsim_kernel::Time;
 use detsim_kernel::disk as kernel;
 pub use detsim_kernel::disk::{DiskTimes, Fault, OperationKind, OperationTime, digest};
 pub use harm::{Change, damaged_file, damaging_change};

@@ -78,7 +78,7 @@ mod tests {
     use detcd::storage::disk::Disk;
 
     use super::*;
-    use crate::disk::DiskTimes;
+    use crate::disk::{DiskTimes, Time};
     use crate::seed::Streams;
 
     fn disk() -> VirtualDisk {
@@ -89,7 +89,7 @@ mod tests {
     fn losing_segments_leaves_the_other_files_durable() {
         let left = |missing| {
             let disk = disk();
-            disk.begin(0);
+            disk.begin(Time(0));
             disk.create_dir_all("wal").unwrap();
             for name in ["0-0.wal", "1-5.wal", "2-9.wal", "2.tmp"] {
                 disk.create(&format!("wal/{name}")).unwrap().write_at(0, b"b").unwrap();

@@ -379,7 +379,10 @@ impl LoopWorld {
     fn with_clients<T>(&mut self, call: impl FnOnce(&mut Clients, &mut ClientHost<'_>) -> T) -> T {
         let Shared { kernel, connections, options, clients, .. } = &mut self.shared;
         let result = call(clients, &mut ClientHost { kernel, connections, options });
-        kernel.set_deadline(CLIENTS, clients.next_deadline().0);
+        // No fault touches the clients' clock, so it reads virtual time.
+        let due = clients.next_deadline();
+        kernel
+            .set_deadline(CLIENTS, (due != Time::NEVER).then_some(detsim_kernel::Monotonic(due.0)));
         while let Some(event) = self.shared.clients.events.pop_front() {
             let event = match event {
                 ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },

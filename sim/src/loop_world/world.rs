@@ -173,7 +173,7 @@ impl Simulation for LoopWorld {
             pending_errors: errors
                 .filter_map(|(it, is_pending)| is_pending.then_some(it))
                 .collect(),
-            busy_until: Time(disk.busy_until()),
+            busy_until: Time(disk.busy_until().0),
         }
     }
 

@@ -14,7 +14,7 @@ mod register;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use detsim::disk::{DiskTimes, VirtualDisk};
+use detsim::disk::{DiskTimes, Time, VirtualDisk};
 use detsim::objects::Judgement;
 use detsim::seed::{Draw, Stream, Streams};
 use madsim::net::NetSim;
@@ -91,7 +91,7 @@ async fn inject_fault(members: &[Member], rng: &mut Stream) {
     match rng.below(4) {
         0 => {
             runtime.kill(id);
-            let at = now().monotonic.as_nanos();
+            let at = Time(now().monotonic.as_nanos());
             if rng.below(2) == 0 {
                 victim.disk.kill(at)
             } else {

@@ -23,7 +23,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::wal::WalSettings;
 use detcd_wire::client::PortRole;
 use detcd_wire::node::{Node, NodeAction, Port};
-use detsim::disk::VirtualDisk;
+use detsim::disk::{Time, VirtualDisk};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::host::{Sleep, TcpListener, TcpStream, now, sleep};
@@ -82,7 +82,7 @@ pub(super) struct Process {
     calls: Vec<(u32, Pending<io::Result<TcpStream>>)>,
     connections: BTreeMap<u32, Connection>,
     /// Job results with their completion times.
-    done: Vec<(u64, Done)>,
+    done: Vec<(Time, Done)>,
     alarm: Pin<Box<Sleep>>,
 }
 
@@ -110,7 +110,7 @@ impl Process {
         let engine = Some(Rc::new(BoltEngine::new(BoltOptions::ETCD)) as Rc<_>);
         let settings = OpenSettings { engine, wal: WalSettings::ETCD, locate: str::to_owned };
         let mut lines = Vec::new();
-        disk.begin(now().monotonic.as_nanos());
+        disk.begin(Time(now().monotonic.as_nanos()));
         let opened = open::open(&files, &config, &settings, &mut lines)
             .map_err(|error| io::Error::other(format!("{name} does not start: {error:?}")))?;
         let mut node = Node::new(config);
@@ -161,7 +161,7 @@ impl Process {
 
     fn finish_jobs(&mut self) {
         let now = now();
-        let is_due = |(at, _): &(u64, Done)| *at <= now.monotonic.as_nanos();
+        let is_due = |(at, _): &(Time, Done)| at.0 <= now.monotonic.as_nanos();
         let (due, later): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.done).into_iter().partition(is_due);
         self.done = later;
@@ -238,7 +238,7 @@ impl Process {
     }
 
     fn perform_action(&mut self, order: NodeAction) {
-        let now_ns = now().monotonic.as_nanos();
+        let begun = Time(now().monotonic.as_nanos());
         match order {
             NodeAction::Connect { connection, host, port, .. } => {
                 let port = port.parse().expect("the flags had numbers");
@@ -250,16 +250,16 @@ impl Process {
                 self.calls.retain(|(called, _)| *called != number);
             }
             NodeAction::Log(job) => {
-                self.disk.begin_in(Lane::Log as usize, now_ns);
+                self.disk.begin_in(Lane::Log as usize, begun);
                 let done = Done::Log(self.log.perform(job));
                 self.done.push((self.disk.completion_in(Lane::Log as usize), done));
             }
             NodeAction::Database(job) => {
-                self.disk.begin_in(Lane::Database as usize, now_ns);
+                self.disk.begin_in(Lane::Database as usize, begun);
                 let done = Done::Database(self.database.perform(job));
                 self.done.push((self.disk.completion_in(Lane::Database as usize), done));
             }
-            NodeAction::Work(work) => self.done.push((now_ns, Done::Work(work.run()))),
+            NodeAction::Work(work) => self.done.push((begun, Done::Work(work.run()))),
             NodeAction::Resolve(host) => unreachable!("all flags spell {host} alike"),
             // These members are never shut down gracefully.
             NodeAction::CloseLog | NodeAction::Ready | NodeAction::Trace(_) => {}
@@ -287,7 +287,7 @@ impl Future for Process {
             if !is_idle || self.node.has_work() {
                 continue;
             }
-            let done = self.done.iter().map(|(at, _)| *at).min().unwrap_or(u64::MAX);
+            let done = self.done.iter().map(|(at, _)| at.0).min().unwrap_or(u64::MAX);
             let due = self.node.next_deadline().as_nanos().min(done);
             let wait = Duration::from_nanos(due.saturating_sub(now().monotonic.as_nanos()));
             self.alarm = Box::pin(sleep(wait));

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use detsim::disk::Time;
 use detsim::objects::Judgement;
 use detsim::seed::{Draw, Stream, Streams};
 
@@ -47,7 +48,7 @@ fn inject_fault(sim: &mut turmoil::Sim<'_>, disks: &[detsim::disk::VirtualDisk],
     match rng.below(4) {
         0 => {
             sim.crash(MEMBERS[victim]);
-            let at = sim.elapsed().as_nanos() as u64;
+            let at = Time(0) + sim.elapsed();
             if rng.below(2) == 0 { disks[victim].kill(at) } else { disks[victim].power_loss(at) }
         }
         1 => others.for_each(|other| sim.partition(MEMBERS[victim], *other)),

@@ -16,7 +16,7 @@ use std::time::Duration;
 use detcd::config::Config;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
-use detsim::disk::{DiskTimes, VirtualDisk};
+use detsim::disk::{DiskTimes, Time, VirtualDisk};
 use detsim::seed::Streams;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -147,7 +147,7 @@ fn acknowledged_writes_survive_a_power_loss() {
     while !sim.step().unwrap() {
         if written.get() == 50 && !is_back.replace(true) {
             sim.crash("n1");
-            disk.power_loss(sim.elapsed().as_nanos() as u64);
+            disk.power_loss(Time(0) + sim.elapsed());
             sim.bounce("n1");
         }
     }

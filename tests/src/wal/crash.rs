@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use detcd::storage::log::{EntryKind, LogEntry, LogImage, LogNumber, LogWrite};
 use detcd::storage::wal::{LogWriter, WalSettings};
-use detsim::disk::{DiskTimes, VirtualDisk};
+use detsim::disk::{DiskTimes, Time, VirtualDisk};
 use detsim::seed::{Draw, Streams};
 
 use super::script::{Script, script};
@@ -25,7 +25,7 @@ fn perform(script: &Script, seed: u64) -> (VirtualDisk, Vec<Promise>) {
     let streams = Streams::new(seed);
     let mut rng = streams.stream("wal/groups");
     let disk = VirtualDisk::new(DiskTimes::STEPS, streams.stream("disk"));
-    disk.begin(0);
+    disk.begin(Time(0));
     let (mut writer, ..) = LogWriter::open(Arc::new(disk.clone()), DIR, SETTINGS).unwrap();
     let mut promises = Vec::new();
     let mut owed = None;
@@ -38,7 +38,7 @@ fn perform(script: &Script, seed: u64) -> (VirtualDisk, Vec<Promise>) {
         if at + 1 == script.writes.len() || rng.below(3) > 0 {
             assert_eq!(writer.commit().unwrap().up_to(), number);
             if let Some(records) = owed.take() {
-                promises.push(Promise { from: disk.completion(), records });
+                promises.push(Promise { from: disk.completion().0, records });
             }
         }
     }
@@ -73,11 +73,11 @@ fn acknowledged_records_survive_any_power_loss() {
     for seed in 0..8 {
         let script = script(seed, 14);
         let (disk, promises) = perform(&script, seed);
-        for moment in 0..=disk.completion() {
+        for moment in 0..=disk.completion().0 {
             let promised = promised_at(&promises, moment);
             for fault_seed in 0..4 {
                 let fork = disk.fork(fault_seed);
-                fork.power_loss(moment);
+                fork.power_loss(Time(moment));
                 let what = format!("seed {seed}, power loss {fault_seed} at {moment}");
                 shortest += usize::from(reopen(&fork, &script, promised, &what) <= promised);
             }
@@ -91,9 +91,9 @@ fn acknowledged_records_survive_any_kill() {
     for seed in 100..108 {
         let script = script(seed, 14);
         let (disk, promises) = perform(&script, seed);
-        for moment in 0..=disk.completion() {
+        for moment in 0..=disk.completion().0 {
             let fork = disk.fork(0);
-            fork.kill(moment);
+            fork.kill(Time(moment));
             let what = format!("seed {seed}, kill at {moment}");
             reopen(&fork, &script, promised_at(&promises, moment), &what);
         }
@@ -128,17 +128,17 @@ fn a_power_loss_during_recovery_is_survived() {
     for seed in 200..203 {
         let script = script(seed, 10);
         let (disk, promises) = perform(&script, seed);
-        for moment in 0..=disk.completion() {
+        for moment in 0..=disk.completion().0 {
             let promised = promised_at(&promises, moment);
             let once = disk.fork(moment);
-            once.power_loss(moment);
+            once.power_loss(Time(moment));
             let recovered = once.fork(0);
-            recovered.begin(moment);
+            recovered.begin(Time(moment));
             let before = recover(&recovered).unwrap();
-            let end = recovered.completion();
+            let end = recovered.completion().0;
             for second in moment..=end {
                 let twice = recovered.fork(second);
-                twice.power_loss(second);
+                twice.power_loss(Time(second));
                 let opened = LogWriter::open(Arc::new(twice.mount()), DIR, SETTINGS);
                 let what = format!("seed {seed}, power losses at {moment} and {second}");
                 let (_, image, _) = opened.unwrap_or_else(|error| panic!("{what}: {error}"));

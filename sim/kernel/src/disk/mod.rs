@@ -21,6 +21,7 @@ mod timing;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -28,6 +29,7 @@ pub use inode::SECTOR;
 pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
+use crate::clock::Time;
 use crate::seed::{Draw, Stream};
 use names::InodeNumber;
 use state::State;
@@ -118,28 +120,28 @@ impl Disk {
     }
 
     /// Sets the time at which the following operations are issued. Time must not go backwards.
-    pub fn begin(&self, now_ns: u64) {
-        self.begin_in(0, now_ns);
+    pub fn begin(&self, now: Time) {
+        self.begin_in(0, now);
     }
 
     /// Like `begin`, for one of the two lanes that take turns on the device.
-    pub fn begin_in(&self, lane: usize, now_ns: u64) {
-        lock(&self.state).queue.begin(lane, now_ns);
+    pub fn begin_in(&self, lane: usize, now: Time) {
+        lock(&self.state).queue.begin(lane, now.0);
     }
 
     /// The time of the last `begin`.
-    pub fn issue_time(&self) -> u64 {
-        lock(&self.state).queue.now()
+    pub fn issue_time(&self) -> Time {
+        Time(lock(&self.state).queue.now())
     }
 
     /// When the last operation since `begin` ends, or the moment of `begin` if there was none.
-    pub fn completion(&self) -> u64 {
+    pub fn completion(&self) -> Time {
         self.completion_in(0)
     }
 
     /// Like `completion`, for one lane. Operations of the other lane may still delay it.
-    pub fn completion_in(&self, lane: usize) -> u64 {
-        lock(&self.state).queue.last_end(lane)
+    pub fn completion_in(&self, lane: usize) -> Time {
+        Time(lock(&self.state).queue.last_end(lane))
     }
 
     /// The number of operations so far.
@@ -164,8 +166,8 @@ impl Disk {
     }
 
     /// When the device completes all queued operations.
-    pub fn busy_until(&self) -> u64 {
-        lock(&self.state).busy_until()
+    pub fn busy_until(&self) -> Time {
+        Time(lock(&self.state).busy_until())
     }
 
     /// How many operations faults have affected so far.
@@ -188,16 +190,16 @@ impl Disk {
         lock(&self.state).queue.times = times;
     }
 
-    /// Simulates process death: undoes the operations that end after `at_ns` and keeps all others.
+    /// Simulates process death: undoes the operations that end after `at` and keeps all others.
     /// Invalidates all handles.
-    pub fn kill(&self, at_ns: u64) {
-        lock(&self.state).kill(at_ns);
+    pub fn kill(&self, at: Time) {
+        lock(&self.state).kill(at.0);
     }
 
-    /// Simulates a power loss: undoes the operations that end after `at_ns` and keeps a legal
+    /// Simulates a power loss: undoes the operations that end after `at` and keeps a legal
     /// subset of the unsynced changes. Invalidates all handles.
-    pub fn power_loss(&self, at_ns: u64) {
-        lock(&self.state).lose_power(at_ns);
+    pub fn power_loss(&self, at: Time) {
+        lock(&self.state).lose_power(at.0);
     }
 
     /// Injects a fault.
@@ -220,8 +222,8 @@ impl Disk {
 
     /// Hangs the device: operations in flight complete only after `recover`. A process issues no
     /// operations meanwhile.
-    pub fn hang(&self, now_ns: u64) {
-        lock(&self.state).faults.hung_since.get_or_insert(now_ns);
+    pub fn hang(&self, now: Time) {
+        lock(&self.state).faults.hung_since.get_or_insert(now.0);
     }
 
     /// Whether the device is hung.
@@ -231,8 +233,8 @@ impl Disk {
 
     /// Ends lasting faults. Returns how long a hang has delayed the operations in flight, or 0 if
     /// the device was not hung.
-    pub fn recover(&self, now_ns: u64) -> u64 {
-        lock(&self.state).recover(now_ns)
+    pub fn recover(&self, now: Time) -> Duration {
+        Duration::from_nanos(lock(&self.state).recover(now.0))
     }
 
     /// Watches for the nth operation of these kinds from now on; `None` stops watching.
@@ -243,8 +245,8 @@ impl Disk {
     }
 
     /// The start and end times of the awaited operation, once issued. It may still be delayed.
-    pub fn awaited(&self) -> Option<(u64, u64)> {
-        lock(&self.state).seen
+    pub fn awaited(&self) -> Option<(Time, Time)> {
+        lock(&self.state).seen.map(|(begins, ends)| (Time(begins), Time(ends)))
     }
 
     /// Copies the content of `other`, including unsynced changes. Invalidates all handles.

@@ -17,13 +17,13 @@ fn seeded(seed: u64) -> Disk {
 /// A file with two sectors of `a`, synced along with its directory. The time is then 4.
 fn with_file() -> (Disk, File) {
     let disk = disk();
-    disk.begin(0);
+    disk.begin(Time(0));
     let mut file = disk.create("f").unwrap();
     file.write_at(0, &[b'a'; 1024]).unwrap();
     file.sync_data().unwrap();
     disk.sync_dir("").unwrap();
-    assert_eq!(disk.completion(), 4);
-    disk.begin(4);
+    assert_eq!(disk.completion(), Time(4));
+    disk.begin(Time(4));
     (disk, file)
 }
 
@@ -32,7 +32,7 @@ fn outcomes(disk: &Disk, at: u64) -> BTreeSet<Vec<u8>> {
     (0..200)
         .map(|seed| {
             let fork = disk.fork(seed);
-            fork.power_loss(at);
+            fork.power_loss(Time(at));
             fork.read_file("f").unwrap()
         })
         .collect()
@@ -62,18 +62,18 @@ fn reads_see_writes_at_once_and_lengths_with_holes() {
 fn operations_complete_in_sequence_in_one_queue() {
     let (disk, mut file) = with_file();
     file.write_at(0, b"b").unwrap();
-    assert_eq!(disk.completion(), 5);
-    disk.begin(100);
-    assert_eq!(disk.completion(), 100);
+    assert_eq!(disk.completion(), Time(5));
+    disk.begin(Time(100));
+    assert_eq!(disk.completion(), Time(100));
     file.sync_data().unwrap();
     disk.create("g").unwrap();
-    assert_eq!(disk.completion(), 102);
+    assert_eq!(disk.completion(), Time(102));
     disk.inject(Fault::SyncTime(OperationTime::constant(50)));
     file.sync_data().unwrap();
-    assert_eq!(disk.completion(), 152);
-    disk.recover(152);
+    assert_eq!(disk.completion(), Time(152));
+    disk.recover(Time(152));
     file.sync_data().unwrap();
-    assert_eq!(disk.completion(), 153);
+    assert_eq!(disk.completion(), Time(153));
 }
 
 #[test]
@@ -84,12 +84,12 @@ fn a_kill_keeps_completed_operations_and_undoes_the_rest() {
     disk.rename("f", "g").unwrap();
     for (at, name, expected) in [(4, "f", "aa"), (5, "f", "ba"), (7, "g", "ba")] {
         let fork = disk.fork(0);
-        fork.kill(at);
+        fork.kill(Time(at));
         let contents = fork.read_file(name).unwrap();
         assert_eq!(sectors(&contents), expected);
         assert_eq!(contents.len(), if at == 7 { 700 } else { 1024 });
     }
-    disk.kill(7);
+    disk.kill(Time(7));
     assert!(file.sync_data().is_err(), "the old process's handles are dead");
     assert!(disk.create("h").is_err());
     assert_eq!(disk.mount().list("").unwrap(), ["g"]);
@@ -118,7 +118,7 @@ fn a_power_loss_can_leave_the_beginning_of_a_write() {
     file.set_len(8 * 512).unwrap();
     file.sync_data().unwrap();
     disk.sync_dir("").unwrap();
-    disk.begin(4);
+    disk.begin(Time(4));
     file.write_at(0, &[b'b'; 8 * 512]).unwrap();
     let is_begun = |sectors: &String| sectors.trim_end_matches('\0') == "bbbb";
     let torn = outcomes(&disk, 5).iter().map(|contents| sectors(contents)).any(|it| is_begun(&it));
@@ -133,7 +133,7 @@ fn each_crash_point_draws_its_own_power_loss() {
             file.sync_data().unwrap();
         }
         file.write_at(0, &[b'b'; 1024]).unwrap();
-        disk.power_loss(1_000);
+        disk.power_loss(Time(1_000));
         sectors(&disk.read_file("f").unwrap())
     };
     let seen: BTreeSet<String> = (1..40).map(survives).collect();
@@ -169,11 +169,11 @@ fn names_are_volatile_until_their_directory_is_synced() {
     disk.create("d/x").unwrap();
     disk.rename("d/x", "d/y").unwrap();
     disk.create("d/z").unwrap();
-    disk.begin(5);
+    disk.begin(Time(5));
     let lists = |disk: &Disk, at| -> BTreeSet<String> {
         let after = (0..100).map(|seed| {
             let fork = disk.fork(seed);
-            fork.power_loss(at);
+            fork.power_loss(Time(at));
             fork.mount().list("d").unwrap().join("")
         });
         after.collect()
@@ -189,7 +189,7 @@ fn an_open_file_survives_rename_and_unlink() {
     disk.rename("f", "g").unwrap();
     disk.remove("g").unwrap();
     disk.sync_dir("").unwrap();
-    disk.begin(100);
+    disk.begin(Time(100));
     disk.create("other").unwrap();
     file.write_at(0, b"z").unwrap();
     let mut byte = [0];
@@ -207,7 +207,7 @@ fn a_lock_is_exclusive_until_its_handle_or_process_goes() {
     assert_eq!(second.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
     drop(file);
     second.try_lock().unwrap();
-    disk.kill(10);
+    disk.kill(Time(10));
     let disk = disk.mount();
     disk.open("f").unwrap().try_lock().unwrap();
     drop(second);
@@ -221,9 +221,9 @@ fn slow_operations_in_flight_complete_soon_after_recovery() {
     for _ in 0..5 {
         file.sync_data().unwrap();
     }
-    assert!(disk.busy_until() >= 5_000_000);
-    disk.recover(1_000_000);
-    assert!((1_000_001..=1_050_000).contains(&disk.busy_until()), "{}", disk.busy_until());
+    assert!(disk.busy_until().0 >= 5_000_000);
+    disk.recover(Time(1_000_000));
+    assert!((1_000_001..=1_050_000).contains(&disk.busy_until().0), "{}", disk.busy_until().0);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn errors_are_injected_once_and_a_full_disk_until_recovery() {
     disk.inject(Fault::Full);
     assert_eq!(file.write_at(0, b"d").unwrap_err().kind(), ErrorKind::StorageFull);
     assert_eq!(disk.create("g").unwrap_err().kind(), ErrorKind::StorageFull);
-    disk.recover(10);
+    disk.recover(Time(10));
     file.write_at(0, b"d").unwrap();
 }
 
@@ -309,14 +309,14 @@ fn a_hung_device_completes_operations_only_after_recovery() {
     let (disk, mut file) = with_file();
     file.write_at(0, &[b'b'; 1024]).unwrap();
     file.sync_data().unwrap();
-    disk.hang(5);
+    disk.hang(Time(5));
     assert!(disk.is_hung());
     let lost = disk.fork(0);
-    lost.kill(1_000);
+    lost.kill(Time(1_000));
     assert_eq!(sectors(&lost.read_file("f").unwrap()), "bb");
     assert!(outcomes(&disk, 1_000).len() > 1, "the sync has not ended");
-    assert_eq!(disk.recover(2_000), 1_995);
-    assert_eq!(disk.completion(), 2_001);
+    assert_eq!(disk.recover(Time(2_000)), Duration::from_nanos(1_995));
+    assert_eq!(disk.completion(), Time(2_001));
     assert_eq!(outcomes(&disk, 2_001).len(), 1);
 }
 
@@ -340,7 +340,7 @@ fn a_power_loss_exposes_a_lying_sync_unless_the_disk_recovered() {
     let written = |makes_up: bool| {
         (0..20).filter(move |seed| {
             let disk = seeded(*seed);
-            disk.begin(0);
+            disk.begin(Time(0));
             disk.inject(Fault::SyncsLie);
             let mut file = disk.create("a").expect("there is room");
             file.write_at(0, b"kept").expect("there is room");
@@ -350,7 +350,7 @@ fn a_power_loss_exposes_a_lying_sync_unless_the_disk_recovered() {
             if makes_up {
                 disk.recover(now);
             }
-            disk.power_loss(now + 1_000_000_000);
+            disk.power_loss(now + Duration::from_secs(1));
             disk.read_file("a").is_ok_and(|bytes| bytes == b"kept")
         })
     };
@@ -362,7 +362,7 @@ fn a_power_loss_exposes_a_lying_sync_unless_the_disk_recovered() {
 fn names_that_a_lying_disk_synced_may_be_gone() {
     let kept = (0..20).filter(|seed| {
         let disk = seeded(*seed);
-        disk.begin(0);
+        disk.begin(Time(0));
         disk.inject(Fault::NamesLie);
         disk.create("a").expect("there is room");
         disk.sync_dir("").expect("it says so");
@@ -375,7 +375,7 @@ fn names_that_a_lying_disk_synced_may_be_gone() {
 #[test]
 fn content_can_be_restored_from_a_fork() {
     let disk = disk();
-    disk.begin(0);
+    disk.begin(Time(0));
     let mut file = disk.create("a").expect("there is room");
     file.write_at(0, b"old").expect("there is room");
     let aside = disk.fork(7);
@@ -392,37 +392,37 @@ fn content_can_be_restored_from_a_fork() {
 #[test]
 fn the_awaited_operation_reports_its_start_and_end_times() {
     let disk = disk();
-    disk.begin(100);
+    disk.begin(Time(100));
     disk.await_operation(Some((&[OperationKind::Sync], 2)));
     let mut file = disk.create("a").expect("there is room");
     file.sync_data().expect("it can");
     assert_eq!(disk.awaited(), None);
     file.write_at(0, b"x").expect("there is room");
     file.sync_data().expect("it can");
-    assert_eq!(disk.awaited(), Some((103, 104)));
+    assert_eq!(disk.awaited(), Some((Time(103), Time(104))));
     file.sync_data().expect("it can");
-    assert_eq!(disk.awaited(), Some((103, 104)), "the first that was awaited");
+    assert_eq!(disk.awaited(), Some((Time(103), Time(104))), "the first that was awaited");
 }
 
 #[test]
 fn two_lanes_interleave_and_roll_back_to_any_point() {
     let disk = disk();
-    disk.begin_in(1, 0);
+    disk.begin_in(1, Time(0));
     disk.await_operation(Some((&[OperationKind::Sync], 1)));
     let mut database = disk.create("db").unwrap();
     database.write_at(0, b"rows").unwrap();
     database.sync_data().unwrap();
     disk.create("db2").unwrap();
-    assert_eq!((disk.completion_in(1), disk.awaited()), (4, Some((2, 3))));
-    disk.begin_in(0, 1);
+    assert_eq!((disk.completion_in(1), disk.awaited()), (Time(4), Some((Time(2), Time(3)))));
+    disk.begin_in(0, Time(1));
     let mut log = disk.create("log").unwrap();
     log.write_at(0, b"entry").unwrap();
     // The order: create db, write db, create log, sync db, write log, create db2.
-    assert_eq!((disk.completion_in(0), disk.completion_in(1)), (5, 6));
-    assert_eq!(disk.awaited(), Some((3, 4)));
+    assert_eq!((disk.completion_in(0), disk.completion_in(1)), (Time(5), Time(6)));
+    assert_eq!(disk.awaited(), Some((Time(3), Time(4))));
     let killed_at = |moment| {
         let fork = disk.fork(0);
-        fork.kill(moment);
+        fork.kill(Time(moment));
         (fork.names("").join(" "), fork.read_file("log").unwrap_or_default().len())
     };
     assert_eq!(killed_at(2), ("db".to_owned(), 0));

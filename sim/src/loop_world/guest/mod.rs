@@ -71,8 +71,13 @@ pub struct Detcd {
 /// What a host's clocks show, as the member takes it.
 pub fn now(kernel: &Kernel, host: HostId) -> Now {
     let reading = kernel.clocks(host);
-    let monotonic = Monotonic::from_nanos(reading.monotonic_ns);
-    Now { monotonic, wall: Wall::from_unix_nanos(reading.wall_ns) }
+    let monotonic = Monotonic::from_nanos(reading.monotonic.0);
+    Now { monotonic, wall: Wall::from_unix_nanos(reading.wall.0) }
+}
+
+/// A deadline of the member, as the kernel takes it.
+fn deadline(at: Monotonic) -> Option<detsim_kernel::Monotonic> {
+    (at != Monotonic::NEVER).then(|| detsim_kernel::Monotonic(at.as_nanos()))
 }
 
 impl Detcd {
@@ -116,11 +121,11 @@ impl Detcd {
         for _ in 0..TURN_STEPS {
             self.step(world, now)?;
             if !self.has_work() {
-                world.kernel.set_deadline(host, self.node.next_deadline().as_nanos());
+                world.kernel.set_deadline(host, deadline(self.node.next_deadline()));
                 return Ok(());
             }
         }
-        world.kernel.set_deadline(host, now.monotonic.as_nanos());
+        world.kernel.set_deadline(host, deadline(now.monotonic));
         Ok(())
     }
 

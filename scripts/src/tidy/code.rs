@@ -22,6 +22,7 @@ const REAL: &[&str] = &[
     "server/shell/",
     "server/os/",
     "sim/process/",
+    "sim/servers/",
     "sim/campaign/",
     "sim/cli/",
     "scripts/",

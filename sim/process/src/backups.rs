@@ -8,21 +8,11 @@ use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim::backup;
 use detsim::capability::Capability;
 use detsim_record::{Imported, MemberIndex, Outcome};
-use serde_json::Value;
+use detsim_servers::tool;
 
-use super::ProcessWorld;
+use super::{ProcessWorld, failed};
 use detsim::fault::BackupDamage;
 use detsim::world::{BackupStatus, Backups, Exit, Restore, World, WorldError, WorldEvent};
-
-/// The last error message of a failed tool.
-fn exit_reason(stderr: &[u8]) -> String {
-    let given = String::from_utf8_lossy(stderr);
-    let mut errors = given.lines().filter_map(|line| line.strip_prefix("Error: "));
-    match errors.next_back() {
-        Some(error) => error.to_owned(),
-        None => given.trim_end().lines().next_back().unwrap_or_default().to_owned(),
-    }
-}
 
 /// Runs a tool to completion.
 fn run(command: &mut Command) -> Result<Output, WorldError> {
@@ -35,27 +25,24 @@ fn run(command: &mut Command) -> Result<Output, WorldError> {
 
 /// The exit status of a failed tool.
 fn exit(output: &Output) -> Exit {
-    Exit { code: output.status.code().unwrap_or(-1), reason: exit_reason(&output.stderr) }
+    Exit { code: output.status.code().unwrap_or(-1), reason: tool::exit_reason(&output.stderr) }
 }
 
 impl Backups for ProcessWorld {
     /// Restores a data directory, synchronously.
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
-        let is_switch = |name: &str| ["mark-compacted", "skip-hash-check"].contains(&name);
-        let flags = self.servers[0].translate(restore.flags.clone())?;
-        let arguments = flags.iter().map(|(name, value)| match is_switch(name) {
-            true => format!("--{name}"),
-            false => format!("--{name}={}", self.addresses.localize(value)),
-        });
-        let arguments: Vec<String> = arguments.collect();
+        let mut restore = restore.clone();
+        restore.flags.iter_mut().for_each(|(_, value)| *value = self.addresses.localize(value));
         let file = self.backup_file(&restore.from);
+        let arguments =
+            tool::restore_arguments(&self.servers[0], &file, &restore).map_err(failed)?;
         let host = &mut self.members[member].host;
         if restore.wipe {
             host.wipe()?;
         }
         let mut command = Command::new(&utl);
-        command.args(["snapshot", "restore"]).arg(&file).args(arguments);
+        command.args(arguments);
         self.run_tool(member, command)
     }
 
@@ -67,7 +54,7 @@ impl Backups for ProcessWorld {
     ) -> Result<(), WorldError> {
         let utl = self.servers[0].utility();
         let mut command = Command::new(utl);
-        command.arg("defrag").arg(format!("--data-dir={data_dir}"));
+        command.args(tool::defragment_arguments(data_dir));
         self.run_tool(member, command)
     }
 
@@ -75,20 +62,12 @@ impl Backups for ProcessWorld {
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let utl = self.servers[0].utility();
         let mut command = Command::new(&utl);
-        command.args(["snapshot", "status", "--write-out=json"]).arg(self.backup_file(name));
+        command.args(tool::status_arguments(&self.backup_file(name)));
         let output = run(&mut command)?;
         if !output.status.success() {
             return Ok(Err(exit(&output)));
         }
-        let printed: Value = serde_json::from_slice(&output.stdout)
-            .map_err(|error| WorldError::Harness(format!("{}: {error}", utl.display())))?;
-        let number = |name: &str| printed[name].as_u64().unwrap_or_default();
-        Ok(Ok(BackupStatus {
-            hash: number("hash") as u32,
-            revision: number("revision") as i64,
-            keys: number("totalKey"),
-            size_bytes: number("totalSize"),
-        }))
+        tool::parse_status(&output.stdout).map(Ok).map_err(failed)
     }
 
     fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {

@@ -8,11 +8,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use detsim_record::{
-    Directory, Evidence, LOG_LINES_MAX, LogEvent, LogLevel, MemberIndex, MemberLog, RaftRole,
-    RaftState, Time,
-};
-use serde_json::{Map, Value};
+use detsim_record::{Directory, Evidence, LOG_LINES_MAX, LogEvent, MemberIndex, MemberLog, Time};
+use detsim_servers::log::{parse_timed, role};
 
 use super::ProcessWorld;
 
@@ -20,9 +17,6 @@ const SECOND_NS: i64 = 1_000_000_000;
 const DAY_NS: i64 = 86_400 * SECOND_NS;
 /// Time zones differ by multiples of this.
 const ZONE_NS: i64 = 900 * SECOND_NS;
-
-/// The characters at the start of a line in which its time and level are looked for.
-const HEAD_CHARS: usize = 64;
 
 impl ProcessWorld {
     /// Reads what the members left, which have ended. The directory lives as long as the result.
@@ -73,7 +67,7 @@ fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<
     let (mut events, mut timed) = (Vec::new(), 0);
     let (mut last, mut zone_ns) = (started, None);
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
-        let (time_of_day_ns, mut event) = parse(line);
+        let (time_of_day_ns, mut event) = parse_timed(line);
         if let Some(time_of_day_ns) = time_of_day_ns {
             let ahead = time_of_day_ns - began_unix_ns - last.0 as i64;
             let zone = *zone_ns.get_or_insert(ahead - nearest(ahead, ZONE_NS));
@@ -94,99 +88,10 @@ fn nearest(value: i64, period: i64) -> i64 {
     (value + period / 2).rem_euclid(period) - period / 2
 }
 
-/// A line, yet without its time on the run's clock, and its time of day in nanoseconds.
-fn parse(line: &str) -> (Option<i64>, LogEvent) {
-    let at = Time::ZERO;
-    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else {
-        let head = line.char_indices().nth(HEAD_CHARS).map_or(line, |(end, _)| &line[..end]);
-        let level =
-            head.split([' ', '\t', ':', '[', ']']).find_map(level).unwrap_or(LogLevel::Info);
-        let message = line.to_owned();
-        return (time_of_day(head), LogEvent { at, level, message, fields: Vec::new() });
-    };
-    let text = |value: Value| match value {
-        Value::String(text) => text,
-        other => other.to_string(),
-    };
-    // The logger and the caller say nothing about the cluster; the file has them.
-    let [time, severity, message, _, _] = ["ts", "level", "msg", "logger", "caller"]
-        .map(|name| fields.remove(name).map(text).unwrap_or_default());
-    let level = level(&severity).unwrap_or(LogLevel::Info);
-    let fields = fields.into_iter().map(|(name, value)| (name.into(), text(value))).collect();
-    (time_of_day(&time), LogEvent { at, level, message, fields })
-}
-
-/// A level as zap, etcd 3.4's capnslog, a tool or the Go runtime writes it.
-fn level(word: &str) -> Option<LogLevel> {
-    Some(match word {
-        "debug" | "D" => LogLevel::Debug,
-        "info" | "INFO" | "I" | "N" => LogLevel::Info,
-        "warn" | "WARN" | "WARNING" | "W" => LogLevel::Warn,
-        "error" | "Error" | "ERROR" | "E" => LogLevel::Error,
-        "fatal" | "panic" | "dpanic" | "C" => LogLevel::Fatal,
-        _ => return None,
-    })
-}
-
-/// The first `HH:MM:SS` in a text, with its fraction, in nanoseconds.
-fn time_of_day(text: &str) -> Option<i64> {
-    let colon = text.find(':')?;
-    let clock = text.get(colon.checked_sub(2)?..)?;
-    let end = clock.find(|it: char| !it.is_ascii_digit() && !matches!(it, ':' | '.'));
-    let mut parts = clock[..end.unwrap_or(clock.len())].split(':');
-    let mut part = || parts.next()?.parse::<f64>().ok().filter(|it| *it < 61.0);
-    let seconds = part()? * 3_600.0 + part()? * 60.0 + part()?;
-    Some((seconds * 1e9).round() as i64)
-}
-
-/// The last raft state that the log of one process tells.
-pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
-    let changes = log.lines().filter(|line| line.contains(" at term "));
-    changes.fold(None, |before, line| role(&parse(line).1, before, (member, 0)).or(before))
-}
-
-/// The raft state after a line that tells a change of role or leader.
-fn role(
-    line: &LogEvent,
-    before: Option<RaftState>,
-    (member, incarnation): (MemberIndex, u32),
-) -> Option<RaftState> {
-    let (change, term) = line.message.rsplit_once(" at term ")?;
-    let term = term.split_whitespace().next()?.parse().ok()?;
-    let id = |text: &str| u64::from_str_radix(text, 16).ok();
-    let words: Vec<&str> = change.split_whitespace().collect();
-    let (identity, role, leader) = match words[..] {
-        [.., identity, "became", role] => match role {
-            "follower" => (id(identity)?, RaftRole::Follower, 0),
-            "pre-candidate" => (id(identity)?, RaftRole::PreCandidate, 0),
-            "candidate" => (id(identity)?, RaftRole::Candidate, 0),
-            "leader" => (id(identity)?, RaftRole::Leader, id(identity)?),
-            _ => return None,
-        },
-        [.., "elected", "leader", leader] | [.., "changed", "leader", "from", _, "to", leader] => {
-            (before?.identity, before?.role, id(leader)?)
-        }
-        [.., "lost", "leader", _] => (before?.identity, before?.role, 0),
-        _ => return None,
-    };
-    let (at, cluster, vote, commit, last_index) = (line.at, 0, 0, 0, 0);
-    Some(RaftState {
-        at,
-        cluster,
-        member,
-        identity,
-        incarnation,
-        term,
-        vote,
-        role,
-        leader,
-        commit,
-        last_index,
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use detsim_record::LogLevel;
+
     use super::*;
 
     /// The lines of a process from second 1 to 9 of a run that began at 23:59:58 UTC.
@@ -218,23 +123,5 @@ mod tests {
             "[WARNING] old flag\n2024-10-03 23:59:59.5 I | up\npanic: why\n\n\tmain.go:12 +0x1";
         assert_eq!(millis(log), [1_000, 1_500, 9_000, 9_000]);
         assert_eq!(read(log)[2].level, LogLevel::Fatal);
-    }
-
-    #[test]
-    fn roles_and_leaders_are_followed() {
-        let log = "a became follower at term 1\n\
-                   a cast MsgVote for b [logterm: 1, index: 3] at term 2\n\
-                   raft.node: a elected leader b at term 2\n\
-                   raft.node: a changed leader from b to c at term 3\n\
-                   raft.node: a lost leader c at term 3\n\
-                   raft2024/10/03 23:59:59 INFO: a became leader at term 4";
-        let mut states: Vec<RaftState> = Vec::new();
-        for line in read(log) {
-            states.extend(role(&line, states.last().copied(), (MemberIndex(0), 0)));
-        }
-        let seen: Vec<_> = states.iter().map(|it| (it.role, it.term, it.leader)).collect();
-        let follows = |term, leader| (RaftRole::Follower, term, leader);
-        let leads = (RaftRole::Leader, 4, 0xa);
-        assert_eq!(seen, [follows(1, 0), follows(2, 0xb), follows(3, 0xc), follows(3, 0), leads]);
     }
 }

@@ -16,9 +16,9 @@ use std::time::Instant;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::files::{copy_folder, empty};
-use super::log;
 use super::small_disk::SmallDisk;
 use detsim::world::{Exit, WorldError};
+use detsim_servers::log;
 
 /// A member's directory and process.
 #[derive(Debug)]

@@ -1,10 +1,9 @@
-//! How a member is started: which program it runs, and with which command line.
+//! How a member is started: its command line.
 
-use super::ProcessWorld;
-use super::server::{Server, cannot};
-use detsim::language::flags::SERVER;
+use super::{ProcessWorld, failed};
 use detsim::world::{Hosts, Launch, WorldError};
 use detsim_record::MemberIndex;
+use detsim_servers::{Place, Server, add_defaults};
 
 impl ProcessWorld {
     /// A member's command line: the requested flags, mapped to this world's addresses and
@@ -16,8 +15,7 @@ impl ProcessWorld {
         launch: &Launch,
     ) -> Result<Vec<String>, WorldError> {
         let host = &self.members[member].host;
-        let flags = launch.flags.iter().filter(|(name, _)| name != SERVER).cloned();
-        let mut flags = server.translate(flags.collect())?;
+        let mut flags = server.flags(launch).map_err(failed)?;
         for (name, value) in &mut flags {
             *value = match name.as_str() {
                 "data-dir" | "wal-dir" if !value.is_empty() => {
@@ -26,20 +24,14 @@ impl ProcessWorld {
                 _ => self.addresses.localize(value),
             };
         }
-        let defaults = [
-            ("name", self.names[member].0.clone()),
-            ("data-dir", host.data("data").display().to_string()),
-            ("listen-peer-urls", self.peer_url(member)),
-            ("initial-advertise-peer-urls", self.peer_url(member)),
-            ("listen-client-urls", self.client_url(member)),
-            ("advertise-client-urls", self.client_url(member)),
-        ];
+        let place = Place {
+            name: self.names[member].0.clone(),
+            data_dir: host.data("data").display().to_string(),
+            peer_url: self.peer_url(member),
+            client_url: self.client_url(member),
+        };
         let tls = self.sockets.tls.iter().flat_map(|tls| tls.flags());
-        for (name, value) in defaults.into_iter().chain(tls) {
-            if !flags.iter().any(|(flag, _)| flag == name) {
-                flags.push((name.to_owned(), value));
-            }
-        }
+        add_defaults(&mut flags, place.flags().into_iter().chain(tls));
         if self.relays.is_some() {
             let (relay, behind) =
                 (self.addresses.peer(member), self.addresses.behind_relay(member));
@@ -52,17 +44,6 @@ impl ProcessWorld {
                 *value = value.replace(&relay, &behind);
             }
         }
-        Ok(flags.into_iter().map(|(name, value)| format!("--{name}={value}")).collect())
-    }
-
-    /// The server that a launch selects.
-    pub(super) fn server(&self, launch: &Launch) -> Result<&Server, WorldError> {
-        let number = launch.flags.iter().find(|(name, _)| name == SERVER);
-        let number = number.map_or("1", |(_, number)| number);
-        let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-        match index.and_then(|index| self.servers.get(index)) {
-            Some(server) => Ok(server),
-            None => Err(cannot(format!("run server {number}: name it with another --server"))),
-        }
+        Ok(detsim_servers::arguments(&flags))
     }
 }

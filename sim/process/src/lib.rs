@@ -19,12 +19,9 @@ mod evidence;
 mod faults;
 mod files;
 mod host;
-mod known;
 mod launch;
 pub mod load;
-mod log;
 mod relay;
-mod server;
 mod small_disk;
 mod status;
 mod tls;
@@ -42,18 +39,19 @@ use detsim::world::{
     WorldEvent,
 };
 use detsim_record::{Call, Evidence, MemberIndex, MemberName, OpId, PerMember, Time, file_stem};
+use detsim_servers::{Server, ServerError, log};
 
 pub use self::files::copy_folder;
-pub use self::server::version;
 
 use self::address::{Addresses, MEMBERS_MAX};
 use self::clients::{ClientHost, Endpoint};
 use self::files::Scratch;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
-use self::server::Server;
 use self::small_disk::SmallDisk;
 use self::tls::Tls;
+
+const NAME: &str = "process";
 
 /// How often to poll for exited processes.
 const REAP_EVERY: Duration = Duration::from_millis(5);
@@ -118,6 +116,10 @@ const fn direct(member: MemberIndex) -> usize {
     2 * member.0 + 1
 }
 
+fn failed(error: ServerError) -> WorldError {
+    error.in_world(NAME)
+}
+
 /// What a world with these servers can do, of what is needed. Relays and small disks change how
 /// members run, so a world has them only on demand.
 fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
@@ -157,7 +159,7 @@ impl ProcessWorld {
     ///
     /// If a program is neither etcd nor detcd, or no ports are free.
     pub fn new(programs: &[&Path], needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
-        let servers = server::identify(programs)?;
+        let servers = detsim_servers::identify(programs).map_err(failed)?;
         let capabilities = capabilities(&servers, needs);
         let began = Instant::now();
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -251,7 +253,7 @@ impl ProcessWorld {
 
 impl World for ProcessWorld {
     fn name(&self) -> &'static str {
-        "process"
+        NAME
     }
 
     fn capabilities(&self) -> &Capabilities {
@@ -312,7 +314,8 @@ impl Hosts for ProcessWorld {
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         let member = MemberIndex(self.members.len());
         if self.members.len() == MEMBERS_MAX {
-            return Err(server::cannot(format!("hold more than {MEMBERS_MAX} members")));
+            let what = format!("hold more than {MEMBERS_MAX} members");
+            return Err(WorldError::Unsupported { world: NAME, what });
         }
         let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
         let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
@@ -338,7 +341,7 @@ impl Hosts for ProcessWorld {
             let name = &self.names[member].0;
             return Err(WorldError::Harness(format!("{name} is already running")));
         }
-        let server = self.server(launch)?;
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
         let arguments = self.arguments(member, server, launch)?;
         let (program, version) = (server.program.clone(), server.version.clone());
         let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));

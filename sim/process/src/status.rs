@@ -7,8 +7,9 @@ use detcd::api::ApiError;
 use detcd::member::io::Credentials;
 use detsim::world::{MemberStatus, WorldEvent};
 use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
+use detsim_servers::log;
 
-use crate::{ProcessWorld, direct, evidence};
+use crate::{ProcessWorld, direct};
 
 /// A member answers from memory or not at all.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -34,7 +35,7 @@ impl ProcessWorld {
                 leader
             }
             Outcome::Fail(error) if REFUSALS.contains(&&*error) => {
-                let logged = evidence::last_role(&self.members[member].host.log(), member);
+                let logged = log::last_role(&self.members[member].host.log(), member);
                 status.term = logged.map_or(0, |it| it.term);
                 logged.map_or(0, |it| it.leader)
             }
@@ -63,7 +64,7 @@ impl ProcessWorld {
         probed.identity = match &outcome {
             Outcome::Ok(reply) => Some(reply.header.member_id),
             _ if probed.identity.is_some() => probed.identity,
-            _ => evidence::last_role(&probed.host.log(), member).map(|it| it.identity),
+            _ => log::last_role(&probed.host.log(), member).map(|it| it.identity),
         };
         Some(outcome)
     }

@@ -14,8 +14,9 @@ use detsim_campaign::folder::{Folder, write};
 use detsim_campaign::library::shown;
 use detsim_campaign::worlds::named;
 use detsim_campaign::{Usage, time};
+use detsim_process::ProcessWorld;
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
-use detsim_process::{ProcessWorld, version};
+use detsim_servers::Server;
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);
@@ -168,7 +169,8 @@ pub(crate) fn servers(command: &Servers) -> Result<u8, Usage> {
     let mut servers =
         command.servers.iter().map(|given| named(given)).collect::<Result<Vec<_>, _>>()?;
     for (name, program) in &mut servers {
-        *name = version(program).map_err(|error| Usage(format!("--server: {error}")))?;
+        let server = Server::identify(program);
+        *name = server.map_err(|error| Usage(format!("--server: {error}")))?.version;
     }
     for index in 1..servers.len() {
         let (before, rest) = servers.split_at_mut(index);

@@ -3,7 +3,7 @@
 
 use detsim_record::FaultKind;
 
-use detsim::world::{Bypass, KnownDefect};
+use detsim_harness::world::{Bypass, KnownDefect};
 
 /// Each defect with the affected minor versions of etcd 3.
 const KNOWN: [(std::ops::RangeInclusive<u32>, KnownDefect); 5] = [

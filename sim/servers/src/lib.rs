@@ -1,0 +1,42 @@
+//! What worlds know about real `etcd` and `detcd` binaries: their releases, flags, logs, tools and
+//! known defects.
+
+mod flags;
+mod known;
+pub mod log;
+mod server;
+pub mod tool;
+
+use std::fmt::Display;
+use std::path::Path;
+
+use detsim_harness::world::WorldError;
+use thiserror::Error;
+
+pub use self::flags::{Flags, Place, add_defaults, arguments};
+pub use self::server::{Release, Server, choose, identify};
+
+/// A server cannot do what is asked.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ServerError {
+    /// Its release lacks something. This is what was asked, as a verb phrase.
+    #[error("cannot {0}")]
+    Unsupported(String),
+    /// The program cannot be found, read, run or understood.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+impl ServerError {
+    /// The error of the world with this name.
+    pub fn in_world(self, world: &'static str) -> WorldError {
+        match self {
+            ServerError::Unsupported(what) => WorldError::Unsupported { world, what },
+            ServerError::Unusable(why) => WorldError::Harness(why),
+        }
+    }
+
+    fn unusable(path: &Path, why: impl Display) -> ServerError {
+        ServerError::Unusable(format!("{}: {why}", path.display()))
+    }
+}

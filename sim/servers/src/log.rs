@@ -1,0 +1,212 @@
+//! Reads a member's log: its lines, the raft roles in them, and why the process exited.
+//!
+//! etcd writes one JSON object a line; what the Go runtime or the flag parser prints is plain text.
+
+use detsim_record::{LogEvent, LogLevel, MemberIndex, RaftRole, RaftState, Time};
+use serde_json::{Map, Value};
+
+/// The characters at the start of a line in which its time and level are looked for.
+const HEAD_CHARS: usize = 64;
+
+/// Whether a line has the text: in its raw form, or in one of its fields once unescaped.
+pub fn contains(log: &str, text: &str) -> bool {
+    log.lines().any(|line| {
+        line.contains(text)
+            || serde_json::from_str::<Value>(line).is_ok_and(|fields| has_text(&fields, text))
+    })
+}
+
+fn has_text(value: &Value, text: &str) -> bool {
+    match value {
+        Value::String(field) => field.contains(text),
+        Value::Array(items) => items.iter().any(|item| has_text(item, text)),
+        Value::Object(fields) => fields.values().any(|field| has_text(field, text)),
+        _ => false,
+    }
+}
+
+/// Why the process exited. In order of preference: the `error` field or message of the last fatal
+/// line, the panic message, the last error, the last warning with an error, the last line.
+pub fn exit_reason(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    let parsed: Vec<Value> =
+        lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let last = |levels: &[&str], must_carry_error: bool| {
+        parsed.iter().rev().find_map(|line| {
+            let is_level = line["level"].as_str().is_some_and(|level| levels.contains(&level));
+            let error = line["error"].as_str();
+            let given = if must_carry_error { error } else { error.or(line["msg"].as_str()) };
+            given.filter(|_| is_level).map(str::to_owned)
+        })
+    };
+    let panicked =
+        || lines.iter().rev().find_map(|line| Some(line.strip_prefix("panic: ")?.to_owned()));
+    last(&["fatal", "panic"], false)
+        .or_else(panicked)
+        .or_else(|| last(&["error"], false))
+        .or_else(|| last(&["warn"], true))
+        .or_else(|| lines.last().map(|line| (*line).to_owned()))
+        .unwrap_or_default()
+}
+
+/// A line as an event, yet without its time on the run's clock.
+pub fn parse(line: &str) -> LogEvent {
+    parse_timed(line).1
+}
+
+/// The same, after the time of day that the line tells, in nanoseconds.
+pub fn parse_timed(line: &str) -> (Option<i64>, LogEvent) {
+    let at = Time::ZERO;
+    let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(line) else {
+        let head = line.char_indices().nth(HEAD_CHARS).map_or(line, |(end, _)| &line[..end]);
+        let level =
+            head.split([' ', '\t', ':', '[', ']']).find_map(level).unwrap_or(LogLevel::Info);
+        let message = line.to_owned();
+        return (time_of_day(head), LogEvent { at, level, message, fields: Vec::new() });
+    };
+    let text = |value: Value| match value {
+        Value::String(text) => text,
+        other => other.to_string(),
+    };
+    // The logger and the caller say nothing about the cluster; the file has them.
+    let [time, severity, message, _, _] = ["ts", "level", "msg", "logger", "caller"]
+        .map(|name| fields.remove(name).map(text).unwrap_or_default());
+    let level = level(&severity).unwrap_or(LogLevel::Info);
+    let fields = fields.into_iter().map(|(name, value)| (name.into(), text(value))).collect();
+    (time_of_day(&time), LogEvent { at, level, message, fields })
+}
+
+/// A level as zap, etcd 3.4's capnslog, a tool or the Go runtime writes it.
+fn level(word: &str) -> Option<LogLevel> {
+    Some(match word {
+        "debug" | "D" => LogLevel::Debug,
+        "info" | "INFO" | "I" | "N" => LogLevel::Info,
+        "warn" | "WARN" | "WARNING" | "W" => LogLevel::Warn,
+        "error" | "Error" | "ERROR" | "E" => LogLevel::Error,
+        "fatal" | "panic" | "dpanic" | "C" => LogLevel::Fatal,
+        _ => return None,
+    })
+}
+
+/// The first `HH:MM:SS` in a text, with its fraction, in nanoseconds.
+fn time_of_day(text: &str) -> Option<i64> {
+    let colon = text.find(':')?;
+    let clock = text.get(colon.checked_sub(2)?..)?;
+    let end = clock.find(|it: char| !it.is_ascii_digit() && !matches!(it, ':' | '.'));
+    let mut parts = clock[..end.unwrap_or(clock.len())].split(':');
+    let mut part = || parts.next()?.parse::<f64>().ok().filter(|it| *it < 61.0);
+    let seconds = part()? * 3_600.0 + part()? * 60.0 + part()?;
+    Some((seconds * 1e9).round() as i64)
+}
+
+/// The last raft state that the log of one process tells.
+pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
+    let changes = log.lines().filter(|line| line.contains(" at term "));
+    changes.fold(None, |before, line| role(&parse(line), before, (member, 0)).or(before))
+}
+
+/// The raft state after a line that tells a change of role or leader.
+pub fn role(
+    line: &LogEvent,
+    before: Option<RaftState>,
+    (member, incarnation): (MemberIndex, u32),
+) -> Option<RaftState> {
+    let (change, term) = line.message.rsplit_once(" at term ")?;
+    let term = term.split_whitespace().next()?.parse().ok()?;
+    let id = |text: &str| u64::from_str_radix(text, 16).ok();
+    let words: Vec<&str> = change.split_whitespace().collect();
+    let (identity, role, leader) = match words[..] {
+        [.., identity, "became", role] => match role {
+            "follower" => (id(identity)?, RaftRole::Follower, 0),
+            "pre-candidate" => (id(identity)?, RaftRole::PreCandidate, 0),
+            "candidate" => (id(identity)?, RaftRole::Candidate, 0),
+            "leader" => (id(identity)?, RaftRole::Leader, id(identity)?),
+            _ => return None,
+        },
+        [.., "elected", "leader", leader] | [.., "changed", "leader", "from", _, "to", leader] => {
+            (before?.identity, before?.role, id(leader)?)
+        }
+        [.., "lost", "leader", _] => (before?.identity, before?.role, 0),
+        _ => return None,
+    };
+    let (at, cluster, vote, commit, last_index) = (line.at, 0, 0, 0, 0);
+    Some(RaftState {
+        at,
+        cluster,
+        member,
+        identity,
+        incarnation,
+        term,
+        vote,
+        role,
+        leader,
+        commit,
+        last_index,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const JOIN: &str = concat!(
+        "{\"level\":\"warn\",\"msg\":\"failed to get cluster response\",\"error\":\"refused\"}\n",
+        "{\"level\":\"error\",\"msg\":\"bootstrap failed\",\"error\":\"cannot fetch\"}\n",
+        "{\"level\":\"fatal\",\"msg\":\"discovery failed\",\"error\":\"no \\\"peer\\\" urls\"}\n",
+    );
+
+    #[test]
+    fn the_error_of_the_fatal_line_is_the_reason() {
+        assert_eq!(exit_reason(JOIN), "no \"peer\" urls");
+    }
+
+    #[test]
+    fn a_fatal_line_without_error_gives_its_message() {
+        assert_eq!(
+            exit_reason("{\"level\":\"panic\",\"msg\":\"tocommit(8)\"}\npanic: x\n"),
+            "tocommit(8)"
+        );
+    }
+
+    #[test]
+    fn a_panic_that_no_logger_saw_is_the_reason() {
+        assert_eq!(exit_reason("panic: nil map\n\ngoroutine 1 [running]:\n"), "nil map");
+    }
+
+    #[test]
+    fn a_process_that_logged_nothing_fatal_gives_its_last_error() {
+        let log = "{\"level\":\"warn\",\"msg\":\"server error\",\"error\":\"removed\"}\n\
+                   {\"level\":\"warn\",\"msg\":\"data-dir must be removed\"}\n";
+        assert_eq!(exit_reason(log), "removed");
+        assert_eq!(
+            exit_reason("flag provided but not defined: -x\n"),
+            "flag provided but not defined: -x"
+        );
+        assert_eq!(exit_reason(""), "");
+    }
+
+    #[test]
+    fn a_text_is_found_in_escaped_fields() {
+        assert!(contains(JOIN, "no \"peer\" urls"));
+        assert!(contains(JOIN, "discovery failed"));
+        assert!(!contains(JOIN, "member count"));
+    }
+
+    #[test]
+    fn roles_and_leaders_are_followed() {
+        let log = "a became follower at term 1\n\
+                   a cast MsgVote for b [logterm: 1, index: 3] at term 2\n\
+                   raft.node: a elected leader b at term 2\n\
+                   raft.node: a changed leader from b to c at term 3\n\
+                   raft.node: a lost leader c at term 3\n\
+                   raft2024/10/03 23:59:59 INFO: a became leader at term 4";
+        let mut states: Vec<RaftState> = Vec::new();
+        for line in log.lines().map(parse) {
+            states.extend(role(&line, states.last().copied(), (MemberIndex(0), 0)));
+        }
+        let seen: Vec<_> = states.iter().map(|it| (it.role, it.term, it.leader)).collect();
+        let follows = |term, leader| (RaftRole::Follower, term, leader);
+        let leads = (RaftRole::Leader, 4, 0xa);
+        assert_eq!(seen, [follows(1, 0), follows(2, 0xb), follows(3, 0xc), follows(3, 0), leads]);
+    }
+}

@@ -1,0 +1,176 @@
+//! A server's binary: which program and release it is.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use detsim_harness::language::flags::SERVER;
+use detsim_harness::world::{KnownDefect, Launch};
+use sha2::{Digest, Sha256};
+
+use crate::{ServerError, known};
+
+/// A release of etcd 3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release {
+    /// The `6` of 3.6.18.
+    pub minor: u32,
+    /// The `18` of 3.6.18.
+    pub patch: u32,
+}
+
+impl Release {
+    /// Reads `3.6.18`. A pre-release, `3.7.0-rc.1`, counts as the release that it leads to.
+    pub fn parse(text: &str) -> Option<Release> {
+        let (minor, rest) = text.strip_prefix("3.")?.split_once('.')?;
+        let patch = rest.split(['-', '+']).next()?;
+        Some(Release { minor: minor.parse().ok()?, patch: patch.parse().ok()? })
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "3.{}.{}", self.minor, self.patch)
+    }
+}
+
+/// A server's binary.
+#[derive(Clone, Debug)]
+pub struct Server {
+    /// The binary's canonical path.
+    pub program: PathBuf,
+    /// Its name and version: `etcd 3.6.18`, `detcd 0.1.0`.
+    pub version: String,
+    /// etcd's release; `None` for detcd, which supports every version.
+    pub release: Option<Release>,
+    /// The minor version that detcd emulates, unless the scenario sets `compat-version`.
+    pub(crate) compat: Option<u32>,
+    /// Shared by all values for this binary.
+    sha256: Arc<OnceLock<Result<String, ServerError>>>,
+}
+
+impl Server {
+    /// Identifies a binary from its `--version` output. Each binary is asked once.
+    ///
+    /// # Errors
+    ///
+    /// If the program cannot be run, or is neither etcd nor detcd.
+    pub fn identify(program: &Path) -> Result<Server, ServerError> {
+        static IDENTIFIED: Mutex<BTreeMap<PathBuf, Server>> = Mutex::new(BTreeMap::new());
+        // A process starts in its own folder, where a relative path would mean something else.
+        let path = program.canonicalize().map_err(|error| ServerError::unusable(program, error))?;
+        let mut identified = IDENTIFIED.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(server) = identified.get(&path) {
+            return Ok(server.clone());
+        }
+        let output = Command::new(&path).arg("--version").env_clear().output();
+        let output = output.map_err(|error| ServerError::unusable(program, error))?;
+        let version = version_of(&String::from_utf8_lossy(&output.stdout))
+            .ok_or_else(|| ServerError::unusable(program, "it is neither etcd nor detcd"))?;
+        let release = version.strip_prefix("etcd ").and_then(Release::parse);
+        let server = Server {
+            program: path.clone(),
+            version,
+            release,
+            compat: None,
+            sha256: Arc::default(),
+        };
+        identified.insert(path, server.clone());
+        Ok(server)
+    }
+
+    /// The SHA-256 of the binary, in hexadecimal. Each binary is read once.
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be read.
+    pub fn sha256(&self) -> Result<&str, ServerError> {
+        let read = || {
+            let mut hasher = Sha256::new();
+            File::open(&self.program)
+                .and_then(|mut file| std::io::copy(&mut file, &mut hasher))
+                .map_err(|error| ServerError::unusable(&self.program, error))?;
+            Ok(format!("{:x}", hasher.finalize()))
+        };
+        self.sha256.get_or_init(read).as_deref().map_err(Clone::clone)
+    }
+
+    /// Where the tool for its snapshots and data directories is expected: beside it.
+    pub fn utility(&self) -> PathBuf {
+        self.program.with_file_name(match self.release {
+            None => "detcdutl",
+            Some(Release { minor: ..5, .. }) => "etcdctl",
+            Some(_) => "etcdutl",
+        })
+    }
+
+    /// Whether it has the method `RangeStream`, which came with etcd 3.7.
+    pub fn streams_ranges(&self) -> bool {
+        self.release.is_none_or(|release| release.minor >= 7)
+    }
+
+    /// The server's known defects.
+    pub fn known_defects(&self) -> Vec<KnownDefect> {
+        self.release.map(|release| known::of_etcd(release.minor)).unwrap_or_default()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn imagined(release: Option<Release>, compat: Option<u32>) -> Server {
+        let (program, version) = Default::default();
+        Server { program, version, release, compat, sha256: Arc::default() }
+    }
+}
+
+/// Identifies the binaries of one cluster. A detcd that runs alongside an etcd emulates that etcd's
+/// version.
+///
+/// # Errors
+///
+/// If a program cannot be run, or is neither etcd nor detcd.
+pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, ServerError> {
+    let mut servers: Vec<Server> =
+        programs.iter().map(|program| Server::identify(program)).collect::<Result<_, _>>()?;
+    let beside = servers.iter().find_map(|server| Some(server.release?.minor));
+    for server in servers.iter_mut().filter(|server| server.release.is_none()) {
+        server.compat = beside;
+    }
+    Ok(servers)
+}
+
+/// The server that a launch selects with `server=N`, or the first.
+///
+/// # Errors
+///
+/// If there are not that many.
+pub fn choose<'a>(servers: &'a [Server], launch: &Launch) -> Result<&'a Server, ServerError> {
+    let number = launch.flag(SERVER).unwrap_or("1");
+    let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
+    index.and_then(|index| servers.get(index)).ok_or_else(|| {
+        ServerError::Unsupported(format!("run server {number}: name it with another --server"))
+    })
+}
+
+/// Name and version, from what `--version` prints. detcd has its own where etcd has its commit.
+fn version_of(given: &str) -> Option<String> {
+    let after = |prefix: &str| given.lines().find_map(|line| line.strip_prefix(prefix));
+    let detcd = after("Git SHA: detcd-").map(|version| format!("detcd {version}"));
+    let etcd = after("etcd Version: ").filter(|version| Release::parse(version).is_some());
+    detcd.or_else(|| Some(format!("etcd {}", etcd?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_is_read_from_what_etcd_prints() {
+        assert_eq!(version_of("etcd Version: 3.6.16\nGit SHA: x\n").unwrap(), "etcd 3.6.16");
+        let detcd = "etcd Version: 3.7.5\nGit SHA: detcd-0.1.0\n";
+        assert_eq!(version_of(detcd).unwrap(), "detcd 0.1.0");
+        assert_eq!(version_of("bash 5.2"), None);
+        assert_eq!(Release::parse("3.7.0-rc.1"), Some(Release { minor: 7, patch: 0 }));
+    }
+}

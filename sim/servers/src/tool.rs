@@ -1,0 +1,69 @@
+//! The arguments and the output of a server's tool, which [`Server::utility`] names.
+
+use std::path::Path;
+
+use detsim_harness::world::{BackupStatus, Restore};
+use serde_json::Value;
+
+use crate::{Server, ServerError};
+
+/// The flags of `snapshot restore` that take no value.
+const SWITCHES: [&str; 2] = ["mark-compacted", "skip-hash-check"];
+
+/// The arguments that restore a data directory from the snapshot in `file`.
+///
+/// # Errors
+///
+/// If the server's release lacks a flag.
+pub fn restore_arguments(
+    server: &Server,
+    file: &Path,
+    restore: &Restore,
+) -> Result<Vec<String>, ServerError> {
+    let flags = server.translate(restore.flags.clone())?;
+    let flags = flags.iter().map(|(name, value)| match SWITCHES.contains(&name.as_str()) {
+        true => format!("--{name}"),
+        false => format!("--{name}={value}"),
+    });
+    let command = ["snapshot".to_owned(), "restore".to_owned(), file.display().to_string()];
+    Ok(command.into_iter().chain(flags).collect())
+}
+
+/// The arguments that defragment the database in a data directory.
+pub fn defragment_arguments(data_dir: &str) -> Vec<String> {
+    vec!["defrag".to_owned(), format!("--data-dir={data_dir}")]
+}
+
+/// The arguments that print the status of the snapshot in `file`, for [`parse_status`].
+pub fn status_arguments(file: &Path) -> Vec<String> {
+    let file = file.display().to_string();
+    ["snapshot", "status", "--write-out=json", &file].map(str::to_owned).into()
+}
+
+/// Reads the standard output of `snapshot status`.
+///
+/// # Errors
+///
+/// If it is not JSON.
+pub fn parse_status(stdout: &[u8]) -> Result<BackupStatus, ServerError> {
+    let printed: Value = serde_json::from_slice(stdout).map_err(|error| {
+        ServerError::Unusable(format!("the output of `snapshot status`: {error}"))
+    })?;
+    let number = |name: &str| printed[name].as_u64().unwrap_or_default();
+    Ok(BackupStatus {
+        hash: number("hash") as u32,
+        revision: number("revision") as i64,
+        keys: number("totalKey"),
+        size_bytes: number("totalSize"),
+    })
+}
+
+/// The last error message of a failed tool.
+pub fn exit_reason(stderr: &[u8]) -> String {
+    let given = String::from_utf8_lossy(stderr);
+    let mut errors = given.lines().filter_map(|line| line.strip_prefix("Error: "));
+    match errors.next_back() {
+        Some(error) => error.to_owned(),
+        None => given.trim_end().lines().next_back().unwrap_or_default().to_owned(),
+    }
+}

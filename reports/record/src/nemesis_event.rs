@@ -192,6 +192,8 @@ pub enum FaultKind {
     Pause,
     /// Each step of a process is slow.
     Processor,
+    /// Single threads of a process are delayed.
+    Stall,
     /// A process is set to be killed later.
     #[serde(alias = "kill-to-come", alias = "kill_to_come", alias = "KillToCome")]
     CrashPoint,

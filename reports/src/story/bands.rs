@@ -104,7 +104,7 @@ const fn name(kind: FaultKind) -> &'static str {
     match kind {
         FaultKind::Cut | FaultKind::Link | FaultKind::Connection | FaultKind::HalfOpen => "network",
         FaultKind::Pause => "pause",
-        FaultKind::Processor | FaultKind::CrashPoint => "process",
+        FaultKind::Processor | FaultKind::Stall | FaultKind::CrashPoint => "process",
         FaultKind::Hang
         | FaultKind::Disk
         | FaultKind::DiskError

@@ -36,6 +36,7 @@ capabilities! {
     FullDisks "full-disks" "fill a disk";
     ClockFaults "clock-faults" "change clocks";
     SlowProcessors "slow-processors" "slow a processor down";
+    Stalls "stalls" "stall single threads";
     Backups "backups" "save, restore or defragment database files";
     Imports "imports" "import a snapshot";
     RangeStream "range-stream" "stream ranges";

@@ -29,6 +29,9 @@ pub enum Fault {
     CrashPoint(MemberIndex, Option<CrashPoint>),
     /// Sets the processor time of each step; zero restores the default.
     Processor(MemberIndex, Duration),
+    /// Delays single threads from now on, also those of the member's later processes; `None` ends
+    /// it.
+    Stall(MemberIndex, Option<Stall>),
     /// A change of the network.
     Network(NetworkFault),
     /// A host name, in lower case, resolves to this address from now on, or to none.
@@ -39,6 +42,40 @@ pub enum Fault {
     CopyDisk(MemberIndex, MemberIndex),
     /// A change of a host's clocks.
     Clock(MemberIndex, ClockFault),
+}
+
+/// Where, how often and for how long the threads of a real server are delayed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stall {
+    /// Where a thread may stall.
+    pub sites: StallSites,
+    /// A thread that reaches such a site stalls there one time in this many. At least 1.
+    pub one_in: u32,
+    /// A stall lasts for a time drawn from zero up to this, which is more than zero.
+    pub longest: Duration,
+}
+
+/// The places in a program at which its threads may stall.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StallSites {
+    /// Every system call and clock read.
+    All,
+    /// Some call sites of system calls and clock reads.
+    Sample {
+        /// A site is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// The entries of some of etcd's own Go functions.
+    Functions {
+        /// A function is chosen if its hash is divisible by this. At least 1.
+        one_in: u32,
+        /// Part of each hash.
+        salt: u64,
+    },
+    /// The entries of the functions whose full name ends with this: `mvcc.(*store).Compact`.
+    Named(String),
 }
 
 /// An endpoint of a link.

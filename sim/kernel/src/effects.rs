@@ -24,6 +24,8 @@ pub enum FaultEffect {
     EventHeld,
     /// A process's step is slowed.
     StepSlowed,
+    /// One thread of a process is delayed.
+    ThreadStalled,
     /// A disk operation's duration is changed.
     OperationSlowed,
     /// An operation is delayed by a hung disk, in flight or in the queue.
@@ -48,7 +50,7 @@ pub enum FaultEffect {
 
 impl FaultEffect {
     /// All effects.
-    pub const ALL: [FaultEffect; 20] = [
+    pub const ALL: [FaultEffect; 21] = [
         FaultEffect::MessageHeld,
         FaultEffect::MessageLost,
         FaultEffect::ConnectUnanswered,
@@ -59,6 +61,7 @@ impl FaultEffect {
         FaultEffect::ConnectionBroken,
         FaultEffect::EventHeld,
         FaultEffect::StepSlowed,
+        FaultEffect::ThreadStalled,
         FaultEffect::OperationSlowed,
         FaultEffect::OperationHung,
         FaultEffect::OperationRefused,
@@ -84,6 +87,7 @@ impl FaultEffect {
             FaultEffect::ConnectionBroken => "connections broken",
             FaultEffect::EventHeld => "events held",
             FaultEffect::StepSlowed => "steps slowed",
+            FaultEffect::ThreadStalled => "threads stalled",
             FaultEffect::OperationSlowed => "disk operations slowed",
             FaultEffect::OperationHung => "operations hung",
             FaultEffect::OperationRefused => "operations refused",

@@ -26,9 +26,12 @@ impl Faults for ProcessWorld {
             Fault::Network(fault) => self.network(&fault),
             Fault::Disk(member, fault) => self.disk(member, &fault),
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
-            Fault::CrashPoint(_, None) | Fault::Processor(_, Duration::ZERO) => Ok(()),
+            Fault::CrashPoint(_, None)
+            | Fault::Stall(_, None)
+            | Fault::Processor(_, Duration::ZERO) => Ok(()),
             Fault::CrashPoint(..) => Err(self.unsupported(Capability::CrashPoints)),
             Fault::Processor(..) => Err(self.unsupported(Capability::SlowProcessors)),
+            Fault::Stall(..) => Err(self.unsupported(Capability::Stalls)),
             Fault::PowerLoss(_) => Err(self.unsupported(Capability::PowerLoss)),
             Fault::Resolve(..) => Err(self.unsupported(Capability::HostNames)),
             Fault::Clock(..) => Err(self.unsupported(Capability::ClockFaults)),

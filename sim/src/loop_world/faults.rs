@@ -7,12 +7,13 @@ use detsim_kernel::HostId;
 use detsim_record::MemberIndex;
 
 use super::{CLIENTS, LoopWorld, Shared, host_of};
+use crate::capability::Capability;
 use crate::disk::{Fault as DeviceFault, OperationKind, VirtualDisk};
 use crate::fault::{
     CrashPoint, CrashTrigger, DiskFault, EffectCounts, End, Fault, FaultEffect, FaultTarget,
     LinkQuality, MessageClass, NetworkFault, Side,
 };
-use crate::world::{Faults, WorldError};
+use crate::world::{Faults, World, WorldError};
 
 /// The host at an end of a link.
 fn host_at(end: End) -> HostId {
@@ -219,6 +220,8 @@ impl Faults for LoopWorld {
                 self.need_member(member)?;
                 self.slow_down(member, step);
             }
+            Fault::Stall(member, None) => self.need_member(member)?,
+            Fault::Stall(..) => return Err(self.unsupported(Capability::Stalls)),
             Fault::Network(fault) => self.network_fault(&fault)?,
             Fault::Resolve(name, address) => {
                 self.shared.fact(("resolve", &name, address));

@@ -111,7 +111,11 @@ fn effect(record: &RunRecord) -> Effect {
 fn every_nemesis_begins_has_its_effect_and_ends_and_the_cluster_heals() {
     let tested: BTreeSet<&str> =
         FAULTS.iter().filter_map(|(nemesis, ..)| nemesis.split(' ').next()).collect();
-    let known: BTreeSet<&str> = KINDS.iter().map(|entry| entry.name).collect();
+    let known: BTreeSet<&str> = KINDS
+        .iter()
+        .filter(|it| it.needs.iter().all(|need| loop_world::CAPABILITIES.contains(need)))
+        .map(|entry| entry.name)
+        .collect();
     assert_eq!(tested, known);
     for (nemesis, begins, ends, does) in FAULTS {
         let record = under(nemesis, 1);

@@ -134,6 +134,7 @@ fn of_fault(fault: &Fault) -> Option<Struck<'_>> {
         FaultKind::HalfOpen => ["connections of # were left half-open"; 2],
         FaultKind::Pause => ["# was paused", "# were paused"],
         FaultKind::Processor => ["# was slowed down", "# were slowed down"],
+        FaultKind::Stall => ["threads of # were stalled"; 2],
         FaultKind::Hang => ["the disk of # hung", "the disks of # hung"],
         FaultKind::Disk => ["the disk of # was impaired", "the disks of # were impaired"],
         FaultKind::DiskError => ["the disk of # became faulty", "the disks of # became faulty"],

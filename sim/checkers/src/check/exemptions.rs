@@ -64,7 +64,7 @@ exemptions! {
         "when it resumes";
     /// Progress needs messages handled well within an election timeout (Raft paper, section 5.6).
     SlowProcessor "slow-processor" TIMED,
-        "a process's steps are slowed down",
+        "a process's steps are slowed down, or its threads stalled",
         "its requests and timers, its vote, and its followers if it leads",
         "with the fault";
     /// Entries are durable before they are acknowledged (Raft paper, figure 2).

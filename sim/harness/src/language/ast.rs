@@ -11,7 +11,7 @@ use detsim_record::{Alarm, AuthCall, ConcurrencyCall, DowngradeAction, SortTarge
 use super::budget::Budget;
 use super::value::{Settings, word_for};
 use crate::capability::Capability;
-use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass};
+use crate::fault::{BackupDamage, ClockFault, CrashPoint, DiskFault, MessageClass, Stall};
 use crate::seed::RandomSource;
 
 /// A scenario or a plan.
@@ -325,6 +325,8 @@ pub enum Action {
     CopyDisk(Target, Target),
     /// Sets the duration of each step; zero restores the default.
     Processor(Targets, Duration),
+    /// Delays single threads, or ends that with `None`.
+    Stall(Targets, Option<Stall>),
     /// Sets what a host name, in lower case, resolves to.
     Resolve(String, Address),
     /// A client operation whose response is not awaited.

@@ -81,6 +81,7 @@ fn of_action(action: &Action) -> Option<Capability> {
         Action::Clock(..) => Some(Capability::ClockFaults),
         Action::Resolve(..) => Some(Capability::HostNames),
         Action::Processor(_, step) => (!step.is_zero()).then_some(Capability::SlowProcessors),
+        Action::Stall(_, stall) => stall.as_ref().map(|_| Capability::Stalls),
         Action::Ask(operation) => of_request(&operation.request),
         Action::Stop(_)
         | Action::Kill(_)
@@ -138,6 +139,7 @@ mod tests {
             ("disk n1 full", "full-disks"),
             ("clock n1 freeze", "clock-faults"),
             ("processor n1 step=1ms", "slow-processors"),
+            ("stall n1 longest=1ms", "stalls"),
             ("start n1 server=2", "real-processes"),
             ("nemesis left-behind", "link-faults crash-points"),
             ("workload mixed streams=1%", "range-stream"),

@@ -16,7 +16,7 @@ use super::flags;
 use super::parser::{BACKUP_DAMAGE, CLASSES, CRASH_TRIGGERS, DISK_FAULTS};
 use super::value::{Settings, Value, quoted, quoted_if_needed, show_duration, show_size, word_for};
 use crate::fault::OperationTime;
-use crate::fault::{ClockFault, DiskFault, MessageClass, Side};
+use crate::fault::{ClockFault, DiskFault, MessageClass, Side, Stall, StallSites};
 use crate::seed::RandomSource;
 
 impl fmt::Display for Script {
@@ -268,9 +268,26 @@ impl fmt::Display for Action {
             Action::Processor(targets, step) => {
                 write!(f, "processor {} step={}", listed(targets), show_duration(*step))
             }
+            Action::Stall(targets, None) => write!(f, "stall {} never", listed(targets)),
+            Action::Stall(targets, Some(stall)) => write!(f, "stall {} {stall}", listed(targets)),
             Action::Resolve(name, address) => write!(f, "resolve {name} to={address}"),
             Action::Ask(operation) => write!(f, "{operation}"),
         }
+    }
+}
+
+impl fmt::Display for Stall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.sites {
+            StallSites::All => {}
+            StallSites::Sample { one_in, salt } => write!(f, "call-sites={one_in} salt={salt} ")?,
+            StallSites::Functions { one_in, salt } => write!(f, "functions={one_in} salt={salt} ")?,
+            StallSites::Named(name) => write!(f, "function={} ", quoted(name))?,
+        }
+        if self.one_in != 1 {
+            write!(f, "one-in={} ", self.one_in)?;
+        }
+        write!(f, "longest={}", show_duration(self.longest))
     }
 }
 

@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 74] = [
+pub const STATEMENTS: [StatementHelp; 75] = [
     phrase("needs", "needs virtual-time", "worlds without this capability skip the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -53,6 +53,7 @@ pub const STATEMENTS: [StatementHelp; 74] = [
     phrase("disk", "disk n1 full", "a disk hangs, fails, fills, rots, lies, loses files"),
     phrase("clock", "clock n1 jump=-1.5s", "clocks jump, drift, freeze"),
     phrase("processor", "processor n1 step=2ms", "sets how long each step of a member takes"),
+    phrase("stall", "stall n1 one-in=300 longest=5ms", "delays single threads of a real server"),
     phrase("resolve", "resolve p1.test to=n1", "what a host name resolves to; `to=nobody`"),
     phrase("restore", "restore n1 wipe from=monday", "restores a data directory from a snapshot"),
     phrase(

@@ -14,7 +14,8 @@ use crate::run::OPTIONS;
 /// Settings that are never shrunk. They define the guarantees checked, the server under test, or
 /// which cluster a member belongs to and where its revisions go on. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
-const KEPT: [&str; 8] = [
+/// The last four choose stalls: with a smaller number there would be more of them, or others.
+const KEPT: [&str; 12] = [
     "planted=",
     "recovery=",
     "within=",
@@ -23,6 +24,10 @@ const KEPT: [&str; 8] = [
     "state=",
     "bump-revision=",
     "mark-compacted",
+    "one-in=",
+    "call-sites=",
+    "functions=",
+    "salt=",
 ];
 
 /// The last word of a line that its author has pinned.

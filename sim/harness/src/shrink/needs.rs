@@ -66,6 +66,7 @@ fn of_action(action: &Action) -> Vec<Fault<'_>> {
         Action::Heal(_)
         | Action::Resume(_)
         | Action::KillAt(_, None)
+        | Action::Stall(_, None)
         | Action::Disk(_, DiskFault::Recover | DiskFault::Remember)
         | Action::Clock(_, ClockFault::Drift { ppm: 0 } | ClockFault::DriftWall { ppm: 0 }) => {
             Vec::new()
@@ -94,6 +95,7 @@ fn of_action(action: &Action) -> Vec<Fault<'_>> {
         }
         Action::CopyDisk(copy, _) => fault("copied disk", std::slice::from_ref(copy)),
         Action::Processor(targets, _) => fault("slow processor", targets),
+        Action::Stall(targets, Some(_)) => fault("thread stall", targets),
         Action::Resolve(..) => fault("DNS change", &[]),
         Action::Ask(operation) => of_request(&operation.request),
     }

@@ -16,6 +16,7 @@ mod tests;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::capability::Capability;
 use crate::language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
@@ -303,7 +304,8 @@ fn flags(streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
 /// win, so adding an entry changes only the seeds that pick it.
 fn named(entries: &[Entry], count: usize, streams: &Streams, path: &str) -> Vec<Named> {
     let lot = |entry: &Entry| streams.stream(&format!("{path}/{}", entry.name)).below(u64::MAX);
-    let mut lots: Vec<(u64, &Entry)> = entries.iter().map(|entry| (lot(entry), entry)).collect();
+    let mut lots: Vec<(u64, &Entry)> =
+        entries.iter().filter(|it| is_drawn(it)).map(|entry| (lot(entry), entry)).collect();
     lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
     lots.truncate(count);
     lots.sort_by_key(|(_, entry)| entry.name);
@@ -312,6 +314,11 @@ fn named(entries: &[Entry], count: usize, streams: &Streams, path: &str) -> Vec<
         settings: ranges::settings(entry, streams, &format!("{path}/{}", entry.name)),
     });
     drawn.collect()
+}
+
+/// Whether swarms draw it. Only real servers have threads to stall.
+fn is_drawn(entry: &Entry) -> bool {
+    !entry.needs.contains(&Capability::Stalls)
 }
 
 fn listed(named: &[Named]) -> String {

@@ -45,7 +45,7 @@ fn every_kind_is_drawn_with_others_and_alone() {
         kinds.map(str::to_owned).collect()
     };
     for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
-        for entry in entries {
+        for entry in entries.iter().filter(|entry| is_drawn(entry)) {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
             let with: Vec<Vec<String>> = with.collect();

@@ -6,6 +6,7 @@ mod fake;
 mod idle;
 mod imports;
 mod plans;
+mod stalls;
 
 use std::time::Duration;
 

@@ -137,7 +137,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
             }
             FaultKind::Link => (Exemption::DegradedLink, to.after(IN_FLIGHT)),
             FaultKind::Pause => (Exemption::Paused, to),
-            FaultKind::Processor => (Exemption::SlowProcessor, to),
+            FaultKind::Processor | FaultKind::Stall => (Exemption::SlowProcessor, to),
             FaultKind::Hang | FaultKind::Disk => (Exemption::SlowDisk, felt_until),
             FaultKind::Clock if fault.rate_ppm.is_some() => (Exemption::ClockDrift, to),
             FaultKind::BitRot => (Exemption::BitRot, to),

@@ -9,7 +9,7 @@ use crate::fault::{ClockFault, CrashPoint, CrashTrigger, DiskFault, MessageClass
 use crate::fault::{FileDamage, Missing, OperationTime};
 
 /// The words that begin an action.
-pub const WORDS: [&str; 17] = [
+pub const WORDS: [&str; 18] = [
     "start",
     "restart",
     "stop",
@@ -26,6 +26,7 @@ pub const WORDS: [&str; 17] = [
     "disk",
     "clock",
     "processor",
+    "stall",
     "resolve",
 ];
 
@@ -188,6 +189,7 @@ impl Scope {
                     None => return Err(cursor.unexpected()),
                 }
             }
+            "stall" => Action::Stall(self.targets(cursor)?, super::stalls::stall(cursor)?),
             "resolve" => self.resolve(cursor)?,
             _ => unreachable!("every action's word is handled"),
         })

@@ -10,6 +10,7 @@ mod cursor;
 mod expectations;
 mod repeats;
 mod requests;
+mod stalls;
 
 pub(super) use actions::DISK_FAULTS;
 pub use actions::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL};

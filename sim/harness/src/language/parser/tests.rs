@@ -138,6 +138,11 @@ fn actions_round_trip() {
         "link n1 -> n2 tail=50%",
         "start n1 state=\"exsting\" election-timeout=\"1s\"",
         "processor n1 step=2ms",
+        "stall n1 n2 one-in=300 longest=5ms",
+        "stall n1 call-sites=10 salt=18446744073709551615 one-in=4 longest=5ms",
+        "stall leader functions=30 salt=0 longest=20ms",
+        "stall n1 function=\"mvcc.(*store).Compact\" longest=1s",
+        "stall n1 never",
     ] {
         same(action);
         same(&format!("at 1.25s {action}\nrun 2s"));

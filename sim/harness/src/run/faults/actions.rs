@@ -70,9 +70,11 @@ impl Runner<'_> {
             | Action::Reset(_)
             | Action::HalfOpen(_)
             | Action::Link(..) => self.act_on_links(action)?,
-            Action::Disk(..) | Action::Clock(..) | Action::Processor(..) | Action::KillAt(..) => {
-                self.act_on_hosts(action, source)?
-            }
+            Action::Disk(..)
+            | Action::Clock(..)
+            | Action::Processor(..)
+            | Action::Stall(..)
+            | Action::KillAt(..) => self.act_on_hosts(action, source)?,
             Action::CopyDisk(copy, of) => {
                 let (to, from) = (self.one(copy)?, self.one(of)?);
                 self.copy_disk(from, to)?;
@@ -211,6 +213,16 @@ impl Runner<'_> {
                 })?
                 .map(|targets| action.clone().aimed_at(targets))
             }
+            Action::Stall(targets, stall) => self
+                .each(targets, Source::Statement, |runner, member| {
+                    runner.world.inject(Fault::Stall(member, stall.clone()))?;
+                    match stall {
+                        Some(_) => runner.begin_member_fault(ActiveFault::Stall, member),
+                        None => runner.end_member_fault(ActiveFault::Stall, member),
+                    }
+                    Ok(true)
+                })?
+                .map(|targets| Action::Stall(targets, stall.clone())),
             other => unreachable!("`{other}` is not about hosts"),
         })
     }
@@ -253,6 +265,7 @@ impl Runner<'_> {
             | Action::Kill(targets)
             | Action::KillAt(targets, _)
             | Action::Processor(targets, _)
+            | Action::Stall(targets, _)
             | Action::PowerLoss(targets)
             | Action::Pause(targets)
             | Action::Resume(targets)

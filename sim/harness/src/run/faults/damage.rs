@@ -217,6 +217,10 @@ impl Runner<'_> {
                 self.world.inject(Fault::Processor(member, Duration::ZERO))?;
                 self.end_member_fault(ActiveFault::Processor, member);
             }
+            if self.active_faults.has(member, ActiveFault::Stall) {
+                self.world.inject(Fault::Stall(member, None))?;
+                self.end_member_fault(ActiveFault::Stall, member);
+            }
             self.arm_crash_point(member, None)?;
             // These marks belong to the `heal` nemesis event, not to the resume or start below.
             let ended = self.active_faults.take_events(self.world);

@@ -28,6 +28,8 @@ pub enum ActiveFault {
     Pause,
     /// Steps are slow.
     Processor,
+    /// Single threads are delayed.
+    Stall,
     /// A kill is pending.
     CrashPoint,
     /// A process was asked to stop.
@@ -80,6 +82,7 @@ impl ActiveFault {
             ActiveFault::HalfOpen => FaultKind::HalfOpen,
             ActiveFault::Pause => FaultKind::Pause,
             ActiveFault::Processor => FaultKind::Processor,
+            ActiveFault::Stall => FaultKind::Stall,
             ActiveFault::CrashPoint => FaultKind::CrashPoint,
             ActiveFault::Stop => FaultKind::Stop,
             ActiveFault::Hang => FaultKind::Hang,
@@ -114,6 +117,7 @@ impl ActiveFault {
             ActiveFault::Connection | ActiveFault::HalfOpen => &[FaultEffect::ConnectionBroken],
             ActiveFault::Pause => &[FaultEffect::EventHeld],
             ActiveFault::Processor => &[FaultEffect::StepSlowed],
+            ActiveFault::Stall => &[FaultEffect::ThreadStalled],
             ActiveFault::Hang => &[FaultEffect::OperationHung],
             ActiveFault::OperationTime => &[FaultEffect::OperationSlowed],
             ActiveFault::Full | ActiveFault::ReadOnly => &[FaultEffect::OperationRefused],
@@ -179,8 +183,8 @@ impl ActiveFault {
 
     /// A cluster is not required to recover while this fault is active.
     const fn needs_healing(self) -> bool {
-        let is_of_process =
-            matches!(self, ActiveFault::Pause | ActiveFault::Processor | ActiveFault::CrashPoint);
+        use ActiveFault::{CrashPoint, Pause, Processor, Stall};
+        let is_of_process = matches!(self, Pause | Processor | Stall | CrashPoint);
         let is_of_disk = self.impairs_disk() || self.fails_next_write();
         let is_of_link = self.impairs_link() || matches!(self, ActiveFault::Name);
         is_of_process || is_of_disk || is_of_link || self.is_drift()

@@ -12,7 +12,7 @@ use super::kinds::{FILE_DAMAGES, MISSING, OTHER_FLAGS};
 use super::view::View;
 use super::{Parts, drawn, to_and_fro};
 use crate::fault::OperationTime;
-use crate::fault::{ClockFault, CrashPoint, DiskFault, MessageClass, Side};
+use crate::fault::{ClockFault, CrashPoint, DiskFault, MessageClass, Side, Stall, StallSites};
 use crate::language::CRASH_TRIGGERS;
 use crate::language::ast::{Action, Direction, Flag, StartAction, Targets};
 use crate::language::value::Settings;
@@ -26,6 +26,9 @@ const BUSY: Duration = Duration::from_millis(150);
 
 /// The time allowed for a member to catch up.
 const CATCHES_UP: Duration = Duration::from_secs(2);
+
+/// The salts of stalls are below this: enough to tell samples apart, and short in a plan.
+const SALTS: u64 = 1_000_000;
 
 /// Heartbeat intervals and election timeouts, in milliseconds, within etcd's rules.
 const TIMING: [(u64, u64); 8] = [
@@ -61,6 +64,10 @@ pub fn draw(
         "kill" | "kill-at" | "power-loss" | "pause" | "slow-processor" | "restart" => {
             on_process(kind, settings, targets, stream, lasts)
         }
+        "stall" => vec![
+            (Duration::ZERO, Action::Stall(targets.clone(), Some(stall(settings, stream)))),
+            (lasts, Action::Stall(targets, None)),
+        ],
         "reconfigure" => {
             let what = match settings.words("flags") {
                 [only] => only,
@@ -76,6 +83,20 @@ pub fn draw(
         }
         _ => on_disk(kind, settings, targets, stream, lasts),
     }
+}
+
+/// Draws where threads stall. The fewer the sites, the more often a thread stalls at each.
+fn stall(settings: &Settings, stream: &mut Stream) -> Stall {
+    let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
+    let (sample, salt) = (given("sample"), stream.below(SALTS));
+    let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
+        "all" => (StallSites::All, 300, 5),
+        "call-sites" => (StallSites::Sample { one_in: sample.unwrap_or(10), salt }, 4, 5),
+        _ => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
+    };
+    let longest = settings.duration("longest").unwrap_or(Duration::from_millis(longest_ms));
+    let longest = longest.max(Duration::from_nanos(1));
+    Stall { sites, one_in: given("one-in").unwrap_or(one_in), longest }
 }
 
 /// A constant sync latency.

@@ -2,7 +2,7 @@
 
 use crate::capability::Capability::{
     self, ClockFaults, CrashPoints, DiskFaults, FullDisks, LinkFaults, MessageClasses, PowerLoss,
-    SlowProcessors,
+    SlowProcessors, Stalls,
 };
 use crate::fault::{FileDamage, Missing};
 use crate::language::CRASH_TRIGGER_WORDS;
@@ -44,6 +44,7 @@ const CRASH_TRIGGERS: ValueType = ValueType::Words(CRASH_TRIGGER_WORDS);
 const LIES: ValueType = ValueType::Words(&["syncs", "names", "lost-write", "misdirected-write"]);
 const LOSSES: ValueType = ValueType::Words(&words(&MISSING));
 const HARMED: ValueType = ValueType::Words(&words(&FILE_DAMAGES));
+const SITES: ValueType = ValueType::Words(&["all", "call-sites", "functions"]);
 const CLOCKS: ValueType = ValueType::Words(&["both", "wall"]);
 const CHANGES: ValueType = ValueType::Words(&["replace", "grow", "shrink", "learner"]);
 const CALLS: ValueType = ValueType::Words(&[
@@ -338,6 +339,20 @@ pub const KINDS: &[Entry] = &[
         &[SlowProcessors],
         "each step of a member is slow",
         &[TARGETS, parameter("step", ValueType::Span, "500us..5ms", "how long"), EVERY, FOR],
+    ),
+    nemesis(
+        "stall",
+        &[Stalls],
+        "single threads of a real server are delayed",
+        &[
+            parameter("targets", ROLES, "one,all", TARGETS.meaning),
+            parameter("sites", SITES, "all,call-sites,functions", "where; one of several is drawn"),
+            parameter("sample", ValueType::Count, "", "one site in how many: 10, of functions 30"),
+            parameter("one-in", ValueType::Count, "", "one visit in how many: 4, of all sites 300"),
+            parameter("longest", ValueType::Duration, "", "the longest: 5ms, at functions 20ms"),
+            parameter("every", ValueType::Span, "10ms..500ms", EVERY.meaning),
+            parameter("for", ValueType::Span, "3s..15s", FOR.meaning),
+        ],
     ),
     nemesis("restart", &[], "members are stopped gracefully and started again", &[TARGETS, EVERY]),
     nemesis(

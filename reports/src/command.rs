@@ -2,15 +2,11 @@
 
 use detsim_record::RunRecord;
 
-/// The command that replays a run by scenario name and seed. It omits options that the record
-/// lacks, such as the server binary of the process world.
+/// The command that replays a run by scenario name and seed.
 pub fn replay(run: &RunRecord) -> String {
-    let seed = run.seed.to_string();
-    let mut words = vec!["detsim", "replay", &run.scenario, "--seed", &seed];
-    if !matches!(run.world.as_str(), "" | "loop") {
-        words.extend(["--world", &run.world]);
-    }
-    line(words)
+    let (seed, world) = (run.seed.to_string(), run.world_arguments());
+    let words = ["detsim", "replay", &run.scenario, "--seed", &seed];
+    line(words.into_iter().chain(world.iter().map(String::as_str)))
 }
 
 /// Joins words into a command line, with shell quoting where needed.

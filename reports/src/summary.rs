@@ -113,9 +113,11 @@ pub fn inconclusive(runs: &[RunSummary]) -> usize {
     remarked.sum::<usize>() + skipped
 }
 
-/// What the durations of runs are: `simulated`, or `elapsed` if any ran as real processes.
+/// What the durations of runs are: `simulated`, or `elapsed` if any ran in real time.
 pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'static str {
-    if runs.into_iter().all(|run| run.world == "loop") { "simulated" } else { "elapsed" }
+    // A world that could not be made has no trace, and no time has passed in it.
+    let is_simulated = |run: &RunSummary| run.trace_hash.is_some() || run.simulated_ns == 0;
+    if runs.into_iter().all(is_simulated) { "simulated" } else { "elapsed" }
 }
 
 /// A table of runs, with totals.
@@ -229,7 +231,9 @@ pub fn failures(runs: &[RunSummary], folder: &str) -> String {
 pub fn evidence(run: &RunSummary, folder: &str) -> Option<String> {
     let page = run.page.as_ref().filter(|_| !run.servers.is_empty())?;
     let (servers, files) = (run.servers.join(" and "), detsim_record::members_folder(page));
-    Some(format!("logs and data directories of {servers}: {folder}/{files}"))
+    // A deterministic run can make its data directories again, and keeps none.
+    let what = if run.trace_hash.is_some() { "logs" } else { "logs and data directories" };
+    Some(format!("{what} of {servers}: {folder}/{files}"))
 }
 
 #[cfg(test)]
@@ -267,7 +271,11 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
 
     #[test]
     fn the_time_of_real_processes_is_not_called_simulated() {
-        let real = RunSummary { world: "process".to_owned(), ..run("quiet", 1, &healthy()) };
+        let real = RunSummary {
+            world: "process".to_owned(),
+            trace_hash: None,
+            ..run("quiet", 1, &healthy())
+        };
         assert!(table(&[real], Colours::None).contains("  elapsed s  "));
     }
 

@@ -18,7 +18,7 @@ pub const LOG_LINES_MAX: usize = 20_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Evidence {
     /// The real servers that ran, in the order of their members: `etcd 3.6.18`, `detcd 0.1.0`.
-    /// Empty in a simulation.
+    /// Empty in the loop world.
     pub servers: Vec<String>,
     /// The logs, by member index. Empty for an imported history.
     pub logs: Vec<MemberLog>,
@@ -87,7 +87,7 @@ pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
 }
 
 impl Evidence {
-    /// What follows the world's name in a sentence: ` with etcd 3.6.18`; empty in a simulation.
+    /// What follows the world's name in a sentence: ` with etcd 3.6.18`; empty without servers.
     pub fn with_servers(&self) -> String {
         match self.servers.as_slice() {
             [] => String::new(),

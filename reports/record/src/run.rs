@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Certainty, CheckReport, Clock, Evidence, Finding, History, Internals, Obligations, OpId,
-    Operation, PerMember, RaftState, Severity, Source,
+    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, Obligations,
+    OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// The result of a run, ordered by severity; the worst of many runs determines the exit code.
@@ -82,6 +82,9 @@ pub struct RunRecord {
     pub seed: u64,
     /// The world: `loop`.
     pub world: String,
+    /// The world's servers and settings, if it has real servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<Environment>,
     /// Digest of the binary that ran it; empty if unknown.
     #[serde(default)]
     pub binary: String,
@@ -164,6 +167,16 @@ impl RunRecord {
         self.source.is_none() || !self.history.nemesis_events.is_empty()
     }
 
+    /// The command-line options that select its world.
+    pub fn world_arguments(&self) -> Vec<String> {
+        match (&self.environment, self.world.as_str()) {
+            (Some(environment), _) => environment.arguments(),
+            (None, "" | "loop") => Vec::new(),
+            // An older record, without its servers.
+            (None, world) => vec!["--world".to_owned(), world.to_owned()],
+        }
+    }
+
     /// The finding that names the run's failure.
     pub fn primary(&self) -> Option<&Finding> {
         self.findings.first()
@@ -197,6 +210,7 @@ impl RunRecord {
             scenario: scenario.to_owned(),
             seed,
             world: String::new(),
+            environment: None,
             binary: String::new(),
             verdict: Verdict::Passed,
             signature: String::new(),

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use detsim_record::Verdict;
 use detsim_record::words::counted;
+use detsim_record::{Environment, Verdict};
 
 pub use report::{Format, Report};
 
@@ -29,6 +29,9 @@ pub struct Night {
     pub number: u64,
     /// Digest of the binary.
     pub binary: String,
+    /// The real servers and their world, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<Environment>,
     /// The checkout's commit; empty if run outside a checkout.
     #[serde(default)]
     pub commit: String,
@@ -43,7 +46,7 @@ pub struct Night {
     /// archives, whose only test is `GENERATED`.
     #[serde(default)]
     pub tests: BTreeMap<String, u64>,
-    /// CPU time of all runs, without that of real servers.
+    /// CPU time of all runs, without that of the process world's servers.
     pub cpu_ns: u64,
     /// Failures by `failure_name`.
     pub failures: BTreeMap<String, Failure>,

@@ -32,7 +32,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
         ("seed", run.seed.to_string()),
         ("world", run.world.clone()),
         (
-            if run.world == "loop" { "simulated" } else { "elapsed" },
+            if run.trace_hash.is_some() { "simulated" } else { "elapsed" },
             format!("{} s", seconds(run.simulated_ns, 3)),
         ),
         ("operations", format!("{}: {}", grouped(run.operations), outcomes(run))),
@@ -42,6 +42,9 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     }
     if !run.evidence.servers.is_empty() {
         measurements.insert(2, ("servers", run.evidence.servers.join(", ")));
+    }
+    if let Some(cpu) = run.environment.as_ref().and_then(|it| it.cpu.clone()) {
+        measurements.push(("cpu features", cpu));
     }
     if run.cpu_ns > 0 {
         measurements.push(("cpu", format!("{} s", seconds(run.cpu_ns, 3))));

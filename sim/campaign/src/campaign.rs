@@ -13,9 +13,9 @@ use crate::library::{Loaded, registry};
 use crate::progress::{self, Goal, Progress};
 use crate::seeds::Seeds;
 use crate::worlds::Choice;
-use crate::{Usage, binary, pool};
+use crate::{Usage, binary, header, pool};
 use detsim::run::{self, Setup};
-use detsim::world::WorldError;
+use detsim::world::{Simulation, WorldError};
 
 /// One run to do.
 #[derive(Clone, Copy, Debug)]
@@ -126,11 +126,27 @@ impl<'a> Campaign<'a> {
 
 /// Does one run in the loop world.
 pub fn simulate(scenario: &Loaded, seed: u64) -> RunRecord {
-    run_one(&Job { scenario, seed }, &Choice::Loop, Keep::Nothing).0
+    run_in(&Choice::default(), scenario, seed)
+}
+
+/// Does one run in a world.
+pub fn run_in(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
+    run_one(&Job { scenario, seed }, choice, Keep::Nothing).0
 }
 
 /// Runs a job in a fresh world and measures its CPU time. Returns the trace if requested.
 pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<String>) {
+    inspect(job, choice, keep, |simulation, _| simulation.trace())
+}
+
+/// Like [`run_one`], but returns what `look` sees in a simulated world with this many members
+/// after the run.
+pub fn inspect<T: Default>(
+    job: &Job<'_>,
+    choice: &Choice,
+    keep: Keep,
+    look: impl FnOnce(&dyn Simulation, usize) -> T,
+) -> (RunRecord, T) {
     let script = &job.scenario.script;
     let setup = Setup { scenario: &job.scenario.name, script, seed: job.seed };
     let began = thread_cpu_time();
@@ -142,27 +158,37 @@ pub fn run_one(job: &Job<'_>, choice: &Choice, keep: Keep) -> (RunRecord, Vec<St
             simulation.keep_trace();
         }
         let record = run::run_with(registry(), &setup, world.as_mut());
-        Ok::<_, WorldError>((record, world.simulation().map(|it| it.trace()).unwrap_or_default()))
+        let seen = world.simulation().map(|it| look(it, world.members().len()));
+        Ok::<_, WorldError>((record, seen.unwrap_or_default()))
     }));
-    let (mut record, trace) = match ran {
+    let (mut record, seen) = match ran {
         Ok(Ok(ran)) => ran,
-        Ok(Err(error)) => (broken(&setup, error.to_string()), Vec::new()),
+        Ok(Err(WorldError::Harness(what))) => (broken(&setup, what), T::default()),
+        Ok(Err(lack)) => {
+            let (verdict, reason) = (Verdict::Skipped, lack.to_string());
+            (RunRecord { verdict, reason, ..unrun(&setup) }, T::default())
+        }
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
             let what = format!("the harness panicked: {}", text.unwrap_or_default());
-            (broken(&setup, what), Vec::new())
+            (broken(&setup, what), T::default())
         }
     };
+    let mut guests = Duration::ZERO;
     if let Some(mut world) = made {
         record.evidence = world.evidence();
         if record.history.members.is_empty() {
             record.history.members = world.members().to_vec();
         }
+        guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
     }
-    record.cpu_ns = thread_cpu_time().saturating_sub(began).as_nanos() as u64;
+    record.cpu_ns = (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
     record.binary = binary::digest().to_owned();
-    (record, trace)
+    choice.kind().name.clone_into(&mut record.world);
+    record.environment = choice.environment().cloned();
+    record.plan = header::write(&record.plan, choice.environment());
+    (record, seen)
 }
 
 /// The record of a run in which the harness itself failed.
@@ -180,9 +206,13 @@ fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
         verdict: Verdict::Harness,
         signature: finding.signature(),
         findings: vec![finding],
-        plan: setup.script.to_string(),
-        ..RunRecord::of(setup.scenario, setup.seed)
+        ..unrun(setup)
     }
+}
+
+/// A record with nothing but the script.
+fn unrun(setup: &Setup<'_>) -> RunRecord {
+    RunRecord { plan: setup.script.to_string(), ..RunRecord::of(setup.scenario, setup.seed) }
 }
 
 #[cfg(test)]
@@ -205,7 +235,7 @@ mod tests {
                 .to_vec(),
             budget: None,
             threads: 1,
-            choice: Choice::Loop,
+            choice: Choice::default(),
         };
         let shown = |deadline| {
             let jobs = campaign.within(deadline);

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use detsim_record::Verdict;
 use detsim_record::words::counted;
+use detsim_reports::command;
 
 use crate::Usage;
 use crate::campaign::{Campaign, Job};
@@ -22,65 +23,66 @@ enum Compared {
     Broken(String),
 }
 
+/// How jobs are run in fresh processes.
+struct Twice {
+    program: PathBuf,
+    /// The options that select the world.
+    world: Vec<String>,
+}
+
 /// Checks all jobs of a campaign.
 ///
 /// # Errors
 ///
 /// If the world is not deterministic, or this program cannot find its own executable.
 pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
-    if !matches!(campaign.choice, Choice::Loop) {
-        return Err(Usage(
-            "--check-determinism: only runs in the loop world are deterministic".to_owned(),
-        ));
-    }
+    campaign.choice.require_deterministic("--check-determinism")?;
+    let world = campaign.choice.hashing_memory().arguments();
     let program = std::env::current_exe()
         .map_err(|error| Usage(format!("cannot locate this executable: {error}")))?;
+    let twice = Twice { program, world };
     let mut worst = Verdict::Skipped;
     let mut failed: Vec<(Verdict, String)> = Vec::new();
     let (mut equal, mut all) = (0, 0);
-    let interrupt =
-        campaign.each(|job| compare(&program, job), &mut |job, compared, progress| {
-            let (scenario, seed) = (&job.scenario.name, job.seed);
-            all += 1;
-            progress.done(!matches!(compared, Compared::Equal { .. }));
-            progress.suspend(|| match compared {
-                Compared::Equal { hash, verdict, command } => {
-                    equal += 1;
-                    worst = worst.max(verdict);
-                    if verdict > Verdict::Passed {
-                        failed.push((verdict, command));
-                    }
-                    if is_json {
-                        let line = serde_json::json!({
-                            "scenario": scenario, "seed": seed, "deterministic": true,
-                            "trace_hash": hash, "verdict": verdict.name()
-                        });
-                        println!("{line}");
-                    }
+    let interrupt = campaign.each(|job| twice.compare(job), &mut |job, compared, progress| {
+        let (scenario, seed) = (&job.scenario.name, job.seed);
+        all += 1;
+        progress.done(!matches!(compared, Compared::Equal { .. }));
+        progress.suspend(|| match compared {
+            Compared::Equal { hash, verdict, command } => {
+                equal += 1;
+                worst = worst.max(verdict);
+                if verdict > Verdict::Passed {
+                    failed.push((verdict, command));
                 }
-                Compared::Differ { hashes, event } => {
-                    worst = worst.max(Verdict::Harness);
-                    let program = crate::output::program();
-                    let again =
-                        format!("{program} run {scenario} --seed {seed} --check-determinism");
-                    failed.push((Verdict::Harness, again));
-                    if is_json {
-                        let line = serde_json::json!({
-                            "scenario": scenario, "seed": seed, "deterministic": false,
-                            "trace_hashes": hashes, "first_difference": event
-                        });
-                        println!("{line}");
-                    } else {
-                        let [one, other] = hashes;
-                        println!("{scenario} with seed {seed}: traces {one} and {other}\n{event}");
-                    }
+                if is_json {
+                    let line = serde_json::json!({
+                        "scenario": scenario, "seed": seed, "deterministic": true,
+                        "trace_hash": hash, "verdict": verdict.name()
+                    });
+                    println!("{line}");
                 }
-                Compared::Broken(what) => {
-                    worst = worst.max(Verdict::Harness);
-                    eprintln!("{scenario} with seed {seed}: {what}");
+            }
+            Compared::Differ { hashes, event } => {
+                worst = worst.max(Verdict::Harness);
+                failed.push((Verdict::Harness, check_command(job, &campaign.choice)));
+                if is_json {
+                    let line = serde_json::json!({
+                        "scenario": scenario, "seed": seed, "deterministic": false,
+                        "trace_hashes": hashes, "first_difference": event
+                    });
+                    println!("{line}");
+                } else {
+                    let [one, other] = hashes;
+                    println!("{scenario} with seed {seed}: traces {one} and {other}\n{event}");
                 }
-            });
-        })?;
+            }
+            Compared::Broken(what) => {
+                worst = worst.max(Verdict::Harness);
+                eprintln!("{scenario} with seed {seed}: {what}");
+            }
+        });
+    })?;
     if !is_json {
         println!("{equal} of {} repeated event for event", counted(all, "runs"));
     }
@@ -92,19 +94,80 @@ pub fn check(campaign: &Campaign<'_>, is_json: bool) -> Result<u8, Usage> {
     Ok(interrupt.code(worst.exit_code()))
 }
 
-fn compare(program: &Path, job: &Job<'_>) -> Compared {
-    let pair = once(program, job, None).and_then(|one| Ok((one, once(program, job, None)?)));
-    let ((one, line), (other, _)) = match pair {
-        Ok(pair) => pair,
-        Err(what) => return Compared::Broken(what),
-    };
-    if one == other {
-        let verdict = line.get("verdict").cloned().and_then(|it| serde_json::from_value(it).ok());
-        let command = line.get("command").and_then(Value::as_str).unwrap_or_default().to_owned();
-        let verdict = verdict.unwrap_or(Verdict::Harness);
-        return Compared::Equal { hash: one, verdict, command };
+/// The command that checks one job again.
+fn check_command(job: &Job<'_>, choice: &Choice) -> String {
+    let (program, seed) = (crate::output::program(), job.seed.to_string());
+    let words = [&program, "run", &job.scenario.name, "--seed", &seed, "--check-determinism"];
+    let world = choice.arguments_for(job.scenario);
+    command::line(words.into_iter().chain(world.iter().map(String::as_str)))
+}
+
+impl Twice {
+    fn compare(&self, job: &Job<'_>) -> Compared {
+        let pair = self.once(job, None).and_then(|one| Ok((one, self.once(job, None)?)));
+        let ((one, line), (other, _)) = match pair {
+            Ok(pair) => pair,
+            Err(what) => return Compared::Broken(what),
+        };
+        if one == other {
+            let verdict =
+                line.get("verdict").cloned().and_then(|it| serde_json::from_value(it).ok());
+            let command =
+                line.get("command").and_then(Value::as_str).unwrap_or_default().to_owned();
+            let verdict = verdict.unwrap_or(Verdict::Harness);
+            return Compared::Equal { hash: one, verdict, command };
+        }
+        Compared::Differ { event: self.difference(job), hashes: [one, other] }
     }
-    Compared::Differ { event: difference(program, job), hashes: [one, other] }
+
+    /// One run in a fresh process: its trace hash, and its line of JSON.
+    fn once(&self, job: &Job<'_>, trace: Option<&Path>) -> Result<(String, Value), String> {
+        let mut command = fresh(&self.program);
+        command.args(["run", &job.scenario.name, "--seed", &job.seed.to_string(), "--json"]);
+        command.args(["--jobs", "1", "--out"]).arg(scratch(job, "out")).args(&self.world);
+        if let Some(file) = trace {
+            command.arg("--trace").arg(file);
+        }
+        let output =
+            command.output().map_err(|error| format!("{}: {error}", self.program.display()))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let line: Option<Value> = text.lines().last().and_then(|it| serde_json::from_str(it).ok());
+        let hash = |line: &Value| line.get("trace_hash")?.as_str().map(str::to_owned);
+        let found = line.and_then(|line| Some((hash(&line)?, line)));
+        // The child's failure reports are not needed.
+        let _ = std::fs::remove_dir_all(scratch(job, "out"));
+        found.ok_or_else(|| {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            format!("a run in a fresh process reported no trace: {}", stderr.trim())
+        })
+    }
+
+    /// Repeats both runs with full traces and describes the first difference.
+    fn difference(&self, job: &Job<'_>) -> String {
+        let files = [scratch(job, "trace-1"), scratch(job, "trace-2")];
+        let mut traces = Vec::new();
+        for file in &files {
+            let lines = self
+                .once(job, Some(file))
+                .and_then(|_| std::fs::read_to_string(file).map_err(|error| error.to_string()));
+            let _ = std::fs::remove_file(file);
+            match lines {
+                Ok(text) => traces.push(text.lines().map(str::to_owned).collect::<Vec<String>>()),
+                Err(what) => return format!("cannot get the events: {what}"),
+            }
+        }
+        match first_difference(&traces[0], &traces[1]) {
+            Some((number, one, other)) => {
+                let show =
+                    |line: Option<&str>| line.unwrap_or("nothing: the run had ended").to_owned();
+                let (one, other) = (show(one), show(other));
+                format!("the first event that differs is number {number}\n  {one}\n  {other}")
+            }
+            None => {
+                "on a second attempt the two runs did not differ in any traced event".to_owned()
+            }
+        }
+    }
 }
 
 /// A command for `program` in its own process group, so that Ctrl-C lets it finish.
@@ -112,50 +175,6 @@ pub fn fresh(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.process_group(0);
     command
-}
-
-/// One run in a fresh process: its trace hash, and its line of JSON.
-fn once(program: &Path, job: &Job<'_>, trace: Option<&Path>) -> Result<(String, Value), String> {
-    let mut command = fresh(program);
-    command.args(["run", &job.scenario.name, "--seed", &job.seed.to_string(), "--json"]);
-    command.args(["--jobs", "1", "--out"]).arg(scratch(job, "out"));
-    if let Some(file) = trace {
-        command.arg("--trace").arg(file);
-    }
-    let output = command.output().map_err(|error| format!("{}: {error}", program.display()))?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let line: Option<Value> = text.lines().last().and_then(|it| serde_json::from_str(it).ok());
-    let hash = |line: &Value| line.get("trace_hash")?.as_str().map(str::to_owned);
-    let found = line.and_then(|line| Some((hash(&line)?, line)));
-    // The child's failure reports are not needed.
-    let _ = std::fs::remove_dir_all(scratch(job, "out"));
-    found.ok_or_else(|| {
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        format!("a run in a fresh process reported no trace: {}", stderr.trim())
-    })
-}
-
-/// Repeats both runs with full traces and describes the first difference.
-fn difference(program: &Path, job: &Job<'_>) -> String {
-    let files = [scratch(job, "trace-1"), scratch(job, "trace-2")];
-    let mut traces = Vec::new();
-    for file in &files {
-        let lines = once(program, job, Some(file))
-            .and_then(|_| std::fs::read_to_string(file).map_err(|error| error.to_string()));
-        let _ = std::fs::remove_file(file);
-        match lines {
-            Ok(text) => traces.push(text.lines().map(str::to_owned).collect::<Vec<String>>()),
-            Err(what) => return format!("cannot get the events: {what}"),
-        }
-    }
-    match first_difference(&traces[0], &traces[1]) {
-        Some((number, one, other)) => {
-            let show = |line: Option<&str>| line.unwrap_or("nothing: the run had ended").to_owned();
-            let (one, other) = (show(one), show(other));
-            format!("the first event that differs is number {number}\n  {one}\n  {other}")
-        }
-        None => "on a second attempt the two runs did not differ in any traced event".to_owned(),
-    }
 }
 
 fn scratch(job: &Job<'_>, what: &str) -> PathBuf {

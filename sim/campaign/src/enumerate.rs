@@ -19,21 +19,18 @@ use detsim_record::{FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord,
 use detsim_reports::command;
 use detsim_reports::run_summary::RunSummary;
 
-use crate::campaign::{Campaign, Job, Keep, Series, run_one};
+use crate::campaign::{Campaign, Job, Keep, Series, inspect, run_in};
 use crate::folder::Folder;
-use crate::library::{Library, Loaded, registry, shown};
+use crate::library::{Library, Loaded, shown};
 use crate::output::{program, with_write_error};
 use crate::seeds::Seeds;
-use crate::worlds::Choice;
+use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool};
 use detsim::check::{self, Uninterrupted};
 use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::{duration, show_duration};
-use detsim::loop_world;
-use detsim::run::{self, Setup};
-use detsim::world::{Hosts, Simulation};
 
 /// Maximum number of points listed per kind of failure.
 const SHOWN_MAX: usize = 10;
@@ -46,6 +43,8 @@ pub struct Enumerate {
     /// The seed.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    #[command(flatten)]
+    pub world: WorldArgs,
     /// Members to crash. Default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub members: Vec<String>,
@@ -129,11 +128,12 @@ struct Point<'a> {
 
 impl Point<'_> {
     /// The command that runs only this point.
-    fn command(&self, command: &Enumerate) -> String {
+    fn command(&self, command: &Enumerate, choice: &Choice) -> String {
         let (seed, at) = (command.seed.to_string(), self.at.to_string());
         let back = show_duration(command.back);
-        command::line([
-            program().as_str(),
+        let (program, world) = (program(), choice.arguments_for(&self.scenario));
+        let words = [
+            program.as_str(),
             "enumerate",
             &command.scenario,
             "--seed",
@@ -146,7 +146,8 @@ impl Point<'_> {
             &at,
             "--back",
             &back,
-        ])
+        ];
+        command::line(words.into_iter().chain(world.iter().map(String::as_str)))
     }
 }
 
@@ -165,8 +166,10 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     if command.every == 0 {
         return Err(Usage("--every: expected a positive number".to_owned()));
     }
-    let whole = uninterrupted(&scenario, command)?;
-    let operations = operations(&scenario, command)?;
+    let choice = Choice::of_plan(&scenario, &command.world)?;
+    choice.require_deterministic("enumerate")?;
+    let whole = uninterrupted(&scenario, command, &choice)?;
+    let operations = operations(&scenario, command, &choice)?;
     let listed: Vec<String> =
         operations.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!(
@@ -182,14 +185,14 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let seeds = Seeds::one(command.seed);
     let series = points.iter().map(|it| Series { scenario: &it.scenario, seeds }).collect();
     let threads = pool::threads(command.jobs).clamp(1, points.len().max(1));
-    let campaign = Campaign { series, budget: None, threads, choice: Choice::Loop };
+    let campaign = Campaign { series, budget: None, threads, choice };
     let folder = Folder::open(command.out.as_deref(), "enumerate")?;
     let mut failures = Failures { folder, by_kind: BTreeMap::new(), write_error: None };
-    let (mut worst, mut healed, mut done) = (Verdict::Passed, 0, 0);
+    let (mut worst, mut healed, mut done, mut skipped) = (Verdict::Passed, 0, 0, Vec::new());
     let began = Instant::now();
     let reference = Uninterrupted::new(&whole);
     let compared = |job: &Job<'_>| {
-        let (mut record, _) = run_one(job, &campaign.choice, Keep::Nothing);
+        let mut record = run_in(&campaign.choice, job.scenario, job.seed);
         compare(&reference, &mut record);
         record
     };
@@ -198,18 +201,21 @@ pub fn enumerate(command: &Enumerate) -> Result<Enumerated, Usage> {
     let interrupt = campaign.each(compared, &mut |job, record, progress| {
         done += 1;
         worst = worst.max(record.verdict);
-        healed += usize::from(!has_crashed(&record));
-        let has_failed = failures.keep(&record, || named[&*job.scenario.name].command(command));
-        progress.done(has_failed);
+        match record.verdict {
+            Verdict::Skipped => skipped.push(record.reason.clone()),
+            _ => healed += usize::from(!has_crashed(&record)),
+        }
+        let alone = || named[&*job.scenario.name].command(command, &campaign.choice);
+        progress.done(failures.keep(&record, alone));
     })?;
     let seconds = began.elapsed().as_secs_f64().max(0.001);
     let failed = failures.print();
-    println!(
-        "{} of {} passed, {:.0} per second",
-        done - failed,
-        counted(done, "crash points"),
-        done as f64 / seconds
-    );
+    let (passed, rate) = (done - failed - skipped.len(), done as f64 / seconds);
+    let digits = usize::from(rate < 10.0);
+    println!("{passed} of {} passed, {rate:.digits$} per second", counted(done, "crash points"));
+    if let Some(reason) = skipped.first() {
+        println!("{} skipped, the first because {reason}", skipped.len());
+    }
     if interrupt.is_requested() {
         println!("interrupted: the scenario has {}", counted(points.len(), "points"));
     }
@@ -247,7 +253,7 @@ fn has_crashed(record: &RunRecord) -> bool {
 
 /// Compares a point's run with the crash-free run, and adds any findings.
 fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
-    if record.verdict == Verdict::Harness {
+    if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
         return;
     }
     let until = end(record).map_or(Time::NEVER, |event| event.at);
@@ -257,10 +263,12 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
 }
 
 /// Runs the unmodified scenario, which must pass.
-fn uninterrupted(scenario: &Loaded, command: &Enumerate) -> Result<RunRecord, Usage> {
-    let mut world = loop_world(&scenario.script, command.seed);
-    let setup = Setup { scenario: &scenario.name, script: &scenario.script, seed: command.seed };
-    let record = run::run_with(registry(), &setup, &mut world);
+fn uninterrupted(
+    scenario: &Loaded,
+    command: &Enumerate,
+    choice: &Choice,
+) -> Result<RunRecord, Usage> {
+    let record = run_in(choice, scenario, command.seed);
     if record.verdict != Verdict::Passed {
         let why = match record.reason.as_str() {
             "" => record.signature.clone(),
@@ -273,24 +281,26 @@ fn uninterrupted(scenario: &Loaded, command: &Enumerate) -> Result<RunRecord, Us
 }
 
 /// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
-fn operations(scenario: &Loaded, command: &Enumerate) -> Result<Vec<(String, u64)>, Usage> {
+fn operations(
+    scenario: &Loaded,
+    command: &Enumerate,
+    choice: &Choice,
+) -> Result<Vec<(String, u64)>, Usage> {
     let lines = &scenario.script.lines;
     let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
     let healed = lines.iter().position(heals).unwrap_or(lines.len());
-    let script = Script { lines: lines[..healed].to_vec() };
-    let mut world = loop_world(&script, command.seed);
-    let setup = Setup { scenario: &scenario.name, script: &script, seed: command.seed };
-    run::run_with(registry(), &setup, &mut world);
-    let names: Vec<String> = world.members().iter().map(|name| name.0.clone()).collect();
+    let until_healed = Loaded::new(&scenario.name, Script { lines: lines[..healed].to_vec() });
+    let job = Job { scenario: &until_healed, seed: command.seed };
+    let (record, counts): (_, Vec<u64>) = inspect(&job, choice, Keep::Nothing, |world, members| {
+        (0..members).map(|member| world.disk(MemberIndex(member)).changes).collect()
+    });
+    let names: Vec<String> = record.history.members.into_iter().map(|name| name.0).collect();
     if let Some(unknown) = command.members.iter().find(|name| !names.contains(name)) {
         let meant = detsim::language::nearest(unknown, names.iter().map(String::as_str))
             .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
-    let counted = MemberIndex::enumerate(names).map(|(member, name)| {
-        let count = world.disk(member).changes;
-        (name, count)
-    });
+    let counted = names.into_iter().zip(counts);
     let is_selected = |name: &String| command.members.is_empty() || command.members.contains(name);
     Ok(counted.filter(|(name, _)| is_selected(name)).collect())
 }
@@ -394,6 +404,7 @@ impl Failures {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::campaign::simulate;
     use detsim::language::parse;
     use detsim::run::VOCABULARY;
 
@@ -406,6 +417,7 @@ mod tests {
         Enumerate {
             scenario: "a/b".to_owned(),
             seed: 1,
+            world: WorldArgs::default(),
             members: Vec::new(),
             ending: CrashKind::ALL.to_vec(),
             every: 1,
@@ -436,7 +448,7 @@ mod tests {
     #[test]
     fn each_operation_of_each_member_is_a_point_for_each_ending() {
         let (scenario, command) = (scenario(SCRIPT), command());
-        let counted = operations(&scenario, &command).expect("it passes");
+        let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
         let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
         assert_eq!(name, "n1");
         assert!(*count > 10, "a start and a put take more than {count} operations");
@@ -458,7 +470,7 @@ mod tests {
         let counted = vec![("n1".to_owned(), 40)];
         let all = points(&scenario, &counted, &command);
         let point = &all[100];
-        let line = point.command(&command);
+        let line = point.command(&command, &Choice::default());
         let Line { enumerate } = clap::Parser::parse_from(line.split(' ').skip(1));
         let alone = points(&scenario, &counted, &enumerate);
         let names: Vec<&str> = alone.iter().map(|it| it.scenario.name.as_str()).collect();
@@ -469,14 +481,12 @@ mod tests {
     #[test]
     fn members_crash_and_restart_at_every_point() {
         let (scenario, command) = (scenario(SCRIPT), command());
-        let counted = operations(&scenario, &command).expect("it passes");
-        let whole = uninterrupted(&scenario, &command).expect("it passes");
+        let counted = operations(&scenario, &command, &Choice::default()).expect("it passes");
+        let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
         let reference = Uninterrupted::new(&whole);
         let mut crashed = 0;
         for Point { scenario: point, .. } in points(&scenario, &counted, &command) {
-            let mut world = loop_world(&point.script, 1);
-            let setup = Setup { scenario: &point.name, script: &point.script, seed: 1 };
-            let mut record = run::run_with(registry(), &setup, &mut world);
+            let mut record = simulate(&point, 1);
             compare(&reference, &mut record);
             assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
             let starts = record.history.nemesis_events.iter();
@@ -490,11 +500,9 @@ mod tests {
     #[test]
     fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
         let (scenario, command) = (scenario(SCRIPT), command());
-        let whole = uninterrupted(&scenario, &command).expect("it passes");
+        let whole = uninterrupted(&scenario, &command, &Choice::default()).expect("it passes");
         let point = with_end(&scenario, "n1", 30, CrashKind::Power, Duration::from_millis(200));
-        let mut world = loop_world(&point.script, 1);
-        let setup = Setup { scenario: &point.name, script: &point.script, seed: 1 };
-        let mut record = run::run_with(registry(), &setup, &mut world);
+        let mut record = simulate(&point, 1);
         for sample in &mut record.internals.samples {
             sample.revision = 1;
         }
@@ -507,7 +515,8 @@ mod tests {
     #[test]
     fn an_unknown_member_is_reported_with_a_suggestion() {
         let command = Enumerate { members: vec!["n11".to_owned()], ..command() };
-        let Usage(text) = operations(&scenario(SCRIPT), &command).expect_err("there is no n11");
+        let Usage(text) = operations(&scenario(SCRIPT), &command, &Choice::default())
+            .expect_err("there is no n11");
         assert_eq!(text, "--members: there is no member `n11`; did you mean `n1`?");
     }
 }

@@ -24,6 +24,7 @@ pub mod campaign;
 pub mod determinism;
 pub mod drill;
 pub mod enumerate;
+mod header;
 pub mod interrupt;
 pub mod library;
 pub mod merge;
@@ -42,8 +43,10 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::value::duration;
 
+use campaign::Job;
 use library::{Library, Loaded};
 pub use reporting::{evidence, folder, output, progress};
+use worlds::{Choice, WorldArgs};
 
 /// The exit code for an invalid command line or an unreadable script.
 pub const USAGE: u8 = 2;
@@ -83,20 +86,47 @@ pub fn time(text: &str) -> Result<Duration, Usage> {
     read.ok_or_else(|| Usage(format!("expected a time like `10m` or `8m30s`, found `{text}`")))
 }
 
-/// Loads one scenario or plan with its seed. For `swarm`, generates the seed's scenario.
-///
-/// # Errors
-///
-/// If there is no such script, it cannot be read, or nothing gives its seed.
-pub fn one(named: &str, seed: Option<u64>) -> Result<(Loaded, u64), Usage> {
-    let without = || Usage(format!("{named} names no seed: add --seed N"));
-    if named == sweep::NAME {
-        let seed = seed.ok_or_else(without)?;
-        return Ok((sweep::loaded(detsim::swarm::draw(seed, detsim::swarm::FAULTS).script), seed));
+/// One run that a command line names.
+#[derive(Debug)]
+pub struct Named {
+    /// The scenario or plan.
+    pub loaded: Loaded,
+    /// The seed that was given, or else the one that the script names.
+    pub seed: Option<u64>,
+    /// The world.
+    pub choice: Choice,
+}
+
+impl Named {
+    /// Loads a scenario or plan, and chooses its world. For `swarm`, generates the seed's scenario.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such script or world, or the script cannot be read.
+    pub fn find(named: &str, seed: Option<u64>, world: &WorldArgs) -> Result<Named, Usage> {
+        if named == sweep::NAME {
+            let (drawn, choice) = (seed.ok_or_else(|| without_seed(named))?, Choice::new(world)?);
+            let script = detsim::swarm::draw(drawn, detsim::swarm::FAULTS).script;
+            return Ok(Named { loaded: sweep::loaded(script), seed, choice });
+        }
+        let loaded = Library::find().one(named)?;
+        let seed = seed.or(detsim::run::planned_seed(&loaded.script));
+        Ok(Named { choice: Choice::of_plan(&loaded, world)?, loaded, seed })
     }
-    let loaded = Library::find().one(named)?;
-    let seed = seed.or(detsim::run::planned_seed(&loaded.script)).ok_or_else(without)?;
-    Ok((loaded, seed))
+
+    /// The run.
+    ///
+    /// # Errors
+    ///
+    /// If nothing gives its seed.
+    pub fn job(&self) -> Result<Job<'_>, Usage> {
+        let seed = self.seed.ok_or_else(|| without_seed(&self.loaded.name))?;
+        Ok(Job { scenario: &self.loaded, seed })
+    }
+}
+
+fn without_seed(named: &str) -> Usage {
+    Usage(format!("{named} names no seed: add --seed N"))
 }
 
 #[cfg(test)]

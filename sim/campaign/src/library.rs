@@ -9,7 +9,7 @@ use detsim_record::words::counted;
 use detsim_reports::page;
 use serde::Deserialize;
 
-use crate::Usage;
+use crate::{Usage, header};
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::{Script, SyntaxError, refuse_idle};
@@ -61,7 +61,7 @@ impl Loaded {
 
     /// The header comment as one paragraph.
     pub fn description(&self) -> String {
-        let prose = self.story.iter().filter(|line| !line.starts_with(SHOWCASE));
+        let prose = self.story.iter().filter(|it| !it.starts_with(SHOWCASE) && !header::is_own(it));
         prose.map(String::as_str).collect::<Vec<&str>>().join(" ")
     }
 

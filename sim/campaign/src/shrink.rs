@@ -14,13 +14,14 @@ use detsim_record::{Call, Finding, RunRecord, Verdict};
 use detsim_reports::run_summary::{self, RunSummary, ShrunkRun};
 use detsim_reports::{command, summary};
 
-use crate::campaign::simulate;
+use crate::campaign::run_in;
 use crate::folder::{Folder, write};
 use crate::interrupt::Interrupt;
 use crate::library::{Library, Loaded, read, registry, shown};
 use crate::pool::{self, Pool};
 use crate::progress::{Goal, Progress};
-use crate::{Usage, output, time};
+use crate::worlds::{Choice, WorldArgs};
+use crate::{Named, Usage, header, output, time};
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
 use detsim::language::value::{duration, show_duration};
@@ -39,6 +40,8 @@ pub struct Shrink {
     /// The seed, if the file has none. Default: the first seed that fails.
     #[arg(long)]
     seed: Option<u64>,
+    #[command(flatten)]
+    world: WorldArgs,
     /// Time budget: `10m`, `90s`. Shrinking stops earlier when it makes no more progress.
     #[arg(long, value_name = "TIME", value_parser = time, default_value = "2m")]
     budget: Duration,
@@ -63,6 +66,17 @@ pub struct AutoShrinkArgs {
     pub shrink: Duration,
 }
 
+/// Where attempts are run, how many at a time, and what stops them.
+#[derive(Clone, Copy)]
+pub struct Workers<'a> {
+    /// The world, which must be deterministic.
+    pub choice: &'a Choice,
+    /// The number of parallel runs.
+    pub threads: usize,
+    /// Ends shrinking early.
+    pub interrupt: &'a Interrupt,
+}
+
 fn time_or_none(text: &str) -> Result<Duration, String> {
     duration(text).ok_or_else(|| format!("expected a time like `30s`, or `0s`, found `{text}`"))
 }
@@ -70,26 +84,21 @@ fn time_or_none(text: &str) -> Result<Duration, String> {
 impl AutoShrinkArgs {
     /// Shrinks the shortest run of each failure from its plan in `folder`, and saves the result
     /// there. A run that cannot be shrunk is left as it is.
-    pub fn shrink(
-        &self,
-        mut runs: Vec<&mut RunSummary>,
-        folder: &Folder,
-        threads: usize,
-        interrupt: &Interrupt,
-    ) {
+    pub fn shrink(&self, mut runs: Vec<&mut RunSummary>, folder: &Folder, workers: Workers<'_>) {
+        if self.shrink.is_zero() || !workers.choice.is_deterministic() {
+            return;
+        }
         let summaries: Vec<RunSummary> = runs.iter().map(|run| (**run).clone()).collect();
-        let is_selected = |run: &&RunSummary| {
-            run.verdict >= Verdict::Unmet && run.world == "loop" && !self.shrink.is_zero()
-        };
+        let is_selected = |run: &&RunSummary| run.verdict >= Verdict::Unmet;
         let groups = summary::groups(&summaries);
         let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
         for run in shortest.filter(is_selected).take(KINDS_MAX) {
-            if interrupt.is_requested() {
+            if workers.interrupt.is_requested() {
                 return;
             }
             let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
             eprintln!("shrinking {what}");
-            let small = match self.shrink_one(run, folder, threads, interrupt) {
+            let small = match self.shrink_one(run, folder, workers) {
                 Ok(small) => small,
                 Err(Usage(why)) => {
                     eprintln!("{what} was not shrunk: {why}");
@@ -106,19 +115,18 @@ impl AutoShrinkArgs {
         &self,
         run: &RunSummary,
         folder: &Folder,
-        threads: usize,
-        interrupt: &Interrupt,
+        workers: Workers<'_>,
     ) -> Result<ShrunkRun, Usage> {
         let page = run.page.as_deref().unwrap_or_default();
         let name = page.strip_suffix(".html").unwrap_or(page);
         let plan = folder.path().join(format!("{name}.plan"));
         let plan = Library::find().one(&plan.to_string_lossy())?;
         let loaded = Loaded { name: run.scenario.clone(), ..plan };
-        let record = simulate(&loaded, run.seed);
+        let record = run_in(workers.choice, &loaded, run.seed);
         if run_summary::signature(&record) != run.signature {
             return Err(Usage("its plan does not fail the same way".to_owned()));
         }
-        let shrunk = shrink_run(&loaded, record, threads, self.shrink, interrupt)?;
+        let shrunk = shrink_run(&loaded, record, self.shrink, workers)?;
         let unfinished = if shrunk.is_unfinished { " or less (`--shrink` ran out)" } else { "" };
         let small = ShrunkRun {
             needs: shrink::needs(&shrunk.record, registry().vocabulary()) + unfinished,
@@ -141,10 +149,15 @@ impl AutoShrinkArgs {
 /// If the run cannot be read or does not fail, or the result cannot be written.
 pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
     let interrupt = Interrupt::catch()?;
-    let (loaded, record) = failing(command)?;
+    let Named { mut loaded, seed, choice } =
+        Named::find(&command.run, command.seed, &command.world)?;
+    choice.require_deterministic("shrink")?;
+    command.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+    let record = failing(&loaded, seed, &choice)?;
     eprintln!("{} with seed {}: {}", loaded.name, record.seed, record.signature);
     let (threads, seed) = (pool::threads(command.jobs), record.seed);
-    let shrunk = shrink_run(&loaded, record, threads, command.budget, &interrupt)?;
+    let workers = Workers { choice: &choice, threads, interrupt: &interrupt };
+    let shrunk = shrink_run(&loaded, record, command.budget, workers)?;
     let text = scenario_text(&loaded, &shrunk);
     let kept = match &command.out {
         Some(file) => write(file, &text).map(|()| file.clone()),
@@ -166,18 +179,13 @@ pub fn shrink(command: &Shrink) -> Result<u8, Usage> {
 }
 
 /// The named run, or the scenario's first failing run.
-fn failing(command: &Shrink) -> Result<(Loaded, RunRecord), Usage> {
-    let (mut loaded, seeds) = match crate::one(&command.run, command.seed) {
-        Ok((loaded, seed)) => (loaded, seed..=seed),
-        Err(_) if command.seed.is_none() => (Library::find().one(&command.run)?, 1..=SEEDS),
-        Err(usage) => return Err(usage),
-    };
-    command.pin.iter().try_for_each(|text| pin(&mut loaded, text))?;
+fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
+    let seeds = seed.map_or(1..=SEEDS, |seed| seed..=seed);
     let mut last = None;
     for seed in seeds.clone() {
-        let record = simulate(&loaded, seed);
+        let record = run_in(choice, loaded, seed);
         if record.verdict >= Verdict::Unmet {
-            return Ok((loaded, record));
+            return Ok(record);
         }
         last = Some(record);
     }
@@ -210,18 +218,16 @@ fn pin(loaded: &mut Loaded, text: &str) -> Result<(), Usage> {
 pub fn shrink_run(
     loaded: &Loaded,
     record: RunRecord,
-    threads: usize,
     budget: Duration,
-    interrupt: &Interrupt,
+    workers: Workers<'_>,
 ) -> Result<Shrunk, Usage> {
     let goal = Goal { runs: None, time: Some(budget), least: 0 };
     let mut runs = Runs {
         name: &loaded.name,
         failure: Failure::of(&record),
         cause: Cause::of(&record, registry().vocabulary()),
-        threads,
+        workers,
         deadline: pool::deadline(Some(budget)),
-        interrupt,
         progress: Progress::new(goal),
     };
     // Prefer the plan, whose faults are explicit. If it does not reproduce the failure, fall back
@@ -262,7 +268,7 @@ fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
         .into_iter()
         .map(|text| Line { comment: Some(format!(" {text}")), ..Line::default() });
     script.lines.splice(0..0, comments);
-    script.to_string()
+    header::write(&script.to_string(), record.environment.as_ref())
 }
 
 /// What identifies a failure: verdict, signature, and the kinds of requests in its evidence.
@@ -303,15 +309,14 @@ impl Failure {
     }
 }
 
-/// Runs attempts in the loop world until the deadline.
+/// Runs attempts until the deadline.
 struct Runs<'a> {
     /// The scenario's name.
     name: &'a str,
     failure: Failure,
     cause: Cause,
-    threads: usize,
+    workers: Workers<'a>,
     deadline: Option<Instant>,
-    interrupt: &'a Interrupt,
     progress: Progress,
 }
 
@@ -319,15 +324,15 @@ impl Runs<'_> {
     /// Runs attempts in parallel and returns those that reproduce the failure. Unless `wants_all`
     /// is set, attempts after the first such one are not started.
     fn judge(&mut self, attempts: &[Attempt], wants_all: bool) -> Vec<(usize, RunRecord)> {
-        let pool =
-            Pool { threads: self.threads, deadline: self.deadline, stop: self.interrupt.flag() };
+        let Workers { choice, threads, interrupt } = self.workers;
+        let pool = Pool { threads, deadline: self.deadline, stop: interrupt.flag() };
         let first = AtomicUsize::new(usize::MAX);
         let (name, failure, cause) = (self.name, &self.failure, &self.cause);
         let work = |(at, attempt): (usize, &Attempt)| {
             if at > first.load(Ordering::Relaxed) && !wants_all {
                 return None;
             }
-            let record = run(name, attempt);
+            let record = run(choice, name, attempt);
             let fails = failure.is_like(&record)
                 && record.operations <= attempt.operations_max
                 && cause.is_kept_by(&record);
@@ -349,12 +354,12 @@ impl Runs<'_> {
 impl Judge for Runs<'_> {
     fn has_time(&self) -> bool {
         let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        !is_late && !self.interrupt.is_requested()
+        !is_late && !self.workers.interrupt.is_requested()
     }
 
     fn run(&mut self, attempt: &Attempt) -> RunRecord {
         self.progress.done(false);
-        run(self.name, attempt)
+        run(self.workers.choice, self.name, attempt)
     }
 
     fn first(&mut self, attempts: &[Attempt]) -> Option<(usize, RunRecord)> {
@@ -371,6 +376,6 @@ impl Judge for Runs<'_> {
     }
 }
 
-fn run(name: &str, attempt: &Attempt) -> RunRecord {
-    simulate(&Loaded::new(name, attempt.script.clone()), attempt.seed)
+fn run(choice: &Choice, name: &str, attempt: &Attempt) -> RunRecord {
+    run_in(choice, &Loaded::new(name, attempt.script.clone()), attempt.seed)
 }

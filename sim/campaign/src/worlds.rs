@@ -1,4 +1,4 @@
-//! Creates the world for a run.
+//! The worlds, and the choice of one with its servers.
 
 use std::path::{Path, PathBuf};
 
@@ -7,21 +7,103 @@ use detsim::capability::{Capabilities, Capability};
 use detsim::loop_world;
 use detsim::world::{World, WorldError};
 use detsim_process::ProcessWorld;
+use detsim_record::{Environment, ServerBinary};
+use detsim_servers::{Server, ServerError};
 
-use crate::Usage;
-use crate::library::Loaded;
+use crate::library::{Loaded, read};
+use crate::{Usage, header};
 
-/// The worlds by name, each with what it can do at best.
-pub const WORLDS: [(&str, &[Capability]); 2] =
-    [("loop", loop_world::CAPABILITIES), ("process", detsim_process::CAPABILITIES)];
+/// A kind of world. All else follows from its capabilities.
+#[derive(Debug)]
+pub struct WorldKind {
+    /// Its name.
+    pub name: &'static str,
+    /// What it can do at best.
+    pub capabilities: &'static [Capability],
+    /// Whether it takes `--tls`.
+    has_tls: bool,
+    /// Why it cannot work on this machine, or else the CPU features that it shows to servers.
+    probe: fn() -> Result<Option<String>, Usage>,
+    make: Make,
+}
+
+/// Makes a world for a scenario, the capabilities that are asked of it, and a seed.
+type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, WorldError>;
+
+/// All worlds. The first is the default.
+pub static WORLDS: [WorldKind; 2] = [
+    WorldKind {
+        name: "loop",
+        capabilities: loop_world::CAPABILITIES,
+        has_tls: false,
+        probe: || Ok(None),
+        make: |_, scenario, _, seed| Ok(Box::new(loop_world(&scenario.script, seed))),
+    },
+    WorldKind {
+        name: "process",
+        capabilities: detsim_process::CAPABILITIES,
+        has_tls: true,
+        probe: || Ok(None),
+        make: |choice, _, needs, _| {
+            let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
+            let mut world = ProcessWorld::new(&programs, needs)?;
+            if choice.environment().is_some_and(|it| it.has_tls) {
+                world.use_tls()?;
+            }
+            Ok(Box::new(world))
+        },
+    },
+];
+
+impl WorldKind {
+    /// The world with this name.
+    ///
+    /// # Errors
+    ///
+    /// If there is none, with the names that there are.
+    pub fn named(name: &str) -> Result<&'static WorldKind, String> {
+        WORLDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
+            let meant = detsim::language::nearest(name, WORLDS.iter().map(|kind| kind.name))
+                .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+            format!("expected {}, found `{name}`{meant}", names(|_| true))
+        })
+    }
+
+    /// Whether it has a capability with some servers, on some machine.
+    pub fn has(&self, capability: Capability) -> bool {
+        self.capabilities.contains(&capability)
+    }
+
+    fn has_servers(&self) -> bool {
+        self.has(Capability::RealProcesses)
+    }
+
+    fn can_hash_memory(&self) -> bool {
+        self.has_servers() && self.has(Capability::VirtualTime)
+    }
+
+    /// Fails unless an option that is given is for this world.
+    fn admit(&self, option: &str, is_given: bool, fits: fn(&Self) -> bool) -> Result<(), Usage> {
+        if is_given && !fits(self) {
+            return Err(Usage(format!("{option} requires --world {}", names(fits))));
+        }
+        Ok(())
+    }
+}
+
+/// The names of some worlds: `loop or process`.
+fn names(is_meant: fn(&WorldKind) -> bool) -> String {
+    let names: Vec<&str> = WORLDS.iter().filter(|it| is_meant(it)).map(|it| it.name).collect();
+    names.join(" or ")
+}
 
 /// Options that select the world.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop or process.
-    #[arg(long, value_name = "WORLD", default_value = "loop")]
-    pub world: String,
-    /// The server binary for the process world: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. A
+    /// The world: loop or process. Default: loop; for one plan or record, the world that it ran in.
+    #[arg(long, value_name = "WORLD")]
+    pub world: Option<String>,
+    /// The binary for a world of real servers: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. A
     /// second one is used by members started with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
@@ -29,34 +111,22 @@ pub struct WorldArgs {
     /// `--features tls`.
     #[arg(long)]
     pub tls: bool,
+    /// The trace hash also covers the memory of real servers, as in a check of determinism.
+    #[arg(long, hide = true)]
+    pub hash_memory: bool,
 }
 
-/// Which world runs take place in.
+/// Which world runs take place in, and with which servers. The default is the loop world.
 #[derive(Clone, Debug)]
-pub enum Choice {
-    /// The simulated one.
-    Loop,
-    /// Real processes.
-    Process(Servers),
+pub struct Choice {
+    kind: &'static WorldKind,
+    servers: Vec<Server>,
+    environment: Option<Environment>,
 }
 
-/// The servers of the process world.
-#[derive(Clone, Debug)]
-pub struct Servers {
-    /// The programs, each with its name, `etcd` or `detcd`.
-    pub programs: Vec<(String, PathBuf)>,
-    /// All connections use mutual TLS.
-    pub has_tls: bool,
-}
-
-impl Servers {
-    fn world(&self, needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
-        let programs: Vec<&Path> = self.programs.iter().map(|(_, program)| &**program).collect();
-        let mut world = ProcessWorld::new(&programs, needs)?;
-        if self.has_tls {
-            world.use_tls()?;
-        }
-        Ok(world)
+impl Default for Choice {
+    fn default() -> Choice {
+        Choice { kind: &WORLDS[0], servers: Vec::new(), environment: None }
     }
 }
 
@@ -65,61 +135,180 @@ impl Choice {
     ///
     /// # Errors
     ///
-    /// If there is no such world or program, or the options are not for this world or this build.
+    /// If there is no such world or program, the options are not for this world or this build, or
+    /// the world cannot work on this machine.
     pub fn new(options: &WorldArgs) -> Result<Choice, Usage> {
-        let programs = match (options.world.as_str(), &*options.server) {
-            ("loop", []) if !options.tls => return Ok(Choice::Loop),
-            ("loop", []) => return Err(Usage("--tls requires --world process".to_owned())),
-            ("loop", _) => return Err(Usage("--server requires --world process".to_owned())),
-            ("process", []) => vec![("detcd".to_owned(), beside()?)],
-            ("process", servers) => servers.iter().map(|it| named(it)).collect::<Result<_, _>>()?,
-            (other, _) => {
-                let meant = detsim::language::nearest(other, WORLDS.iter().map(|(name, _)| *name))
-                    .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
-                let what = format!("--world: expected loop or process, found `{other}`{meant}");
-                return Err(Usage(what));
-            }
-        };
-        if options.tls && !detsim_process::HAS_TLS {
-            return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
-        }
-        Ok(Choice::Process(Servers { programs, has_tls: options.tls }))
+        Choice::completed(options, &Environment::default())
     }
 
-    /// The command-line options that select this world.
-    pub fn arguments(&self) -> Vec<String> {
-        let Choice::Process(servers) = self else { return Vec::new() };
-        let mut arguments = vec!["--world".to_owned(), "process".to_owned()];
-        for (name, program) in &servers.programs {
-            arguments.extend(["--server".to_owned(), format!("{name}={}", program.display())]);
+    /// The world that a plan ran in, as far as the options do not say otherwise. If that is this
+    /// world and the run cannot be the same, standard error says why.
+    ///
+    /// # Errors
+    ///
+    /// As [`Choice::new`], and if the plan's servers cannot be found.
+    pub fn of_plan(plan: &Loaded, options: &WorldArgs) -> Result<Choice, Usage> {
+        let wrong = |what: String| Usage(format!("{}: {what}", plan.name));
+        let Some(then) = header::read(&plan.story).map_err(wrong)? else {
+            return Choice::new(options);
+        };
+        let world = match &options.world {
+            Some(world) => world,
+            None => WorldKind::named(&then.world).map_err(|it| wrong(format!("World: {it}")))?.name,
+        };
+        let options = WorldArgs { world: Some(world.to_owned()), ..options.clone() };
+        let choice = Choice::completed(&options, &then)?;
+        let now = choice.environment().filter(|now| now.world == then.world);
+        if let Some(change) = now.and_then(|now| now.change_since(&then)) {
+            eprintln!("this cannot be the same run as in {}: {change}", plan.name);
         }
-        arguments.extend(servers.has_tls.then(|| "--tls".to_owned()));
-        arguments
+        Ok(choice)
+    }
+
+    /// The choice of the options, with what they leave open from an earlier run.
+    fn completed(options: &WorldArgs, then: &Environment) -> Result<Choice, Usage> {
+        let kind = options.world.as_deref().map_or(Ok(&WORLDS[0]), WorldKind::named);
+        let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
+        kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
+        kind.admit("--tls", options.tls, |kind| kind.has_tls)?;
+        kind.admit("--hash-memory", options.hash_memory, WorldKind::can_hash_memory)?;
+        let cpu = (kind.probe)()?;
+        if !kind.has_servers() {
+            return Ok(Choice { kind, servers: Vec::new(), environment: None });
+        }
+        let programs: Vec<PathBuf> = match (&*options.server, &*then.servers) {
+            ([], []) => vec![beside(kind.name)?],
+            ([], recorded) => recorded.iter().map(find_again).collect::<Result<_, _>>()?,
+            (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
+        };
+        let has_tls = options.tls || then.has_tls && kind.has_tls;
+        if has_tls && !detsim_process::HAS_TLS {
+            return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
+        }
+        let unusable = |error: ServerError| Usage(format!("--server: {error}"));
+        let programs: Vec<&Path> = programs.iter().map(PathBuf::as_path).collect();
+        let servers = detsim_servers::identify(&programs).map_err(unusable)?;
+        let environment = Environment {
+            world: kind.name.to_owned(),
+            servers: servers.iter().map(binary).collect::<Result<_, _>>().map_err(unusable)?,
+            cpu,
+            has_tls,
+            hashes_memory: options.hash_memory || then.hashes_memory && kind.can_hash_memory(),
+        };
+        Ok(Choice { kind, servers, environment: Some(environment) })
+    }
+
+    /// The kind of world.
+    pub fn kind(&self) -> &'static WorldKind {
+        self.kind
+    }
+
+    /// The real servers, in the order of `server=N`.
+    pub fn servers(&self) -> &[Server] {
+        &self.servers
+    }
+
+    /// What records and plans say of it; nothing for the loop world.
+    pub fn environment(&self) -> Option<&Environment> {
+        self.environment.as_ref()
+    }
+
+    /// Whether runs take virtual time, and repeat themselves.
+    pub fn is_deterministic(&self) -> bool {
+        self.kind.has(Capability::VirtualTime)
+    }
+
+    /// Fails unless the world is deterministic, which `what` needs.
+    ///
+    /// # Errors
+    ///
+    /// With the worlds that are.
+    pub fn require_deterministic(&self, what: &str) -> Result<(), Usage> {
+        if self.is_deterministic() {
+            return Ok(());
+        }
+        let (world, others) = (self.kind.name, names(|kind| kind.has(Capability::VirtualTime)));
+        let why = format!("runs in the {world} world are not deterministic");
+        Err(Usage(format!("{what}: {why}; try --world {others}")))
+    }
+
+    /// The same world, whose trace hashes also cover its servers' memory if it can do that.
+    #[must_use]
+    pub fn hashing_memory(&self) -> Choice {
+        let hashes_memory = self.kind.can_hash_memory();
+        let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
+        Choice { environment, ..self.clone() }
+    }
+
+    /// The command-line options that select this world, whatever a plan says.
+    pub fn arguments(&self) -> Vec<String> {
+        let plain = || vec!["--world".to_owned(), self.kind.name.to_owned()];
+        self.environment().map_or_else(plain, Environment::arguments)
+    }
+
+    /// The fewest options that select this world for a scenario.
+    pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
+        let is_default = self.environment.is_none() && header::read(&scenario.story) == Ok(None);
+        if is_default { Vec::new() } else { self.arguments() }
     }
 
     /// What the world can do for a script that asks.
     ///
     /// # Errors
     ///
-    /// If a program is neither etcd nor detcd.
-    pub fn capabilities(&self) -> Result<Capabilities, WorldError> {
-        Ok(match self {
-            Choice::Loop => Capabilities::of(loop_world::CAPABILITIES),
-            Choice::Process(servers) => servers.world(Capability::ALL)?.capabilities().clone(),
-        })
+    /// If the world cannot be made.
+    pub fn capabilities(&self) -> Result<Capabilities, Usage> {
+        // With another database, the loop world has no backups.
+        let asking = Loaded::new("", read("", "option database=pages\ncluster n1")?);
+        let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
+        Ok(world.map_err(|error| Usage(error.to_string()))?.capabilities().clone())
     }
 
     /// A fresh world for a scenario.
     ///
     /// # Errors
     ///
-    /// If a program is neither etcd nor detcd, or the machine lacks ports or files for it.
+    /// If it cannot run these servers, or the machine lacks ports or files for it.
     pub fn make(&self, scenario: &Loaded, seed: u64) -> Result<Box<dyn World>, WorldError> {
-        Ok(match self {
-            Choice::Loop => Box::new(loop_world(&scenario.script, seed)),
-            Choice::Process(servers) => Box::new(servers.world(&scenario.needs())?),
-        })
+        let mut world = (self.kind.make)(self, scenario, &scenario.needs(), seed)?;
+        let hashes_memory = self.environment().is_some_and(|it| it.hashes_memory);
+        if let Some(simulation) = world.simulation_mut().filter(|_| hashes_memory) {
+            simulation.hash_memory();
+        }
+        Ok(world)
     }
+}
+
+/// What a record says of a server.
+fn binary(server: &Server) -> Result<ServerBinary, ServerError> {
+    let (name, version) = server.version.split_once(' ').unwrap_or_default();
+    Ok(ServerBinary {
+        name: name.to_owned(),
+        version: version.to_owned(),
+        sha256: Some(server.sha256()?.to_owned()),
+        path: Some(server.program.clone()),
+    })
+}
+
+/// The binary of an earlier run: where it was, or else its release.
+fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
+    let ServerBinary { name, version, path, .. } = recorded;
+    // A plan may come from anybody, and must not start just any program.
+    let is_named =
+        |path: &&PathBuf| path.file_name().is_some_and(|it| it.to_string_lossy().starts_with(name));
+    let is_release = |path: &&PathBuf| {
+        path.is_absolute()
+            && Server::identify(path).is_ok_and(|server| server.version == recorded.release())
+    };
+    let found = match path.as_ref().filter(is_named).filter(is_release) {
+        Some(path) => Ok(path.clone()),
+        None if name == "detcd" => beside("process").map_err(|_| String::new()),
+        None => named(&format!("{name}={version}")).map(|it| it.1).map_err(|it| format!("{it}\n")),
+    };
+    found.map_err(|why| {
+        let release = recorded.release();
+        Usage(format!("{why}the plan needs {release}: name its binary with --server {name}=PATH"))
+    })
 }
 
 /// Parses a `NAME=PATH` server argument.
@@ -140,11 +329,11 @@ pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
 }
 
 /// The `detcd` binary next to this executable.
-fn beside() -> Result<PathBuf, Usage> {
+fn beside(world: &str) -> Result<PathBuf, Usage> {
     let own = std::env::current_exe().unwrap_or_default().with_file_name("detcd");
     if own.is_file() {
         return Ok(own);
     }
-    let what = "--world process: name the program with --server etcd=PATH";
+    let what = format!("--world {world}: name the program with --server etcd=PATH");
     Err(Usage(format!("{what}; there is no {}", own.display())))
 }

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use detsim::run::Registry;
-use detsim_campaign::campaign::{self, Job};
-use detsim_campaign::worlds::{Choice, WorldArgs};
+use detsim_campaign::campaign;
+use detsim_campaign::worlds::WorldArgs;
 use detsim_campaign::{
-    USAGE, Usage, binary, drill, enumerate, evidence, interrupt, library, merge, nightly, one,
+    Named, USAGE, Usage, binary, drill, enumerate, evidence, interrupt, library, merge, nightly,
     output, shrink, sweep, time,
 };
 use detsim_record::{RunRecord, Verdict};
@@ -220,6 +220,9 @@ struct List {
     /// What to list.
     #[arg(value_enum, default_value = "scenarios")]
     what: list::ListTopic,
+    /// Only the scenarios whose needs this world meets.
+    #[arg(long, value_name = "WORLD")]
+    world: Option<String>,
     /// One JSON object per line.
     #[arg(long)]
     json: bool,
@@ -277,7 +280,9 @@ pub fn main(registry: Registry) -> ExitCode {
         }
         Some(Command::Bench(command)) => bench::bench(&command),
         Some(Command::Show { scenario }) => list::show(&scenario),
-        Some(Command::List(command)) => list::list(command.what, command.json),
+        Some(Command::List(command)) => {
+            list::list(command.what, command.world.as_deref(), command.json)
+        }
         Some(Command::Fmt(command)) => list::format(&command.files, command.check),
     };
     match done {
@@ -299,22 +304,24 @@ fn unlike(before: &RunRecord, now: &RunRecord) -> String {
         signature => format!("{} {signature}", record.verdict.name()),
     };
     let build = if before.binary == now.binary { "this build" } else { "another build" };
-    format!("the run differs from when {build} recorded it: {} then\n", found(before))
+    let environments = now.environment.as_ref().zip(before.environment.as_ref());
+    let change = environments.and_then(|(now, before)| now.change_since(before));
+    let why = change.map(|change| format!("; {change}")).unwrap_or_default();
+    format!("the run differs from when {build} recorded it: {} then{why}\n", found(before))
 }
 
 fn replay(command: Replay) -> Result<u8, Usage> {
-    let (loaded, seed) = one(&command.plan, command.seed)?;
-    let choice = Choice::new(&command.world)?;
-    let job = Job { scenario: &loaded, seed };
+    let named = Named::find(&command.plan, command.seed, &command.world)?;
+    let (job, choice) = (named.job()?, &named.choice);
     let keep = match command.trace {
         Some(_) => campaign::Keep::Trace,
         None => campaign::Keep::Nothing,
     };
-    let (record, trace) = campaign::run_one(&job, &choice, keep);
+    let (record, trace) = campaign::run_one(&job, choice, keep);
     if let Some(file) = &command.trace {
         run::write_trace(file, &trace)?;
     }
-    let again = output::replay_command(&loaded, &record, &choice);
+    let again = output::replay_command(job.scenario, &record, choice);
     if let Err(Usage(what)) = evidence::keep_replay(&record, &again) {
         eprintln!("{what}");
     }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use self::acknowledged::Acknowledgements;
 use self::archive::Archive;
 use super::sweep::{self, Suite, SuiteArgs, Sweep, SweepRecorder};
-use crate::campaign::{Job, Keep, run_one, simulate};
+use crate::campaign::{run_in, simulate};
 use crate::folder::{self, Folder};
 use crate::interrupt::Interrupt;
 use crate::library::{Library, read, shown};
@@ -267,14 +267,14 @@ fn replay_known(
             None => continue,
         };
         let seed = planned_seed(&scenario.script).unwrap_or(failure.seed);
-        let (record, _) = run_one(&Job { scenario: &scenario, seed }, &suite.choice, Keep::Nothing);
+        let record = run_in(&suite.choice, &scenario, seed);
         let mut summary = RunSummary::of(&record);
         if !summary.has_failed() {
             continue;
         }
         let name = recorder.folder.free(format!("replayed/{}", night.failures.len() + 1));
         let plan = shown(&recorder.folder.path().join(format!("{name}.plan")));
-        let words = [vec![output::program(), "replay".to_owned(), plan], suite.choice.arguments()];
+        let words = [vec![output::program(), "replay".to_owned(), plan], record.world_arguments()];
         summary.command = command::line(words.iter().flatten().map(String::as_str));
         let kept = recorder.folder.keep(&name, &record, &mut summary);
         recorder.note(kept);
@@ -302,6 +302,7 @@ impl End<'_> {
         options: &sweep::Report,
     ) -> u8 {
         tally::add_runs(&mut night, &recorder);
+        night.remarks.extend(tally::other_servers(&night, &nights));
         night.acknowledged = Some(self.known.reasons());
         night.remarks.extend(self.archive.iter().flat_map(|it| it.repairs.iter().cloned()));
         nights.push(night);

@@ -29,6 +29,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
             u64::from(run.branch == 0 && run.verdict != Verdict::Skipped);
         seeds.extend((!recorder.head.has_own_seed(&run.scenario)).then_some(run.seed));
     }
+    night.environment.clone_from(&recorder.head.environment);
     night.seeds = seeds.len() as u64;
     night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last + 1));
     for (test, (runs, why)) in skipped {
@@ -56,6 +57,15 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         ),
     };
     night.failures.extend(failures(recorder));
+}
+
+/// A remark if the night's servers are not those with which its tests last ran: that may be why a
+/// failure has come or gone.
+pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
+    let has_a_test = |it: &&Night| it.tests.keys().any(|test| night.tests.contains_key(test));
+    let last = earlier.iter().rfind(has_a_test)?;
+    let change = night.environment.as_ref()?.change_since(last.environment.as_ref()?)?;
+    Some(format!("the servers have changed since night {}: {change}", last.number))
 }
 
 /// The failures of a sweep, by name.

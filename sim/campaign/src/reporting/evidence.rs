@@ -52,8 +52,8 @@ pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps a replay with real servers that found something: the next one would be another run. Says
-/// on standard error where it is.
+/// Keeps a replay with real servers that found something, for their logs, and because in real time
+/// the next one would be another run. Says on standard error where it is.
 ///
 /// # Errors
 ///

@@ -20,7 +20,7 @@ use super::progress::Progress;
 use crate::HARNESS;
 use crate::interrupt::Interrupt;
 use crate::library::{Loaded, shown};
-use crate::shrink::AutoShrinkArgs;
+use crate::shrink::{AutoShrinkArgs, Workers};
 use crate::worlds::Choice;
 use detsim::swarm::requests;
 
@@ -169,7 +169,8 @@ impl Output {
 
     /// Shrinks the failures.
     pub fn shrink(&mut self, how: AutoShrinkArgs, threads: usize, interrupt: &Interrupt) {
-        how.shrink(self.runs.iter_mut().collect(), &self.folder, threads, interrupt);
+        let workers = Workers { choice: &self.choice, threads, interrupt };
+        how.shrink(self.runs.iter_mut().collect(), &self.folder, workers);
     }
 
     /// Writes the reports, prints the summary, and returns the exit code.
@@ -244,7 +245,7 @@ impl Output {
         let (reason, most) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
         let some =
             if most.len() < all { format!("for {} of them, ", most.len()) } else { String::new() };
-        let world = if matches!(self.choice, Choice::Loop) { "process" } else { "loop" };
+        let world = if self.choice.servers().is_empty() { "process" } else { "loop" };
         let all = counted(all, "scenarios");
         let line = format!("skipped {all}: {some}{reason}; try `--world {world}`");
         (self.is_long() && matches!(self.form, OutputFormat::Table(_))).then_some(line)
@@ -316,7 +317,7 @@ pub fn program() -> String {
 
 /// The command that replays a run.
 pub fn replay_command(loaded: &Loaded, record: &RunRecord, choice: &Choice) -> String {
-    let (seed, arguments) = (record.seed.to_string(), choice.arguments());
+    let (seed, arguments) = (record.seed.to_string(), choice.arguments_for(loaded));
     let program = program();
     let mut words = vec![program.as_str(), "replay", &loaded.name];
     // A generated scenario contains its seed, but `--seed` is needed to generate it again.

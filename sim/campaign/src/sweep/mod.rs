@@ -23,13 +23,15 @@ use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals, SeedResult, labe
 pub use self::recorder::SweepRecorder;
 use self::state::Head;
 pub use self::suite::{LOOP, Suite, SuiteArgs};
-use crate::campaign::{Job, Keep, run_one};
+use crate::campaign::{Job, run_in};
 use crate::determinism::fresh;
 use crate::interrupt::Interrupt;
 use crate::library::{Loaded, shown};
 use crate::output::{self, ColourArgs, replay_command};
 use crate::progress::{self, Goal, rough_duration};
 use crate::seeds::Seeds;
+use crate::shrink::Workers;
+use crate::worlds::Choice;
 use crate::{Usage, pool, time};
 use detsim::check::Checker;
 use detsim::language::Script;
@@ -140,15 +142,15 @@ pub fn branch_share(text: &str) -> Result<u32, Usage> {
 ///
 /// # Errors
 ///
-/// As [`Suite::new`] and [`execute`], and if real processes are to be checked for determinism.
+/// As [`Suite::new`] and [`execute`], and if runs in real time are to be repeated.
 pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     if let Some(seed) = command.show {
         print!("{}", suite.fit(swarm::draw(seed, command.suite.faults).script));
         return Ok(0);
     }
-    if command.check_determinism > 0 && !suite.is_simulated() {
-        return Err(Usage("--check-determinism: real processes are not deterministic".to_owned()));
+    if command.check_determinism > 0 {
+        suite.choice.require_deterministic("--check-determinism")?;
     }
     let (recorder, interrupt) = execute(command, &suite)?;
     let code = recorder.conclude(&command.report);
@@ -178,7 +180,9 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interru
     run(command, suite, &mut recorder, &interrupt);
     let is_finished = !interrupt.is_requested();
     let runs = recorder.runs.iter_mut().map(|run| &mut run.summary).collect();
-    options.afterwards.shrink(runs, &recorder.folder, pool::threads(options.jobs), &interrupt);
+    let (choice, threads) = (&suite.choice, pool::threads(options.jobs));
+    let workers = Workers { choice, threads, interrupt: &interrupt };
+    options.afterwards.shrink(runs, &recorder.folder, workers);
     recorder.log_shrunk_runs();
     if is_finished {
         recorder.finish();
@@ -245,7 +249,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
         &mut |(swept, record), progress| {
             progress.done(swept.summary.has_failed());
             let script = swept.script.clone();
-            let again = recorder.add(swept, record.as_deref(), &suite.choice);
+            let again = recorder.add(swept, record.as_deref());
             match record {
                 Some(record) if command.report.json => {
                     progress.suspend(|| println!("{}", json_line(&record, again)))
@@ -285,15 +289,16 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
             (job, *branch, labels(&drawn.features), script.to_string())
         }
     };
-    let (mut record, _) = run_one(&job, &suite.choice, Keep::Nothing);
-    let repeated = suite.is_simulated()
+    let repeated = suite.choice.is_deterministic()
         && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
-    if repeated {
-        compare(&mut record, job.scenario);
+    let choice = if repeated { &suite.choice.hashing_memory() } else { &suite.choice };
+    let mut record = run_in(choice, job.scenario, job.seed);
+    if repeated && record.trace_hash.is_some() {
+        compare(&mut record, job.scenario, choice);
     }
     let mut summary = RunSummary { branch, ..RunSummary::of(&record) };
     summary.command = match branch {
-        0 => replay_command(job.scenario, &record, &suite.choice),
+        0 => replay_command(job.scenario, &record, choice),
         // A branch replays from its scenario's file, which is written if it fails.
         _ => String::new(),
     };
@@ -327,9 +332,9 @@ pub fn loaded(script: Script) -> Loaded {
 }
 
 /// Repeats a run in a fresh process. A different trace is a harness error.
-fn compare(record: &mut RunRecord, scenario: &Loaded) {
+fn compare(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
     let here = record.trace_hash.map(|hash| format!("{hash:016x}")).unwrap_or_default();
-    let explanation = match again(scenario, record.seed) {
+    let explanation = match again(scenario, record.seed, choice) {
         Ok(there) if there == here => return,
         Ok(there) => format!("the same run had trace {here} here and {there} in a fresh process"),
         Err(what) => format!("the run could not be repeated in a fresh process: {what}"),
@@ -353,7 +358,7 @@ fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
 }
 
 /// The trace hash of a run in a fresh process.
-fn again(scenario: &Loaded, seed: u64) -> Result<String, String> {
+fn again(scenario: &Loaded, seed: u64, choice: &Choice) -> Result<String, String> {
     // Neither seed nor trace tells two runs apart that are repeated at the same time.
     static REPEATED: AtomicU64 = AtomicU64::new(0);
     let number = REPEATED.fetch_add(1, Ordering::Relaxed);
@@ -362,7 +367,8 @@ fn again(scenario: &Loaded, seed: u64) -> Result<String, String> {
     let run = || {
         std::fs::write(&file, scenario.script.to_string())?;
         let options = ["--json", "--seed", &seed.to_string()];
-        fresh(&std::env::current_exe()?).arg("replay").arg(&file).args(options).output()
+        let mut replay = fresh(&std::env::current_exe()?);
+        replay.arg("replay").arg(&file).args(options).args(choice.arguments()).output()
     };
     let output = run();
     let _ = std::fs::remove_file(&file);

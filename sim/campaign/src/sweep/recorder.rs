@@ -11,11 +11,10 @@ use detsim_reports::{command, summary};
 
 use super::state::{Head, StateFile};
 use super::{LOOP, NAME, Report, coverage};
-use crate::Usage;
 use crate::folder::{Folder, write_junit};
 use crate::library::shown;
 use crate::output::{self, with_write_error};
-use crate::worlds::Choice;
+use crate::{Usage, header};
 use detsim::language::value::show_duration;
 use detsim::swarm::FAULTS;
 
@@ -83,14 +82,9 @@ impl SweepRecorder {
     }
 
     /// Records a finished run, with its record if it failed. Returns its replay command.
-    pub(super) fn add(
-        &mut self,
-        mut swept: SeedResult,
-        record: Option<&RunRecord>,
-        choice: &Choice,
-    ) -> &str {
+    pub(super) fn add(&mut self, mut swept: SeedResult, record: Option<&RunRecord>) -> &str {
         if let Some(record) = record.filter(|_| swept.summary.has_failed()) {
-            let saved = self.save(&mut swept, record, choice);
+            let saved = self.save(&mut swept, record);
             self.note(saved);
         }
         let logged = self.state.add(&swept);
@@ -101,12 +95,7 @@ impl SweepRecorder {
     }
 
     /// Saves a failed run, and its scenario if that was generated.
-    fn save(
-        &mut self,
-        swept: &mut SeedResult,
-        record: &RunRecord,
-        choice: &Choice,
-    ) -> io::Result<()> {
+    fn save(&mut self, swept: &mut SeedResult, record: &RunRecord) -> io::Result<()> {
         let (run, is_generated) = (&mut swept.summary, record.scenario == NAME);
         let alike = (run.scenario.clone(), run.failure().to_owned());
         let (count, fewest) = self.saved.entry(alike).or_insert((0, u64::MAX));
@@ -116,7 +105,8 @@ impl SweepRecorder {
         (*count, *fewest) = (*count + 1, run.operations.min(*fewest));
         let name = self.folder.name(record);
         if is_generated {
-            let file = self.folder.put(&format!("{name}.scenario"), &swept.script)?;
+            let script = header::write(&swept.script, record.environment.as_ref());
+            let file = self.folder.put(&format!("{name}.scenario"), script)?;
             // The seed alone reproduces only its own scenario, as it is simulated by default.
             if self.head.faults != show_duration(FAULTS)
                 || run.branch > 0
@@ -124,7 +114,7 @@ impl SweepRecorder {
             {
                 let words = [
                     vec![output::program(), "replay".to_owned(), shown(&file)],
-                    choice.arguments(),
+                    record.world_arguments(),
                 ];
                 run.command = command::line(words.iter().flatten().map(String::as_str));
             }

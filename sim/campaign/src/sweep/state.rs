@@ -7,6 +7,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use detsim_record::Environment;
 use detsim_reports::sweep::swarm::SeedResult;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +42,9 @@ pub struct Head {
     /// As `Suite::world`.
     #[serde(default)]
     pub world: String,
+    /// The real servers and their world, if any.
+    #[serde(default)]
+    pub environment: Option<Environment>,
     /// By name: a digest of the scenario's text, and the seed that it names.
     #[serde(default)]
     scenarios: BTreeMap<String, (u64, Option<u64>)>,
@@ -55,8 +59,9 @@ impl Head {
     /// A header for this binary, and no scenario yet.
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         let binary = binary::digest().to_owned();
-        let (world, scenarios) = (LOOP.to_owned(), BTreeMap::new());
-        Head { format: FORMAT, binary, faults, check_determinism, shard, world, scenarios }
+        let (world, environment, scenarios) = (LOOP.to_owned(), None, BTreeMap::new());
+        let format = FORMAT;
+        Head { format, binary, faults, check_determinism, shard, world, environment, scenarios }
     }
 
     /// Sets the scenarios and their world.
@@ -66,7 +71,7 @@ impl Head {
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
         self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
-        Head { world: suite.world(), ..self }
+        Head { world: suite.world(), environment: suite.choice.environment().cloned(), ..self }
     }
 
     /// Whether a scenario names its seed, which is then not one of the sweep's.
@@ -89,7 +94,9 @@ impl Head {
             ("--check-determinism", &self.check_determinism, &now.check_determinism),
         ];
         let other = options.into_iter().find(|(_, then, now)| then != now);
-        other.map(|(option, then, now)| format!("it was started with {option} {then}, not {now}"))
+        other
+            .map(|(option, then, now)| format!("it was started with {option} {then}, not {now}"))
+            .or_else(|| now.environment.as_ref()?.change_since(self.environment.as_ref()?))
     }
 }
 
@@ -322,6 +329,17 @@ mod tests {
         let done = read(&state.path).unwrap();
         assert_eq!((done.runs, done.is_finished), (vec![run], false));
         std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn sweeps_of_different_binaries_do_not_mix() {
+        let with = |sha256: &str| {
+            let story = ["World: sandbox".to_owned(), format!("Server: etcd 3.5.0 {sha256}")];
+            Head { environment: crate::header::read(&story).unwrap(), ..head() }
+        };
+        assert_eq!(with("sha256=aa").difference(&with("sha256=aa")), None);
+        let difference = with("sha256=aa").difference(&with("sha256=bb"));
+        assert_eq!(difference.unwrap(), "the SHA-256 of etcd 3.5.0 was aa, and is bb");
     }
 
     #[test]

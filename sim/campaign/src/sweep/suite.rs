@@ -18,7 +18,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Named, Statement};
 use detsim::run::planned_seed;
 
-/// The `Suite::world` of the simulation.
+/// The `Suite::world` of the loop world.
 pub const LOOP: &str = "loop";
 
 /// The options that sweeps and nights have in common.
@@ -78,23 +78,23 @@ impl Suite {
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
         let choice = Choice::new(&options.world)?;
-        let capabilities = choice.capabilities().map_err(|error| Usage(error.to_string()))?;
+        let capabilities = choice.capabilities()?;
         let suite = Suite { generates, scenarios, choice, capabilities, skipped: Mutex::default() };
-        if options.branches > 0 && !(generates && suite.is_simulated()) {
+        if options.branches > 0 && !(generates && suite.capabilities.has(Capability::Internals)) {
             return Err(Usage("--branches needs generated scenarios in the loop world".to_owned()));
         }
         Ok(suite)
     }
 
-    /// Whether runs are deterministic.
-    pub fn is_simulated(&self) -> bool {
-        matches!(self.choice, Choice::Loop)
-    }
-
-    /// `loop`, or the kinds of servers: `etcd`, `etcd and detcd`. Paths and versions may change.
+    /// `loop`, or the kinds of servers: `etcd`, `etcd and detcd in the sandbox world`. Paths and
+    /// versions may change.
     pub fn world(&self) -> String {
-        let Choice::Process(servers) = &self.choice else { return LOOP.to_owned() };
-        servers.programs.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" and ")
+        let Some(environment) = self.choice.environment() else { return LOOP.to_owned() };
+        let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
+        match self.choice.is_deterministic() {
+            true => format!("{} in the {} world", names.join(" and "), environment.world),
+            false => names.join(" and "),
+        }
     }
 
     /// The runs of the scenarios that name their seed.

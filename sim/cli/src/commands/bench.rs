@@ -95,9 +95,9 @@ fn scenarios(command: &Bench) -> Result<u8, Usage> {
             .lines
             .retain(|it| !matches!(it.statement, Some(Statement::Expect(Expect::Budget(_)))));
     }
-    let (threads, clock) = match choice {
-        Choice::Loop => (pool::threads(command.jobs), "simulated"),
-        Choice::Process(_) => (command.jobs.unwrap_or(1), "real"),
+    let (threads, clock) = match choice.is_deterministic() {
+        true => (pool::threads(command.jobs), "simulated"),
+        false => (command.jobs.unwrap_or(1), "real"),
     };
     let series = scenarios.iter().map(|scenario| Series { scenario, seeds: command.seeds });
     let campaign = Campaign { series: series.collect(), budget: None, threads, choice };

@@ -10,17 +10,19 @@ use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::{Settings, Value};
 use detsim::seed::RandomSource;
 use detsim_campaign::Usage;
-use detsim_campaign::campaign::simulate;
+use detsim_campaign::campaign::run_in;
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::Loaded;
 use detsim_campaign::pool::{self, Pool};
 use detsim_campaign::progress::{Goal, Progress};
+use detsim_campaign::worlds::Choice;
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Finds when the primary finding became certain, as precisely as the budget allows.
 pub(crate) fn find(
+    choice: &Choice,
     loaded: &Loaded,
     record: &RunRecord,
     budget: Duration,
@@ -40,7 +42,7 @@ pub(crate) fn find(
     // A much later failure may have a different cause, so branches get little extra time.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let fails = |script: Script| {
-        let record = simulate(&Loaded::new(&loaded.name, script), record.seed);
+        let record = run_in(choice, &Loaded::new(&loaded.name, script), record.seed);
         let predicate = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(predicate)
     };

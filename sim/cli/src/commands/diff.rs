@@ -8,11 +8,12 @@ use detsim_reports::story;
 
 use super::explain::{is_record, read_record};
 use detsim::language::Script;
+use detsim::run::planned_seed;
 use detsim::trace::first_difference;
-use detsim_campaign::Usage;
 use detsim_campaign::campaign::{Job, Keep, run_one};
 use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
+use detsim_campaign::worlds::WorldArgs;
+use detsim_campaign::{Named, Usage};
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -27,6 +28,8 @@ pub struct Diff {
     /// The seed, when a file does not name it.
     #[arg(long)]
     seed: Option<u64>,
+    #[command(flatten)]
+    world: WorldArgs,
 }
 
 /// A run, either executed or loaded from a record.
@@ -39,14 +42,18 @@ struct Run {
 
 /// Prints the comparison. A difference is not a failure.
 pub(crate) fn diff(command: &Diff) -> Result<u8, Usage> {
-    let one = find(&command.one, command.seed, &[])?;
+    let one = find(command, &command.one, &[])?;
     if command.other.is_none() && command.without.is_empty() {
         let what = "name another run, or part of a line to leave out: `--without \"kill n2\"`";
         return Err(Usage(what.to_owned()));
     }
     let named = command.other.as_deref().unwrap_or(&command.one);
-    let other = find(named, command.seed, &command.without)?;
+    let other = find(command, named, &command.without)?;
     let names = [&one.name[..], &other.name[..]];
+    let environments = other.record.environment.as_ref().zip(one.record.environment.as_ref());
+    if let Some(change) = environments.and_then(|(other, one)| other.change_since(one)) {
+        println!("from the first run to the second, {change}");
+    }
     print!("{}", story::compare::render([&one.record, &other.record], names));
     if one.trace.is_empty() || other.trace.is_empty() {
         return Ok(0);
@@ -88,15 +95,17 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
 }
 
 /// Loads a run's record, or executes the run.
-fn find(named: &str, seed: Option<u64>, without: &[String]) -> Result<Run, Usage> {
+fn find(command: &Diff, named: &str, without: &[String]) -> Result<Run, Usage> {
     let path = Path::new(named);
     if is_record(path) && without.is_empty() {
         let record = read_record(path)?;
         return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
     }
+    let found = Named::find(named, command.seed, &command.world)?;
     // A seed in the file takes precedence over `--seed`.
-    let (loaded, seed) =
-        detsim_campaign::one(named, None).or_else(|_| detsim_campaign::one(named, seed))?;
+    let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
+    let Named { loaded, choice, .. } = found;
+    choice.require_deterministic("diff")?;
     let (mut script, mut name) = (loaded.script, format!("{} with seed {seed}", loaded.name));
     for text in without {
         let (rest, gone) = leave_out(&script, text);
@@ -108,7 +117,7 @@ fn find(named: &str, seed: Option<u64>, without: &[String]) -> Result<Run, Usage
         name = format!("without `{text}`");
     }
     let loaded = Loaded::new(&loaded.name, script);
-    let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &Choice::Loop, Keep::Trace);
+    let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &choice, Keep::Trace);
     Ok(Run { name, record, trace })
 }
 

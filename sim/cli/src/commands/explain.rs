@@ -7,11 +7,10 @@ use detsim_reports::story;
 
 use super::certainty;
 use crate::Explain;
-use detsim_campaign::campaign::{self, Job, Keep};
+use detsim_campaign::campaign::{Job, run_in};
 use detsim_campaign::folder::Folder;
 use detsim_campaign::library::shown;
-use detsim_campaign::worlds::Choice;
-use detsim_campaign::{Usage, evidence, output, pool};
+use detsim_campaign::{Named, Usage, evidence, output, pool};
 
 /// Writes the page and prints its path.
 pub(crate) fn explain(command: &Explain) -> Result<u8, Usage> {
@@ -51,17 +50,17 @@ pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
 
 /// Does the run. Returns its record and its replay command.
 fn run(command: &Explain) -> Result<(RunRecord, String), Usage> {
-    let (loaded, seed) = detsim_campaign::one(&command.run, command.seed)?;
-    let choice = Choice::new(&command.world)?;
-    let job = Job { scenario: &loaded, seed };
-    let (mut record, _) = campaign::run_one(&job, &choice, Keep::Nothing);
+    let named = Named::find(&command.run, command.seed, &command.world)?;
+    let (Job { scenario, seed }, choice) = (named.job()?, &named.choice);
+    if command.certainty.is_some() {
+        choice.require_deterministic("--certainty")?;
+    }
+    let mut record = run_in(choice, scenario, seed);
     if let Some(budget) = command.certainty {
-        if !matches!(choice, Choice::Loop) {
-            return Err(Usage("only simulated runs have branches: leave out `--world`".to_owned()));
-        }
-        record.certainty = Some(certainty::find(&loaded, &record, budget, pool::threads(None))?);
+        let threads = pool::threads(None);
+        record.certainty = Some(certainty::find(choice, scenario, &record, budget, threads)?);
         println!("{}", story::certainty::render(&record));
     }
-    let command = output::replay_command(&loaded, &record, &choice);
+    let command = output::replay_command(scenario, &record, choice);
     Ok((record, command))
 }

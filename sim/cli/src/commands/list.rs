@@ -13,7 +13,7 @@ use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
 use detsim_campaign::library::registry;
 use detsim_campaign::library::{Library, read, shown};
-use detsim_campaign::worlds::WORLDS;
+use detsim_campaign::worlds::{WORLDS, WorldKind};
 use detsim_campaign::{USAGE, Usage};
 
 /// What can be listed.
@@ -38,9 +38,9 @@ pub enum ListTopic {
 }
 
 /// Lists scenarios, or the vocabulary of the scenario language.
-pub(crate) fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
+pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Result<u8, Usage> {
     match what {
-        ListTopic::Scenarios => list_scenarios(is_json)?,
+        ListTopic::Scenarios => list_scenarios(world, is_json)?,
         ListTopic::Statements => {
             let rows = STATEMENTS.iter().map(|it| (it.word, it.example.to_owned(), it.meaning));
             list_examples(rows, is_json);
@@ -91,11 +91,17 @@ pub(crate) fn list(what: ListTopic, is_json: bool) -> Result<u8, Usage> {
     Ok(0)
 }
 
-fn list_scenarios(is_json: bool) -> Result<(), Usage> {
+/// Lists all scenarios, or those that a world can run.
+fn list_scenarios(world: Option<&str>, is_json: bool) -> Result<(), Usage> {
+    let only = world.map(WorldKind::named).transpose();
+    let only = only.map_err(|what| Usage(format!("--world: {what}")))?;
     for scenario in Library::find().select(&[])? {
         let needs = scenario.needs();
-        let able = WORLDS.iter().filter(|(_, has)| needs.iter().all(|need| has.contains(need)));
-        let worlds: Vec<&str> = able.map(|(name, _)| *name).collect();
+        let able = WORLDS.iter().filter(|world| needs.iter().all(|need| world.has(*need)));
+        let worlds: Vec<&str> = able.map(|world| world.name).collect();
+        if only.is_some_and(|only| !worlds.contains(&only.name)) {
+            continue;
+        }
         let story = scenario.description();
         let line = json!({"name": scenario.name, "story": story, "worlds": worlds});
         match is_json {

@@ -21,7 +21,8 @@ use detsim_campaign::campaign::simulate;
 use detsim_campaign::interrupt::Interrupt;
 use detsim_campaign::library::{Library, Loaded, read, registry};
 use detsim_campaign::pool;
-use detsim_campaign::shrink::shrink_run;
+use detsim_campaign::shrink::{Workers, shrink_run};
+use detsim_campaign::worlds::Choice;
 
 /// The minimum number of seeds that must pass with the trigger off.
 const QUIET_SEEDS: u64 = 5;
@@ -100,7 +101,9 @@ pub(crate) fn shrink(selected: &[String], budget: Duration, each: Duration) -> R
             continue;
         };
         let began = Instant::now();
-        let small = shrink_run(scenario, record, pool::threads(None), each, &interrupt)?;
+        let (choice, threads) = (&Choice::default(), pool::threads(None));
+        let workers = Workers { choice, threads, interrupt: &interrupt };
+        let small = shrink_run(scenario, record, each, workers)?;
         if interrupt.is_requested() {
             break;
         }

@@ -9,10 +9,10 @@ use detsim_record::{Finding, RunRecord};
 use detsim_reports::story::moments;
 
 use super::explain::read_record;
-use detsim::run::planned_seed;
-use detsim_campaign::campaign::simulate;
-use detsim_campaign::library::{Library, shown};
-use detsim_campaign::{Usage, time};
+use detsim_campaign::campaign::run_in;
+use detsim_campaign::library::shown;
+use detsim_campaign::worlds::WorldArgs;
+use detsim_campaign::{Named, Usage, time};
 
 /// The command line.
 #[derive(Args, Debug)]
@@ -105,8 +105,8 @@ fn records(
 
 /// Replays a plan that has no record; only the first runs of each failure have one.
 fn replay(plan: &Path) -> Result<RunRecord, Usage> {
-    let plan = Library::find().one(&plan.to_string_lossy())?;
-    Ok(simulate(&plan, planned_seed(&plan.script).unwrap_or(1)))
+    let plan = Named::find(&plan.to_string_lossy(), None, &WorldArgs::default())?;
+    Ok(run_in(&plan.choice, &plan.loaded, plan.seed.unwrap_or(1)))
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {

@@ -262,9 +262,9 @@ pub(crate) fn size(command: &Size) -> Result<u8, Usage> {
         read("size", &text).map(|script| Loaded::new("size", script))
     };
     cases.clone().try_for_each(|case| load(case, command.seeds.first).map(drop))?;
-    let threads = match (&choice, command.jobs) {
-        (Choice::Process { .. }, None) => 1,
-        (_, jobs) => pool::threads(jobs),
+    let threads = match command.jobs {
+        None if !choice.is_deterministic() => 1,
+        jobs => pool::threads(jobs),
     };
     let runs = command.seeds.count().map(|it| it.saturating_mul(cases.clone().count() as u64));
     let goal = Goal { runs, time: None, least: 0 };

@@ -1,0 +1,113 @@
+//! What a run depends on beside its script, its seed and detsim itself.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// A world of real servers, with all that it takes to make it again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Environment {
+    /// The world's name.
+    pub world: String,
+    /// The binaries, in the order of `server=N`.
+    pub servers: Vec<ServerBinary>,
+    /// The CPU features that the servers saw, if the world decides them: `fixed-1`.
+    pub cpu: Option<String>,
+    /// All connections use mutual TLS.
+    pub has_tls: bool,
+    /// The trace hash covers the servers' memory.
+    pub hashes_memory: bool,
+}
+
+/// A server's binary. A scenario that was written by hand may give its version alone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerBinary {
+    /// `etcd` or `detcd`.
+    pub name: String,
+    /// Its version: `3.6.18`.
+    pub version: String,
+    /// Its SHA-256, in hexadecimal.
+    pub sha256: Option<String>,
+    /// Where it was.
+    pub path: Option<PathBuf>,
+}
+
+impl Environment {
+    /// The command-line options that select it.
+    pub fn arguments(&self) -> Vec<String> {
+        let mut arguments = vec!["--world".to_owned(), self.world.clone()];
+        for ServerBinary { name, version, path, .. } in &self.servers {
+            let program = path.as_ref().map_or(version.clone(), |it| it.display().to_string());
+            arguments.extend(["--server".to_owned(), format!("{name}={program}")]);
+        }
+        arguments.extend(self.has_tls.then(|| "--tls".to_owned()));
+        arguments.extend(self.hashes_memory.then(|| "--hash-memory".to_owned()));
+        arguments
+    }
+
+    /// Why a run in this environment is not the run in an earlier one: `the server was etcd 3.5.0,
+    /// and is etcd 3.5.5`. Paths do not matter, nor does what either leaves open.
+    pub fn change_since(&self, then: &Environment) -> Option<String> {
+        let change = |what: &str, then: &str, now: &str| {
+            (then != now).then(|| format!("{what} was {then}, and is {now}"))
+        };
+        let known = |what: &str, then: &Option<String>, now: &Option<String>| {
+            change(what, then.as_deref()?, now.as_deref()?)
+        };
+        let binary = |(then, now): (&ServerBinary, &ServerBinary)| {
+            known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256)
+        };
+        let switch = |is_on| if is_on { "on" } else { "off" };
+        change("the world", &then.world, &self.world)
+            .or_else(|| change("the server", &then.releases(), &self.releases()))
+            .or_else(|| then.servers.iter().zip(&self.servers).find_map(binary))
+            .or_else(|| known("the set of CPU features", &then.cpu, &self.cpu))
+            .or_else(|| change("TLS", switch(then.has_tls), switch(self.has_tls)))
+    }
+
+    fn releases(&self) -> String {
+        self.servers.iter().map(ServerBinary::release).collect::<Vec<_>>().join(" with ")
+    }
+}
+
+impl ServerBinary {
+    /// Its name and version: `etcd 3.6.18`.
+    pub fn release(&self) -> String {
+        format!("{} {}", self.name, self.version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sandbox(version: &str, sha256: Option<&str>, cpu: &str) -> Environment {
+        let server = ServerBinary {
+            name: "etcd".to_owned(),
+            version: version.to_owned(),
+            sha256: sha256.map(str::to_owned),
+            path: Some(format!("/{cpu}/{sha256:?}").into()),
+        };
+        let (world, cpu) = ("sandbox".to_owned(), Some(cpu.to_owned()));
+        Environment { world, servers: vec![server], cpu, ..Environment::default() }
+    }
+
+    #[test]
+    fn a_change_names_what_makes_a_run_another() {
+        let then = sandbox("3.5.0", Some("aa"), "fixed-1");
+        let change = |now: Environment| now.change_since(&then).unwrap_or_default();
+        assert_eq!(change(sandbox("3.5.0", None, "fixed-1")), "");
+        assert_eq!(
+            change(sandbox("3.5.5", Some("bb"), "fixed-1")),
+            "the server was etcd 3.5.0, and is etcd 3.5.5"
+        );
+        assert_eq!(
+            change(sandbox("3.5.0", Some("bb"), "fixed-1")),
+            "the SHA-256 of etcd 3.5.0 was aa, and is bb"
+        );
+        assert_eq!(
+            change(sandbox("3.5.0", Some("aa"), "host-7")),
+            "the set of CPU features was fixed-1, and is host-7"
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The comments with which a plan names its world and servers. Plans of the loop world have none.
+//!
+//! ```text
+//! # World: sandbox cpu=fixed-1
+//! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 path=/opt/etcd 3.5/etcd
+//! ```
+
+use detsim_record::{Environment, ServerBinary};
+
+const WORLD: &str = "World: ";
+const SERVER: &str = "Server: ";
+
+/// Whether the text of a comment is one of these.
+pub fn is_own(comment: &str) -> bool {
+    comment.starts_with(WORLD) || comment.starts_with(SERVER)
+}
+
+/// A script's text with the comments of this environment, and of no other, at the end of its story.
+pub fn write(script: &str, environment: Option<&Environment>) -> String {
+    let mut lines = script.split_inclusive('\n').peekable();
+    let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
+    let mut text: String = story.filter(|line| !is_own(line[1..].trim_start())).collect();
+    text.extend(environment.into_iter().flat_map(comments).map(|it| format!("# {it}\n")));
+    text.extend(lines);
+    text
+}
+
+fn comments(environment: &Environment) -> Vec<String> {
+    let mut world = format!("{WORLD}{}", environment.world);
+    world.extend(environment.cpu.iter().map(|cpu| format!(" cpu={cpu}")));
+    world.extend(environment.has_tls.then_some(" tls"));
+    world.extend(environment.hashes_memory.then_some(" hash-memory"));
+    let servers = environment.servers.iter().map(|server| {
+        let mut line = format!("{SERVER}{}", server.release());
+        line.extend(server.sha256.iter().map(|sha256| format!(" sha256={sha256}")));
+        let path = server.path.as_ref().and_then(|it| it.to_str()).filter(|it| !it.contains('\n'));
+        line.extend(path.map(|path| format!(" path={path}")));
+        line
+    });
+    std::iter::once(world).chain(servers).collect()
+}
+
+/// The environment that a story names, if any.
+///
+/// # Errors
+///
+/// With the comment that cannot be read, and what was expected.
+pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
+    let after = |mark: &'static str| story.iter().filter_map(move |line| line.strip_prefix(mark));
+    let Some(given) = after(WORLD).next() else { return Ok(None) };
+    let mut environment = world(given).ok_or_else(|| {
+        format!("expected `# {WORLD}NAME [cpu=SET] [tls] [hash-memory]`, found `# {WORLD}{given}`")
+    })?;
+    for given in after(SERVER) {
+        environment.servers.push(server(given).ok_or_else(|| {
+            let form = "etcd|detcd VERSION [sha256=HEX] [path=PATH]";
+            format!("expected `# {SERVER}{form}`, found `# {SERVER}{given}`")
+        })?);
+    }
+    Ok(Some(environment))
+}
+
+fn world(given: &str) -> Option<Environment> {
+    let mut words = given.split_whitespace();
+    let mut environment = Environment { world: words.next()?.to_owned(), ..Environment::default() };
+    for word in words {
+        match word {
+            "tls" => environment.has_tls = true,
+            "hash-memory" => environment.hashes_memory = true,
+            _ => environment.cpu = Some(word.strip_prefix("cpu=")?.to_owned()),
+        }
+    }
+    Some(environment)
+}
+
+fn server(given: &str) -> Option<ServerBinary> {
+    // The path comes last, since it may hold spaces.
+    let (given, path) = match given.split_once(" path=") {
+        Some((given, path)) => (given, Some(path.into())),
+        None => (given, None),
+    };
+    let words: Vec<&str> = given.split_whitespace().collect();
+    let [name @ ("etcd" | "detcd"), version, ref rest @ ..] = words[..] else { return None };
+    let sha256 = match rest {
+        [] => None,
+        [sha256] => Some(sha256.strip_prefix("sha256=")?.to_owned()),
+        _ => return None,
+    };
+    let is_version = version.starts_with(|it: char| it.is_ascii_digit()) && !version.contains('/');
+    let (name, version) = (name.to_owned(), version.to_owned());
+    is_version.then_some(ServerBinary { name, version, sha256, path })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAN: &str = "# A story.\n# World: sandbox cpu=fixed-1 hash-memory\n\
+                        # Server: etcd 3.5.0 sha256=aa path=/a b/etcd\n# Server: detcd 0.1.0\n\n\
+                        seed 1\n";
+
+    fn read_text(text: &str) -> Result<Option<Environment>, String> {
+        let story = text.lines().filter_map(|line| line.strip_prefix("# "));
+        read(&story.map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn a_plan_names_only_the_environment_of_its_own_run() {
+        let environment = read_text(PLAN).unwrap().unwrap();
+        assert_eq!(
+            environment.arguments().join(" "),
+            "--world sandbox --server etcd=/a b/etcd --server detcd=0.1.0 --hash-memory"
+        );
+        assert_eq!(write(PLAN, Some(&environment)), PLAN);
+        let plain = write(PLAN, None);
+        assert_eq!((&*plain, read_text(&plain)), ("# A story.\n\nseed 1\n", Ok(None)));
+        assert_eq!(write(&plain, Some(&environment)), PLAN);
+    }
+
+    #[test]
+    fn a_comment_that_cannot_be_read_is_quoted() {
+        for (right, wrong) in [("cpu=", "gpu="), ("sha256=", "md5="), ("0.1.0", "./program")] {
+            let refusal = read_text(&PLAN.replace(right, wrong)).unwrap_err();
+            assert!(refusal.starts_with("expected `# ") && refusal.contains(wrong), "{refusal}");
+        }
+    }
+}

@@ -55,7 +55,7 @@ impl Cluster {
             flag("heartbeat-interval", "50"),
             flag("election-timeout", "500"),
         ];
-        Launch { flags, wipe: false }
+        Launch { flags, ..Launch::default() }
     }
 
     fn start(&mut self, members: std::ops::Range<usize>) {

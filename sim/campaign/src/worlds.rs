@@ -103,7 +103,8 @@ pub struct WorldArgs {
     /// The world: loop or process. Default: loop; for one plan or record, the world that it ran in.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
-    /// The binary for a world of real servers: `etcd=/path/to/etcd` or `detcd=/path/to/detcd`. A
+    /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a
+    /// release that is found on this machine or else built, such as `etcd=3.7` or `etcd=3.5.4`. A
     /// second one is used by members started with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
@@ -315,15 +316,18 @@ fn find_again(recorded: &ServerBinary) -> Result<PathBuf, Usage> {
 ///
 /// # Errors
 ///
-/// If the name is neither `etcd` nor `detcd`, or there is no such file.
+/// If the name is neither `etcd` nor `detcd`, or there is no such file or release.
 pub fn named(given: &str) -> Result<(String, PathBuf), Usage> {
     let known = given.split_once('=').filter(|(name, _)| matches!(*name, "etcd" | "detcd"));
     let Some((name, path)) = known else {
-        let what = "--server: expected `etcd=PATH` or `detcd=PATH`";
+        let what = "--server: expected `etcd=3.7`, `etcd=PATH` or `detcd=PATH`";
         return Err(Usage(format!("{what}, found `{given}`")));
     };
     match Path::new(path) {
         program if program.is_file() => Ok((name.to_owned(), program.to_owned())),
+        _ if name == "etcd" && detsim_servers::is_release(path) => detsim_servers::obtain(path)
+            .map(|program| (name.to_owned(), program))
+            .map_err(|error| Usage(format!("--server: {error}"))),
         _ => Err(Usage(format!("--server: there is no program {path}"))),
     }
 }

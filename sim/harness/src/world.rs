@@ -38,6 +38,8 @@ pub enum WorldError {
 /// A known bug in a world's servers that would mask other bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownDefect {
+    /// What `option reproduce=` calls it: the number of its issue, if it has one.
+    pub name: &'static str,
     /// How runs work around the bug.
     pub bypass: Bypass,
     /// A description of the bug, with a reference.
@@ -49,15 +51,37 @@ pub struct KnownDefect {
 pub enum Bypass {
     /// Workloads avoid triggering it, through this value of their `avoid` parameter.
     Avoid(&'static str),
-    /// The finding is tolerated in runs in which the fault occurred.
-    Allow {
-        /// The finding's name in the scenario language.
-        finding: &'static str,
-        /// The fault that triggers the defect.
-        after: FaultKind,
-    },
+    /// These symptoms are tolerated.
+    Allow(Symptoms),
+    /// The same, for a defect that leaves wrong data. Any later answer may follow from that, so a
+    /// run with these symptoms has all violations after the triggers tolerated.
+    Corrupt(Symptoms),
     /// Members may exit with this message.
     Exit(&'static str),
+}
+
+/// How a known defect shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Symptoms {
+    /// Findings, by their names in the scenario language.
+    pub findings: &'static [&'static str],
+    /// What must have happened before the first of them, in this order.
+    pub after: &'static [Trigger],
+}
+
+/// What a known defect needs in order to show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trigger {
+    /// A fault of one of these kinds began.
+    Fault(&'static [FaultKind]),
+    /// A member's process ended.
+    Exit,
+    /// A member's process ended, in a cluster that may be down to one member.
+    LoneExit,
+    /// A client asked for a compaction.
+    Compaction,
+    /// A client asked for a defragmentation.
+    Defragmentation,
 }
 
 /// How to start a member: etcd's flags by name, `name` and URLs included.
@@ -67,6 +91,9 @@ pub struct Launch {
     pub flags: Vec<(String, String)>,
     /// Wipe the disk before starting.
     pub wipe: bool,
+    /// The script expects a server to reject a flag. So one that the server lacks is passed as it
+    /// is written, and does not skip the run.
+    pub is_verbatim: bool,
 }
 
 impl Launch {
@@ -239,6 +266,14 @@ pub trait Hosts {
     }
     /// The known server defects that runs work around, unless a script says otherwise.
     fn known_defects(&self) -> Vec<KnownDefect>;
+    /// Checks, before anything starts, that the server of a launch has its flags.
+    ///
+    /// # Errors
+    ///
+    /// If it lacks one, so that `start` would fail.
+    fn check_flags(&self, _launch: &Launch) -> Result<(), WorldError> {
+        Ok(())
+    }
     /// Adds a host with an empty disk for a member. Returns the member's index.
     ///
     /// # Errors

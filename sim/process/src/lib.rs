@@ -311,6 +311,10 @@ impl Hosts for ProcessWorld {
         self.servers.iter().flat_map(Server::known_defects).collect()
     }
 
+    fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
+        detsim_servers::check_flags(&self.servers, launch).map_err(failed)
+    }
+
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         let member = MemberIndex(self.members.len());
         if self.members.len() == MEMBERS_MAX {

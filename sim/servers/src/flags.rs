@@ -1,25 +1,16 @@
-//! A member's command line. Scenarios use etcd 3.6's flag names, which are translated for 3.5.
+//! A member's command line. Scenarios use etcd 3.6's names of flags, and each binary is asked what
+//! it calls them: patch releases add flags too, and the text of `--help` leaves some out.
 
-use detsim_harness::language::flags::SERVER;
+use detsim_harness::language::flags::{self, SERVER};
 use detsim_harness::world::Launch;
 
 use crate::ServerError::Unsupported;
-use crate::{Server, ServerError};
+use crate::{Server, ServerError, ask, choose};
 
-/// Flags of 3.6 that have the prefix `experimental-` in 3.5.
-const EXPERIMENTAL: [&str; 11] = [
-    "bootstrap-defrag-threshold-megabytes",
-    "compact-hash-check-time",
-    "compaction-batch-limit",
-    "compaction-sleep-interval",
-    "corrupt-check-time",
-    "downgrade-check-time",
-    "memory-mlock",
-    "peer-skip-client-san-verification",
-    "snapshot-catchup-entries",
-    "warning-apply-duration",
-    "watch-progress-notify-interval",
-];
+const COMPAT: &str = "compat-version";
+const FEATURE_GATES: &str = "feature-gates";
+/// What a flag's name begins with until it is stable.
+const EXPERIMENTAL: &str = "experimental-";
 
 /// Feature gates of 3.6 that were flags of 3.5.
 const GATES: [(&str, &str); 6] = [
@@ -75,118 +66,124 @@ pub fn arguments(flags: &[(String, String)]) -> Vec<String> {
     flags.iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
+/// Checks that the server which a launch selects has its flags.
+///
+/// # Errors
+///
+/// If there is no such server, or it lacks a flag.
+pub fn check_flags(servers: &[Server], launch: &Launch) -> Result<(), ServerError> {
+    choose(servers, launch)?.flags(launch).map(drop)
+}
+
 impl Server {
     /// The flags of a launch that are for the server, as it names them.
     ///
     /// # Errors
     ///
-    /// If its release lacks one.
+    /// If its release lacks one that the script does not pass on purpose.
     pub fn flags(&self, launch: &Launch) -> Result<Flags, ServerError> {
-        self.translate(launch.flags.iter().filter(|(name, _)| name != SERVER).cloned().collect())
-    }
-
-    /// The flags as this server names them.
-    ///
-    /// # Errors
-    ///
-    /// If its release lacks one.
-    pub fn translate(&self, flags: Flags) -> Result<Flags, ServerError> {
-        let is_given = flags.iter().any(|(name, _)| name == "compat-version");
-        let own = self.compat.filter(|_| !is_given);
-        let Some(minor) = self.release.map(|it| it.minor).or(own) else { return Ok(flags) };
-        let mut translated = Vec::new();
-        for (name, value) in flags {
-            match name.as_str() {
-                "compat-version" if value == format!("3.{minor}") => {}
-                "compat-version" => {
-                    return Err(Unsupported(format!("make etcd 3.{minor} a {value}")));
+        let given = self.versioned(&launch.flags)?;
+        let compat = given.iter().find(|(name, _)| name == COMPAT);
+        let spelling = Spelling { server: self, compat: compat.cloned() };
+        let mut spelled = Flags::new();
+        for (name, value) in given.iter().filter(|(name, _)| name != SERVER) {
+            if launch.is_verbatim && name.starts_with(EXPERIMENTAL) {
+                spelled.push((name.clone(), value.clone()));
+                continue;
+            }
+            match spelling.of(name, value) {
+                Ok(flags) => spelled.extend(flags),
+                // A name that no release has can only be meant to fail.
+                Err(Unsupported(_)) if launch.is_verbatim || !is_known(name) => {
+                    spelled.push((name.clone(), value.clone()));
                 }
-                "feature-gates" if minor < 6 => translated.extend(old_gates(&value)?),
-                old if minor < 6 && EXPERIMENTAL.contains(&old) => {
-                    translated.push((format!("experimental-{old}"), value));
-                }
-                _ => translated.push((name, value)),
+                Err(error) => return Err(error),
             }
         }
-        translated.extend(own.map(|minor| ("compat-version".to_owned(), format!("3.{minor}"))));
-        Ok(translated)
+        Ok(with_one_list_of_gates(spelled))
+    }
+
+    /// The flags with the `compat-version` that detcd is to have, or without the one that etcd has.
+    pub(crate) fn versioned(&self, flags: &[(String, String)]) -> Result<Flags, ServerError> {
+        let mut flags = flags.to_vec();
+        let Some(release) = self.release else {
+            add_defaults(&mut flags, self.compat.map(|minor| (COMPAT, format!("3.{minor}"))));
+            return Ok(flags);
+        };
+        let own = format!("3.{}", release.minor);
+        let other = flags.extract_if(.., |(name, _)| name == COMPAT).find(|(_, it)| *it != own);
+        other.map_or(Ok(flags), |(_, other)| Err(Unsupported(format!("make etcd {own} a {other}"))))
     }
 }
 
-fn old_gates(gates: &str) -> Result<Flags, ServerError> {
-    let gates = gates.split(',').filter(|gate| !gate.is_empty());
-    gates
-        .map(|gate| {
-            let (name, value) = gate.split_once('=').unwrap_or((gate, "true"));
-            let old = GATES.iter().find(|(new, _)| *new == name).map(|(_, old)| *old);
-            let old = old.ok_or_else(|| Unsupported(format!("set the gate {name} of etcd 3.5")))?;
-            Ok((old.to_owned(), value.to_owned()))
-        })
-        .collect()
+/// Asks a server for its names of flags.
+struct Spelling<'a> {
+    server: &'a Server,
+    /// detcd has the flags of the version that it emulates.
+    compat: Option<(String, String)>,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Release;
-
-    fn server(minor: Option<u32>, compat: Option<u32>) -> Server {
-        Server::imagined(minor.map(|minor| Release { minor, patch: 0 }), compat)
+impl Spelling<'_> {
+    /// The flags that mean to this server what the given one means to some release.
+    fn of(&self, name: &str, value: &str) -> Result<Flags, ServerError> {
+        if name == FEATURE_GATES {
+            let gates = value.split(',').filter(|gate| !gate.is_empty());
+            let gates = gates.map(|gate| gate.split_once('=').unwrap_or((gate, "true")));
+            return gates.map(|(gate, value)| self.gate(gate, value)).collect();
+        }
+        let stable = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+        for spelled in [name, stable, &format!("{EXPERIMENTAL}{stable}")] {
+            if self.accepts(spelled, "")? {
+                return Ok(vec![(spelled.to_owned(), value.to_owned())]);
+            }
+        }
+        match GATES.iter().find(|(_, flag)| *flag == name) {
+            Some((gate, _)) => Ok(vec![self.gate(gate, value)?]),
+            None => Err(self.lacks(&format!("flag --{name}"))),
+        }
     }
 
-    fn translated(minor: u32, flag: &str, value: &str) -> Result<String, String> {
-        let server = server(Some(minor), None);
-        let flags = server.translate(vec![(flag.to_owned(), value.to_owned())]);
-        let flags = flags.map_err(|error| error.to_string())?;
-        Ok(flags
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect::<Vec<_>>()
-            .join(" "))
+    /// A feature gate, or the flag that it was before.
+    fn gate(&self, gate: &str, value: &str) -> Result<(String, String), ServerError> {
+        if self.accepts(FEATURE_GATES, &format!("{gate}=true"))? {
+            return Ok((FEATURE_GATES.to_owned(), format!("{gate}={value}")));
+        }
+        match GATES.iter().find(|(known, _)| *known == gate) {
+            Some((_, flag)) if self.accepts(flag, "")? => Ok((flag.to_string(), value.to_owned())),
+            _ => Err(self.lacks(&format!("feature {gate}"))),
+        }
     }
 
-    #[test]
-    fn an_older_etcd_gets_its_own_names() {
-        assert_eq!(
-            translated(5, "snapshot-catchup-entries", "10").unwrap(),
-            "experimental-snapshot-catchup-entries=10"
-        );
-        assert_eq!(
-            translated(5, "feature-gates", "InitialCorruptCheck=true,LeaseCheckpoint=false")
-                .unwrap(),
-            "experimental-initial-corrupt-check=true experimental-enable-lease-checkpoint=false"
-        );
-        assert_eq!(
-            translated(5, "feature-gates", "FastLeaseKeepAlive=true").unwrap_err(),
-            "cannot set the gate FastLeaseKeepAlive of etcd 3.5"
-        );
-        assert_eq!(translated(6, "corrupt-check-time", "1s").unwrap(), "corrupt-check-time=1s");
+    /// With `--version`, a server reads its flags and exits. It may object to the value, but then
+    /// it knows the name.
+    fn accepts(&self, name: &str, value: &str) -> Result<bool, ServerError> {
+        let mut asked = arguments(self.compat.as_slice());
+        asked.extend([format!("--{name}={value}"), "--version".to_owned()]);
+        let answer = ask::first_error(&self.server.program, asked)?;
+        Ok(!flags::REJECTIONS.iter().any(|rejection| answer.contains(rejection)))
     }
 
-    #[test]
-    fn detcd_defaults_to_the_version_of_the_accompanying_etcd() {
-        let server = server(None, Some(7));
-        let flag = |minor| vec![("compat-version".to_owned(), format!("3.{minor}"))];
-        assert_eq!(server.translate(Vec::new()).unwrap(), flag(7));
-        assert_eq!(server.translate(flag(5)).unwrap(), flag(5));
+    fn lacks(&self, what: &str) -> ServerError {
+        let role = self.compat.as_ref().map(|(_, compat)| format!(" as etcd {compat}"));
+        let (version, role) = (&self.server.version, role.unwrap_or_default());
+        Unsupported(format!("start {version}{role}, which lacks the {what}"))
     }
+}
 
-    #[test]
-    fn a_detcd_beside_an_older_etcd_gets_the_older_names() {
-        let server = server(None, Some(5));
-        let flag = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-        assert_eq!(
-            server.translate(vec![flag("corrupt-check-time", "1s")]).unwrap(),
-            [flag("experimental-corrupt-check-time", "1s"), flag("compat-version", "3.5")]
-        );
-    }
+/// Whether scenarios know the flag from some release.
+fn is_known(name: &str) -> bool {
+    let stable = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
+    flags::names().any(|known| known == stable) || GATES.iter().any(|(_, flag)| *flag == name)
+}
 
-    #[test]
-    fn etcd_cannot_be_another_version() {
-        assert_eq!(translated(6, "compat-version", "3.6").unwrap(), "");
-        assert_eq!(
-            translated(6, "compat-version", "3.5").unwrap_err(),
-            "cannot make etcd 3.6 a 3.5"
-        );
+/// Joins the values of all `feature-gates`, at the place of the first.
+fn with_one_list_of_gates(flags: Flags) -> Flags {
+    let mut joined = Flags::new();
+    for (name, value) in flags {
+        match joined.iter_mut().find(|(known, _)| name == FEATURE_GATES && *known == name) {
+            Some((_, gates)) => *gates = format!("{gates},{value}"),
+            None => joined.push((name, value)),
+        }
     }
+    joined
 }

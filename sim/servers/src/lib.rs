@@ -1,9 +1,11 @@
 //! What worlds know about real `etcd` and `detcd` binaries: their releases, flags, logs, tools and
 //! known defects.
 
+mod ask;
 mod flags;
-mod known;
+pub mod known;
 pub mod log;
+mod obtain;
 mod server;
 pub mod tool;
 
@@ -13,7 +15,8 @@ use std::path::Path;
 use detsim_harness::world::WorldError;
 use thiserror::Error;
 
-pub use self::flags::{Flags, Place, add_defaults, arguments};
+pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
+pub use self::obtain::{is_release, obtain};
 pub use self::server::{Release, Server, choose, identify};
 
 /// A server cannot do what is asked.

@@ -26,7 +26,8 @@ fn has_text(value: &Value, text: &str) -> bool {
 }
 
 /// Why the process exited. In order of preference: the `error` field or message of the last fatal
-/// line, the panic message, the last error, the last warning with an error, the last line.
+/// line, the panic message, the last error, the last warning with an error, the line before a usage
+/// text, the last line.
 pub fn exit_reason(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let parsed: Vec<Value> =
@@ -45,6 +46,7 @@ pub fn exit_reason(log: &str) -> String {
         .or_else(panicked)
         .or_else(|| last(&["error"], false))
         .or_else(|| last(&["warn"], true))
+        .or_else(|| lines.windows(2).find(|two| two[1] == "Usage:").map(|two| two[0].to_owned()))
         .or_else(|| lines.last().map(|line| (*line).to_owned()))
         .unwrap_or_default()
 }
@@ -179,7 +181,7 @@ mod tests {
                    {\"level\":\"warn\",\"msg\":\"data-dir must be removed\"}\n";
         assert_eq!(exit_reason(log), "removed");
         assert_eq!(
-            exit_reason("flag provided but not defined: -x\n"),
+            exit_reason("flag provided but not defined: -x\nUsage:\n\n  etcd [flags]\n"),
             "flag provided but not defined: -x"
         );
         assert_eq!(exit_reason(""), "");

@@ -114,13 +114,7 @@ impl Server {
 
     /// The server's known defects.
     pub fn known_defects(&self) -> Vec<KnownDefect> {
-        self.release.map(|release| known::of_etcd(release.minor)).unwrap_or_default()
-    }
-
-    #[cfg(test)]
-    pub(crate) fn imagined(release: Option<Release>, compat: Option<u32>) -> Server {
-        let (program, version) = Default::default();
-        Server { program, version, release, compat, sha256: Arc::default() }
+        self.release.map(known::of_etcd).unwrap_or_default()
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use detsim_harness::world::{BackupStatus, Restore};
 use serde_json::Value;
 
-use crate::{Server, ServerError};
+use crate::{Server, ServerError, ask};
 
 /// The flags of `snapshot restore` that take no value.
 const SWITCHES: [&str; 2] = ["mark-compacted", "skip-hash-check"];
@@ -20,7 +20,15 @@ pub fn restore_arguments(
     file: &Path,
     restore: &Restore,
 ) -> Result<Vec<String>, ServerError> {
-    let flags = server.translate(restore.flags.clone())?;
+    let flags = server.versioned(&restore.flags)?;
+    for (name, _) in &flags {
+        let asked = ["snapshot", "restore", &format!("--{name}="), "--help"].map(str::to_owned);
+        if ask::first_error(&server.utility(), asked.into())?.contains("unknown flag") {
+            let what =
+                format!("restore for {}, whose tool lacks the flag --{name}", server.version);
+            return Err(ServerError::Unsupported(what));
+        }
+    }
     let flags = flags.iter().map(|(name, value)| match SWITCHES.contains(&name.as_str()) {
         true => format!("--{name}"),
         false => format!("--{name}={value}"),

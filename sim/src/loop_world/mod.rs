@@ -366,7 +366,7 @@ impl LoopWorld {
             ("listen-client-urls", self.client_url(member)),
         ];
         let flags = flags.map(|(name, value)| (name.to_owned(), value)).to_vec();
-        Launch { flags, wipe: false }
+        Launch { flags, ..Launch::default() }
     }
 
     /// How many inputs members took, and how many events were scheduled.

@@ -111,7 +111,8 @@ impl Cluster {
         let indices = MemberIndex::below(usize::from(members));
         let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
         let all = all.collect::<Vec<_>>().join(",");
-        let launch = Launch { flags: vec![("initial-cluster".to_owned(), all)], wipe: false };
+        let launch =
+            Launch { flags: vec![("initial-cluster".to_owned(), all)], ..Launch::default() };
         for member in indices.clone() {
             world.start(member, &launch).map_err(to_text)?;
         }

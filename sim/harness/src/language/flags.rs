@@ -22,6 +22,9 @@ pub fn short(flag: &str) -> &str {
 /// line.
 pub const SERVER: &str = "server";
 
+/// What etcd says of a flag and of a feature gate that it does not know.
+pub const REJECTIONS: [&str; 2] = ["not defined", "unrecognized feature gate"];
+
 /// In a flag's value, the name of the member that is started.
 pub const OWN_NAME: &str = "${name}";
 

@@ -47,6 +47,7 @@ impl Runner<'_> {
         let is_removed = self.world.log_contains(index, REMOVED);
         // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
         let is_mistaken = is_removed && !self.members[index].is_leaving && self.was_removed(index);
+        let defects = self.bypassed_defects();
         let member = &mut self.members[index];
         if is_removed && member.is_leaving {
             // A removal with an unknown outcome may take effect after the member list was read.
@@ -68,9 +69,9 @@ impl Runner<'_> {
         causes.dedup();
         let is_known = |defect: &KnownDefect| match defect.bypass {
             Bypass::Exit(reason) => exit.reason.contains(reason),
-            Bypass::Avoid(_) | Bypass::Allow { .. } => false,
+            Bypass::Avoid(_) | Bypass::Allow(_) | Bypass::Corrupt(_) => false,
         };
-        let known = self.world.known_defects().into_iter().find(is_known);
+        let known = defects.into_iter().find(is_known);
         self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));
         let exit = ProcessExit {
             at: self.world.now(),

@@ -242,7 +242,7 @@ pub fn launch(
             None => flags.push((name, value)),
         }
     }
-    Launch { flags, wipe }
+    Launch { flags, wipe, ..Launch::default() }
 }
 
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.

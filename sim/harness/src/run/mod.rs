@@ -8,8 +8,10 @@ mod branches;
 mod converge;
 mod exits;
 mod faults;
+mod known;
 mod member;
 mod memory;
+mod obstacles;
 mod options;
 mod plan;
 mod registry;
@@ -19,15 +21,15 @@ mod script;
 mod traffic;
 
 use detsim_record::{
-    CheckReport, Finding, Internals, RunRecord, Severity, Time, Verdict, diagnosis, lasting_faults,
+    CheckReport, Finding, Internals, RunRecord, Severity, Time, Verdict, diagnosis,
 };
 
 use crate::capability::Capability;
 use crate::check::{self, Checker, Selection};
 use crate::language::ast::{Action, Statement};
 use crate::language::value::show_duration;
-use crate::language::{Need, Script, needs};
-use crate::world::{Bypass, World};
+use crate::language::{Script, needs};
+use crate::world::World;
 
 pub use options::{DatabaseKind, OPTIONS, Options, Wire};
 use plan::Head;
@@ -60,14 +62,6 @@ pub fn planned_seed(script: &Script) -> Option<u64> {
     })
 }
 
-/// The first statement that needs what a world cannot do, and why.
-fn obstacle(registry: &Registry, script: &Script, world: &dyn World) -> Option<String> {
-    let is_unmet = |need: &Need<'_>| !world.capabilities().has(need.capability);
-    let Need { capability, line, statement } =
-        needs(script, registry.vocabulary()).find(is_unmet)?;
-    Some(format!("`{statement}` at line {line}: {}", world.unsupported(capability)))
-}
-
 /// Runs a script of built-in words in a fresh world that was made for the same seed.
 pub fn run(setup: &Setup<'_>, world: &mut dyn World) -> RunRecord {
     run_with(&Registry::BUILT_IN, setup, world)
@@ -79,7 +73,8 @@ pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -
     let mut runner = Runner::new(world, *registry, setup.seed, options.clone());
     runner.streams_ranges = needs(setup.script, registry.vocabulary())
         .any(|it| it.capability == Capability::RangeStream);
-    let (stop, executed) = match obstacle(registry, setup.script, runner.world) {
+    runner.expects_bad_flag = obstacles::expects_bad_flag(setup.script);
+    let (stop, executed) = match obstacles::obstacle(registry, setup.script, runner.world) {
         Some(why) => (Some(Stop::Skipped(why)), 0),
         None => execute(setup.script, &mut runner),
     };
@@ -196,7 +191,7 @@ fn conclude(
     let reports = if least == Verdict::Skipped { Vec::new() } else { check(&runner, &internals) };
     let mut findings = std::mem::take(&mut runner.findings);
     findings.extend(reports.iter().flat_map(|report| report.findings.iter().cloned()));
-    allow_known(&mut runner, &findings);
+    runner.allow_known(&findings);
     let (expected, mut findings) = sort_out(findings, &runner.expected, &runner.allowed);
     let gather = |of: fn(&CheckReport) -> &Vec<String>| {
         reports.iter().flat_map(move |report| of(report).iter().map(|what| report.named(what)))
@@ -281,20 +276,6 @@ fn harness_finding(findings: &mut Vec<Finding>, at: Time, what: &str) {
 /// Whether a finding is what a scenario expects: by its checker, its rule, or both.
 fn matches(finding: &Finding, expected: &str) -> bool {
     finding.checker == expected || finding.rule == expected || finding.signature() == expected
-}
-
-/// Allows findings of known server defects, if the fault that triggers them preceded all of them.
-fn allow_known(runner: &mut Runner<'_>, findings: &[Finding]) {
-    for defect in runner.world.known_defects() {
-        let Bypass::Allow { finding: known, after } = defect.bypass else { continue };
-        let faults = lasting_faults(&runner.history.nemesis_events);
-        let cause = faults.iter().find(|it| it.fault.kind == after);
-        let first = findings.iter().filter(|it| matches(it, known)).map(|it| it.at).min();
-        if cause.zip(first).is_some_and(|(cause, first)| cause.from <= first) {
-            runner.allowed.push(known.to_owned());
-            runner.not_checked.push(format!("known and found: {}", defect.what));
-        }
-    }
 }
 
 /// Splits findings into the expected or allowed ones, and the rest.

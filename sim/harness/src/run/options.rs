@@ -108,6 +108,12 @@ pub const OPTIONS: &[Parameter] = &[
         meaning: "check what these exemptions would waive; `detsim list exemptions` describes them",
     },
     Parameter {
+        name: "reproduce",
+        kind: ValueType::Text,
+        default: "",
+        meaning: "known defects of etcd that are not worked around: `14370,18667`, or `all`",
+    },
+    Parameter {
         name: "until",
         kind: ValueType::Duration,
         default: "",
@@ -271,6 +277,11 @@ impl Options {
     pub fn withheld(&self) -> Vec<Exemption> {
         let names = self.settings.words("without-exemption").iter();
         names.map(|name| Exemption::named(name).expect("the parser knows the names")).collect()
+    }
+
+    /// The names of the known defects that the run does not work around.
+    pub fn reproduced(&self) -> impl Iterator<Item = &str> {
+        self.settings.text("reproduce").into_iter().flat_map(|names| names.split(','))
     }
 
     /// When the run ends at the latest.

@@ -82,6 +82,8 @@ pub struct Runner<'w> {
     pub(super) options: Options,
     /// Some workload calls `RangeStream`.
     pub(super) streams_ranges: bool,
+    /// The script expects a server to reject a flag.
+    pub(super) expects_bad_flag: bool,
     pub(super) members: Vec<Member>,
     /// How many members the cluster began with.
     pub(super) founders: usize,
@@ -157,6 +159,7 @@ impl<'w> Runner<'w> {
             prefixes: BTreeSet::new(),
             options,
             streams_ranges: false,
+            expects_bad_flag: false,
             members: Vec::new(),
             founders: 0,
             names: BTreeMap::new(),
@@ -404,9 +407,9 @@ impl<'w> Runner<'w> {
         let (Some(parameter), false) = (avoidable, settings.has("avoid")) else { return settings };
         let ValueType::Words(words) = parameter.kind else { return settings };
         let mut avoided = Vec::new();
-        for defect in self.world.known_defects() {
+        for defect in self.bypassed_defects() {
             let Bypass::Avoid(word) = defect.bypass else { continue };
-            if !words.contains(&word) {
+            if !words.contains(&word) || avoided.iter().any(|it| it == word) {
                 continue;
             }
             avoided.push(word.to_owned());

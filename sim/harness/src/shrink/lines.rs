@@ -15,8 +15,9 @@ use crate::run::OPTIONS;
 /// which cluster a member belongs to and where its revisions go on. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
 /// The last four choose stalls: with a smaller number there would be more of them, or others.
-const KEPT: [&str; 12] = [
+const KEPT: [&str; 13] = [
     "planted=",
+    "reproduce=",
     "recovery=",
     "within=",
     "client-timeout=",

@@ -5,18 +5,19 @@ mod budgets;
 mod fake;
 mod idle;
 mod imports;
+mod known;
 mod plans;
 mod stalls;
 
 use std::time::Duration;
 
-use detsim_record::{FaultKind, MemberIndex, Outcome, RunRecord, Time, Verdict};
+use detsim_record::{MemberIndex, Outcome, RunRecord, Time, Verdict};
 
 use detsim::capability::Capability;
 use detsim::language::{Script, parse};
 use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, planned_seed, run};
-use detsim::world::{Bypass, Exit, KnownDefect, Simulation, WorldError};
+use detsim::world::{Exit, Simulation, WorldError};
 use fake::FakeWorld;
 
 fn script(text: &str) -> Script {
@@ -334,34 +335,6 @@ fn a_removed_member_may_exit_before_the_response_and_the_kill() {
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     assert_eq!(record.history.exits.len(), 1);
-}
-
-#[test]
-fn a_known_defect_is_allowed_only_after_its_triggering_fault() {
-    let run = |faults: &str| {
-        let mut world = FakeWorld::new(1);
-        world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "awake".to_owned() }));
-        let finding = "process/unexpected-exit";
-        let bypass = Bypass::Allow { finding, after: FaultKind::Pause };
-        world.known.push(KnownDefect { bypass, what: "who wakes ends" });
-        run_in(&format!("cluster n1 n2\nstart all\n{faults}wait 1s\n"), 1, &mut world)
-    };
-    let known = run("pause n2\nresume n2\n");
-    assert_eq!((known.verdict, known.expected.len()), (Verdict::Passed, 1));
-    assert!(known.not_checked.contains(&"known and found: who wakes ends".to_owned()));
-    assert_eq!(run("").verdict, Verdict::Crash);
-}
-
-#[test]
-fn a_known_exit_reason_does_not_fail_the_run() {
-    let run = |reason: &'static str| {
-        let mut world = FakeWorld::new(1);
-        world.dies = Some((MemberIndex(0), Exit { code: 2, reason: "awake".to_owned() }));
-        let bypass = Bypass::Exit(reason);
-        world.known.push(KnownDefect { bypass, what: "who wakes ends" });
-        run_in("cluster n1\nstart all\nwait 1s\n", 1, &mut world).verdict
-    };
-    assert_eq!((run("awake"), run("asleep")), (Verdict::Passed, Verdict::Crash));
 }
 
 #[test]

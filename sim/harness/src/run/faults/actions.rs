@@ -391,7 +391,8 @@ impl Runner<'_> {
             lasting.into_iter().filter(|(fault, _)| self.active_faults.has(index, *fault));
         disk_errors.extend(lasting.map(|(_, error)| error));
         self.members[index].disk_errors = disk_errors;
-        self.world.start(index, &launch)?;
+        self.world
+            .start(index, &Launch { is_verbatim: self.expects_bad_flag, ..launch.clone() })?;
         self.note_flags(index, &launch);
         let was_started = self.was_started(index);
         let before = self.members[index].launch.as_ref();

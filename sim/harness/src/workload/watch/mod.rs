@@ -118,7 +118,7 @@ pub const ENTRY: Entry = Entry {
         },
         Parameter {
             name: "avoid",
-            kind: ValueType::Words(&["nothing", "previous"]),
+            kind: ValueType::Words(&["nothing", "previous", "progress-requests"]),
             default: "nothing",
             meaning: "what no watch asks for; against etcd what it is known to answer wrongly",
         },
@@ -152,6 +152,7 @@ impl WatchWorkload {
     pub fn new(settings: &Settings) -> WatchWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let prefix = settings.text("prefix").expect("every parameter is set");
+        let avoids = |what| settings.words("avoid").iter().any(|word| word == what);
         let writers = number("writers") as usize;
         let large = number("large") as usize;
         let pool = Pool::new(prefix, number("keys")).chosen(settings);
@@ -168,7 +169,8 @@ impl WatchWorkload {
                 slow_shared_per_10k: number("slow-shared") as u32,
                 slow_beside_per_10k: number("slow-beside") as u32,
                 require_leader_per_10k: number("require-leader") as u32,
-                avoids_previous: settings.words("avoid").iter().any(|word| word == "previous"),
+                avoids_previous: avoids("previous"),
+                avoids_progress_requests: avoids("progress-requests"),
             },
             compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
             pool,

@@ -41,6 +41,8 @@ pub(super) struct WatcherConfig {
     pub require_leader_per_10k: u32,
     /// Never set `prev_kv`.
     pub avoids_previous: bool,
+    /// Never ask for a progress notification.
+    pub avoids_progress_requests: bool,
 }
 
 /// Where a watch starts.
@@ -191,7 +193,7 @@ fn dressed(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
         no_delete,
         prev_kv: prev_kv && !config.avoids_previous,
         fragment,
-        request_progress_ms,
+        request_progress_ms: if config.avoids_progress_requests { 0 } else { request_progress_ms },
         drain_bytes_per_s,
         stream,
         require_leader,

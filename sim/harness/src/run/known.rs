@@ -1,0 +1,97 @@
+//! Works around the known defects of a world's servers, except those that the script reproduces.
+
+use detsim_record::{Call, FaultEvent, Finding, History, Severity, Time, lasting_faults};
+
+use super::matches;
+use super::runner::Runner;
+use crate::world::{Bypass, KnownDefect, Trigger};
+
+/// In `option reproduce=`, every defect.
+const ALL: &str = "all";
+
+impl Runner<'_> {
+    /// The known defects that this run works around.
+    pub(super) fn bypassed_defects(&self) -> Vec<KnownDefect> {
+        let mut defects = self.world.known_defects();
+        defects.retain(|defect| !self.reproduces(defect));
+        defects
+    }
+
+    fn reproduces(&self, defect: &KnownDefect) -> bool {
+        self.options.reproduced().any(|name| name == defect.name || name == ALL)
+    }
+
+    /// Allows the findings that a known defect explains. One defect can look like another, so
+    /// nothing is allowed that a defect which the script reproduces may explain too.
+    pub(super) fn allow_known(&mut self, findings: &[Finding]) {
+        let defects = self.world.known_defects();
+        let explained =
+            |defect: &KnownDefect| explained(defect, findings, &self.history, self.founders);
+        let (wanted, bypassed): (Vec<_>, Vec<_>) =
+            defects.iter().partition(|it| self.reproduces(it));
+        let wanted: Vec<String> = wanted.into_iter().flat_map(explained).collect();
+        for defect in bypassed {
+            let mut allowed = explained(defect);
+            allowed.retain(|signature| !wanted.contains(signature));
+            let note = format!("known and found: {}", defect.what);
+            if !allowed.is_empty() && !self.not_checked.contains(&note) {
+                self.not_checked.push(note);
+            }
+            self.allowed.extend(allowed);
+        }
+        let is_absent = |name: &&str| *name != ALL && defects.iter().all(|it| it.name != *name);
+        for name in self.options.reproduced().filter(is_absent) {
+            self.not_checked.push(format!("`{name}`: it is no known defect of these servers"));
+        }
+    }
+}
+
+/// The signatures of the findings that a defect may have caused.
+fn explained(
+    defect: &KnownDefect,
+    findings: &[Finding],
+    history: &History,
+    founders: usize,
+) -> Vec<String> {
+    let (Bypass::Allow(symptoms) | Bypass::Corrupt(symptoms)) = defect.bypass else {
+        return Vec::new();
+    };
+    let next = |after, trigger: &Trigger| {
+        moments(*trigger, history, founders).into_iter().filter(|at| *at >= after).min()
+    };
+    let Some(triggered) = symptoms.after.iter().try_fold(Time::ZERO, next) else {
+        return Vec::new();
+    };
+    // Findings are allowed by their signature, so it takes all of them.
+    let is_later = |finding: &&Finding| {
+        findings.iter().all(|it| it.at >= triggered || it.signature() != finding.signature())
+    };
+    let is_symptom = |finding: &Finding| symptoms.findings.iter().any(|it| matches(finding, it));
+    let later = findings.iter().filter(is_later);
+    let is_corrupt = matches!(defect.bypass, Bypass::Corrupt(_)) && later.clone().any(is_symptom);
+    let follows =
+        |finding: &Finding| !matches!(finding.severity, Severity::Crash | Severity::Harness);
+    later.filter(|it| is_symptom(it) || is_corrupt && follows(it)).map(Finding::signature).collect()
+}
+
+/// When a trigger occurred.
+fn moments(trigger: Trigger, history: &History, founders: usize) -> Vec<Time> {
+    let calls = |is_meant: fn(&Call) -> bool| -> Vec<Time> {
+        history.operations.iter().filter(|it| is_meant(&it.call)).map(|it| it.invoked).collect()
+    };
+    let removals = || calls(|call| matches!(call, Call::MemberRemove { .. }));
+    match trigger {
+        Trigger::Fault(kinds) => {
+            let faults = lasting_faults(&history.nemesis_events).into_iter();
+            faults.filter(|it| kinds.contains(&it.fault.kind)).map(|it| it.from).collect()
+        }
+        Trigger::LoneExit if removals().len() + 1 < founders => Vec::new(),
+        Trigger::Exit | Trigger::LoneExit => {
+            let is_end = |event: &FaultEvent| matches!(event, FaultEvent::Ended(_));
+            let events = history.nemesis_events.iter();
+            events.filter(|it| it.fault_events.iter().any(is_end)).map(|it| it.at).collect()
+        }
+        Trigger::Compaction => calls(|call| matches!(call, Call::Compact { .. })),
+        Trigger::Defragmentation => calls(|call| matches!(call, Call::Defragment)),
+    }
+}

@@ -1,0 +1,30 @@
+//! Asks a program about its arguments, each question once.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+
+use crate::ServerError;
+
+type Question = (PathBuf, Vec<String>);
+
+/// The first line that a program writes to its standard error, or nothing. The arguments must make
+/// it exit at once.
+pub fn first_error(program: &Path, arguments: Vec<String>) -> Result<String, ServerError> {
+    static ANSWERS: Mutex<BTreeMap<Question, String>> = Mutex::new(BTreeMap::new());
+    let question = (program.to_owned(), arguments);
+    let mut answers = ANSWERS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(answer) = answers.get(&question) {
+        return Ok(answer.clone());
+    }
+    let output = Command::new(program).args(&question.1).env_clear().output();
+    let output = output.map_err(|error| ServerError::unusable(program, error))?;
+    // Silence from a program that was killed is no answer to remember.
+    if output.status.code().is_none() {
+        return Err(ServerError::unusable(program, output.status));
+    }
+    let printed = String::from_utf8_lossy(&output.stderr);
+    let answer = printed.lines().next().unwrap_or_default();
+    Ok(answers.entry(question).or_insert(answer.to_owned()).clone())
+}

@@ -1,0 +1,64 @@
+//! Finds a release of etcd on this machine, or builds it.
+//!
+//! The work is done by a shell script, which the project's other scripts run without building
+//! anything of ours. It alone knows the folders and the pinned patches.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::{Server, ServerError};
+
+const SCRIPT: &str = include_str!("obtain.sh");
+/// The script's exit code for a release that it does not know.
+const USAGE: i32 = 2;
+
+/// Whether a text has the form of a release, `3.7` or `3.5.4`.
+pub fn is_release(text: &str) -> bool {
+    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    matches!(text.split('.').count(), 2 | 3) && text.split('.').all(is_number)
+}
+
+/// The path of an etcd of this release. It is looked for in `$DETCD_PEERS_DIR` and the cache, where
+/// `3.7` stands for one pinned patch, and then on the `PATH`, where it stands for any. Otherwise it
+/// is built into the cache with its tools, with progress on standard error.
+///
+/// # Errors
+///
+/// If it is not there and cannot be built.
+pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
+    let (cached, code) = script(release, "--no-build", Stdio::null())?;
+    if let Some(found) = cached.or_else(|| on_path(release)) {
+        return Ok(found);
+    }
+    let failed = |why| ServerError::Unusable(format!("there is no etcd {release} here, and {why}"));
+    if code == Some(USAGE) {
+        return Err(failed("only 3.4 to 3.7 can be built"));
+    }
+    // A server is of use without its tools.
+    let (built, _) = script(release, "--tools", Stdio::inherit())?;
+    built.ok_or_else(|| failed("it could not be built"))
+}
+
+/// Runs the script. Returns the server that it prints, and its exit code.
+fn script(
+    release: &str,
+    switch: &str,
+    progress: Stdio,
+) -> Result<(Option<PathBuf>, Option<i32>), ServerError> {
+    let mut bash = Command::new("bash");
+    let output = bash.args(["-c", SCRIPT, "peers.sh", switch, release]).stderr(progress).output();
+    let output = output.map_err(|error| {
+        ServerError::Unusable(format!("looking for etcd {release} takes bash: {error}"))
+    })?;
+    let (printed, label) = (String::from_utf8_lossy(&output.stdout), format!("etcd-{release}="));
+    let server = printed.lines().find_map(|line| line.strip_prefix(&label));
+    Ok((server.map(PathBuf::from), output.status.code()))
+}
+
+fn on_path(release: &str) -> Option<PathBuf> {
+    let is_meant = |program: &PathBuf| {
+        let found = Server::identify(program).ok().and_then(|server| server.release);
+        found.is_some_and(|it| it.to_string() == release || format!("3.{}", it.minor) == release)
+    };
+    std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join("etcd")).find(is_meant)
+}

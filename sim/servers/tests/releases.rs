@@ -1,0 +1,91 @@
+//! Flags and tools of the real releases that this machine has.
+
+use std::path::Path;
+
+use detsim_harness::world::{Launch, Restore};
+use detsim_servers::{Server, arguments, tool};
+
+/// A release's server, unless the test must be skipped.
+fn etcd(release: &str) -> Option<Server> {
+    let program = scripts::peers::tool("flags of releases", "etcd", release)?;
+    Some(Server::identify(&program).expect("it is an etcd"))
+}
+
+fn flags(text: &str) -> Vec<(String, String)> {
+    let flags = text.split(' ').map(|flag| flag.split_once('=').expect("a value"));
+    flags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+fn spelled(server: &Server, text: &str, is_verbatim: bool) -> String {
+    match server.flags(&Launch { flags: flags(text), wipe: false, is_verbatim }) {
+        Ok(flags) => arguments(&flags).join(" "),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// A release, what a scenario says, and the arguments or the error.
+const SPELLINGS: &[(&str, &str, &str)] = &[
+    ("3.4", "backend-bbolt-freelist-type=map", "--experimental-backend-bbolt-freelist-type=map"),
+    ("3.4", "log-format=json", ", which lacks the flag --log-format"),
+    ("3.5.0", "corrupt-check-time=1s", "--experimental-corrupt-check-time=1s"),
+    ("3.5.0", "compaction-sleep-interval=1s", "3.5.0, which lacks the flag --compaction-sleep"),
+    ("3.5.0", "feature-gates=CompactHashCheck=true", "lacks the feature CompactHashCheck"),
+    ("3.5", "compaction-sleep-interval=1s", "--experimental-compaction-sleep-interval=1s"),
+    (
+        "3.5",
+        "feature-gates=InitialCorruptCheck=true,LeaseCheckpoint=false",
+        "--experimental-initial-corrupt-check=true --experimental-enable-lease-checkpoint=false",
+    ),
+    ("3.6", "compat-version=3.6 server=1 corrupt-check-time=1s", "--corrupt-check-time=1s"),
+    ("3.6", "compat-version=3.5", "cannot make etcd 3.6 a 3.5"),
+    ("3.6", "feature-gates=FastLeaseKeepAlive=true", "lacks the feature FastLeaseKeepAlive"),
+    ("3.7", "experimental-corrupt-check-time=1s", "--corrupt-check-time=1s"),
+    ("3.7", "experimental-nonsense=1", "--experimental-nonsense=1"),
+    (
+        "3.7",
+        "experimental-enable-lease-checkpoint=true feature-gates=InitialCorruptCheck=true",
+        "--feature-gates=LeaseCheckpoint=true,InitialCorruptCheck=true",
+    ),
+];
+
+#[test]
+fn each_release_gets_its_own_names_and_a_flag_that_it_lacks_is_named() {
+    for (release, given, expected) in SPELLINGS {
+        let Some(server) = etcd(release) else { continue };
+        let spelled = spelled(&server, given, false);
+        let is_error = spelled.starts_with("cannot") && spelled.contains(expected);
+        assert!(spelled == *expected || is_error, "{release} {given}: {spelled}");
+    }
+}
+
+#[test]
+fn a_flag_that_is_meant_to_be_rejected_is_passed_as_it_is() {
+    let Some(server) = etcd("3.7") else { return };
+    let given = "experimental-corrupt-check-time=1s discovery=x";
+    assert_eq!(spelled(&server, given, true), "--experimental-corrupt-check-time=1s --discovery=x");
+}
+
+#[test]
+fn a_tool_is_asked_for_its_flags_too() {
+    let restore = |server: &Server, text| {
+        let restore = Restore { flags: flags(text), ..Restore::default() };
+        tool::restore_arguments(server, Path::new("a.db"), &restore).map(|it| it.join(" "))
+    };
+    if let Some(old) = etcd("3.4").filter(|it| it.release.unwrap().patch < 27) {
+        assert!(old.utility().ends_with("etcdctl"));
+        assert_eq!(restore(&old, "name=n1").unwrap(), "snapshot restore a.db --name=n1");
+        let error = restore(&old, "bump-revision=9").unwrap_err().to_string();
+        assert!(error.ends_with("whose tool lacks the flag --bump-revision"), "{error}");
+    }
+    if let Some(new) = etcd("3.7").filter(|it| it.utility().is_file()) {
+        let arguments = restore(&new, "bump-revision=9 mark-compacted=").unwrap();
+        assert_eq!(arguments, "snapshot restore a.db --bump-revision=9 --mark-compacted");
+    }
+}
+
+#[test]
+fn a_binary_has_the_hash_that_sha256sum_prints() {
+    let Some(server) = etcd("3.7") else { return };
+    let printed = std::process::Command::new("sha256sum").arg(&server.program).output().unwrap();
+    assert_eq!(server.sha256().unwrap().as_bytes(), &printed.stdout[..64]);
+}

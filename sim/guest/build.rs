@@ -1,0 +1,42 @@
+//! Compiles the guest kernel. It cannot be one of Cargo's targets: it has no standard library,
+//! never unwinds, is linked at a fixed address, and is optimized in every profile.
+
+use std::env;
+use std::path::PathBuf;
+use std::process::Command;
+
+const OPTIONS: [&str; 11] = [
+    "opt-level=3",
+    "overflow-checks=on",
+    "panic=abort",
+    "lto=fat",
+    "codegen-units=1",
+    "relocation-model=static",
+    "strip=debuginfo",
+    "link-arg=-nostartfiles",
+    "link-arg=-nostdlib",
+    "link-arg=-static",
+    "link-arg=-Tkernel/layout.ld",
+];
+
+fn main() {
+    println!("cargo::rerun-if-changed=kernel");
+    println!("cargo::rerun-if-changed=src/protocol.rs");
+    let variable = |name: &str| env::var(name).unwrap_or_default();
+    let image = PathBuf::from(variable("OUT_DIR")).join("detsim-guest");
+    if variable("CARGO_CFG_TARGET_ARCH") != "x86_64" || variable("CARGO_CFG_TARGET_OS") != "linux" {
+        return std::fs::write(image, []).expect("the output directory is writable");
+    }
+    // Under `cargo clippy` this is clippy's driver, which so lints the kernel too.
+    let mut programs = [variable("RUSTC_WORKSPACE_WRAPPER"), variable("RUSTC")].into_iter();
+    let mut rustc = Command::new(programs.find(|it| !it.is_empty()).expect("Cargo names rustc"));
+    rustc.args(programs).args([
+        "kernel/main.rs",
+        "--edition=2024",
+        "--target",
+        &variable("TARGET"),
+    ]);
+    rustc.args(OPTIONS.map(|option| format!("-C{option}"))).arg("-o").arg(image);
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    assert!(rustc.status().expect("rustc runs").success(), "the guest kernel does not compile");
+}

@@ -1,0 +1,146 @@
+//! Mappings. The host makes them, at addresses that are chosen here.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::abi::{
+    ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_POPULATE,
+    MAP_PRIVATE, MAP_SHARED, PROT_RW, sys,
+};
+use crate::layout::{LIBRARIES, MAPPINGS, PAGE, STUBS};
+use crate::machine::{host, user};
+use crate::random::mix;
+use crate::{Kernel, Outcome};
+
+/// The size of the first thread's stack.
+pub const STACK_BYTES: u64 = 8 << 20;
+
+const HUGE_PAGE: u64 = 2 << 20;
+const MADV_DONTNEED: u64 = 4;
+const MADV_FREE: u64 = 8;
+const MADV_HUGEPAGE: u64 = 14;
+
+pub struct Memory {
+    /// The addresses that were not handed out yet. None is used twice.
+    libraries: Range<u64>,
+    mappings: Range<u64>,
+    /// The mappings of files, each with its inode.
+    of_files: Vec<(Range<u64>, u64)>,
+    /// The program's auxiliary vector.
+    pub auxiliary: Vec<u64>,
+}
+
+impl Default for Memory {
+    fn default() -> Memory {
+        let (of_files, auxiliary) = Default::default();
+        Memory { libraries: LIBRARIES, mappings: MAPPINGS, of_files, auxiliary }
+    }
+}
+
+impl Memory {
+    /// Returns where it starts.
+    pub fn map_stack(&mut self) -> u64 {
+        let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0]);
+        mapped.expect("there is room for a stack")
+    }
+
+    fn map(
+        &mut self,
+        [hint, length, protection, flags, file, offset]: [u64; 6],
+    ) -> Result<u64, Errno> {
+        let at = |address: u64, placement: u64| {
+            let flags = flags & !MAP_POPULATE | placement;
+            host::change_memory(sys::MMAP, [address, length, protection, flags, file, offset])
+        };
+        if flags & (MAP_FIXED | MAP_FIXED_NOREPLACE) != 0 {
+            return at(hint, 0);
+        }
+        let is_free = hint >= 1 << 32 && hint.saturating_add(length) <= MAPPINGS.start;
+        if is_free && let Ok(address) = at(hint / PAGE * PAGE, MAP_FIXED_NOREPLACE) {
+            return Ok(address);
+        }
+        // Only the dynamic linker still passes this flag.
+        let free =
+            if flags & MAP_DENYWRITE != 0 { &mut self.libraries } else { &mut self.mappings };
+        if length > free.end - free.start {
+            return Err(ENOMEM);
+        }
+        let address = at(free.start, MAP_FIXED_NOREPLACE)?;
+        free.start += length.next_multiple_of(16 * PAGE);
+        Ok(address)
+    }
+
+    pub fn maps(&self, inode: u64) -> bool {
+        self.of_files.iter().any(|(_, it)| *it == inode)
+    }
+}
+
+impl Kernel {
+    pub fn mmap(&mut self, mut arguments: [u64; 6]) -> Outcome {
+        let [_, length, protection, flags, descriptor, _] = arguments;
+        if flags & MAP_ANONYMOUS != 0 {
+            let address = self.memory.map(arguments)?;
+            // Go's heap grows in such steps. Huge pages save a tenth of the time.
+            if protection != 0
+                && (2 * HUGE_PAGE..=32 * HUGE_PAGE).contains(&length)
+                && flags & MAP_FIXED != 0
+            {
+                let _ = host::change_memory(sys::MADVISE, [address, length, MADV_HUGEPAGE]);
+            }
+            return Ok(address);
+        } else if flags & MAP_SHARED != 0 && protection & PROT_RW == PROT_RW {
+            self.unsupported("write to a file through a shared mapping".into());
+        }
+        let inode;
+        (inode, arguments[4]) = self.page_cache(descriptor)?;
+        let address = self.memory.map(arguments)?;
+        self.memory.of_files.push((address..address + length, inode));
+        Ok(address)
+    }
+
+    pub fn munmap(&mut self, start: u64, length: u64) -> Outcome {
+        host::change_memory(sys::MUNMAP, [start, length])?;
+        let end = (start + length).next_multiple_of(PAGE);
+        self.memory.of_files.retain(|(range, _)| range.start < start || range.end > end);
+        self.forget_unused_inodes();
+        Ok(0)
+    }
+}
+
+pub fn protect(start: u64, length: u64, protection: u64) -> Outcome {
+    Ok(host::change_memory(sys::MPROTECT, [start, length, protection])?)
+}
+
+pub fn advise(start: u64, length: u64, advice: u64) -> Outcome {
+    match advice {
+        // What `MADV_FREE` leaves in a page would depend on the host's memory pressure.
+        MADV_DONTNEED | MADV_FREE => {
+            Ok(host::change_memory(sys::MADVISE, [start, length, MADV_DONTNEED])?)
+        }
+        _ => Ok(0),
+    }
+}
+
+/// A hash of the words that are not zero in the program's writable memory, with their addresses.
+/// Code is left out, because patches change it.
+pub fn hash_memory() -> u64 {
+    let maps = host::File::open("/proc/self/maps").expect("the host has /proc");
+    let (mut text, mut piece) = (Vec::new(), [0; 4096]);
+    while let count @ 1.. = host::read(maps.0, &mut piece) {
+        text.extend_from_slice(&piece[..count]);
+    }
+    let range = |line: &str| {
+        let (start, end) = line.split_once(" rw-")?.0.split_once('-')?;
+        let [start, end] = [start, end].map(|it| u64::from_str_radix(it, 16).ok());
+        Some(start?..end?).filter(|it| {
+            host::is_for_program(it.start, it.end - it.start) && !STUBS.contains(&it.start)
+        })
+    };
+    let text = String::from_utf8_lossy(&text);
+    let addresses = text.lines().filter_map(range).flat_map(|range| range.step_by(8));
+    addresses.fold(0, |hash, address| match user::load_or_zero(address) {
+        0 => hash,
+        word => mix(hash, word ^ address),
+    })
+}

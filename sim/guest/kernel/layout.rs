@@ -1,0 +1,21 @@
+//! The address space. All addresses are fixed or counted up, so that the host's address space
+//! layout randomization cannot be seen. Code lies below 2 GiB, within a 32-bit jump of all other.
+
+use core::ops::Range;
+
+pub const PAGE: u64 = 4096;
+
+/// Where a position-independent program is loaded.
+pub const PROGRAM: u64 = crate::protocol::LOAD_BIAS;
+/// Where its dynamic linker is.
+pub const INTERPRETER: u64 = 0x3f00_0000;
+/// Where its libraries are.
+pub const LIBRARIES: Range<u64> = 0x4000_0000..0x5f00_0000;
+/// The vDSO, and the code to which patched instructions jump.
+pub const STUBS: Range<u64> = 0x5f00_0000..0x6000_0000;
+/// This executable, as `layout.ld` places it.
+pub const KERNEL: Range<u64> = 0x6000_0000..0x6100_0000;
+/// Mappings for which the program names no address.
+pub const MAPPINGS: Range<u64> = 0x6000_0000_0000..0x6e00_0000_0000;
+/// The kernel's heap. The host's stack and vDSO are somewhere above.
+pub const HEAP: Range<u64> = 0x6e00_0000_0000..0x6f00_0000_0000;

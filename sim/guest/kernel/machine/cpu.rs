@@ -1,0 +1,84 @@
+//! What the program learns about the processor. Its features choose code paths, and Go's hash
+//! function, so a seed replays only where they are the same.
+
+use alloc::format;
+use alloc::string::String;
+use core::arch::asm;
+use core::arch::x86_64::__cpuid_count;
+
+use super::host;
+use crate::abi::sys;
+use crate::random::mix;
+
+pub const ARCH_SET_FS: u64 = 0x1002;
+const ARCH_SET_CPUID: u64 = 0x1012;
+
+/// Leaf 1: x86-64-v2 with AES and PCLMULQDQ, and without AVX, XSAVE and RDRAND. Changing a bit
+/// here or in `cpuid` changes what seeds mean, and so needs a new `Cpu::name`.
+const FEATURES_ECX: u32 = 0x0298_2203;
+const FEATURES_EDX: u32 = 0x0780_a111;
+
+#[derive(Default)]
+pub struct Cpu {
+    /// `CPUID` faults, and the kernel answers it.
+    is_hidden: bool,
+    has_wrfsbase: bool,
+    thread_pointer: u64,
+}
+
+impl Cpu {
+    /// Hides the host's features, where it has CPUID faulting and all of the fixed ones.
+    pub fn hide_features() -> Cpu {
+        let has_all = __cpuid_count(1, 0).ecx & FEATURES_ECX == FEATURES_ECX;
+        // SAFETY: it touches no memory, and the kernel executes no `CPUID` if it succeeds.
+        let is_hidden =
+            has_all && unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_CPUID, 0]) }.is_ok();
+        Cpu { is_hidden, has_wrfsbase: has_wrfsbase(), thread_pointer: 0 }
+    }
+
+    /// Names the features that the program sees.
+    pub fn name(&self) -> String {
+        if self.is_hidden {
+            return "fixed-1".into();
+        }
+        let [basic, extended] = [1, 7].map(|leaf| __cpuid_count(leaf, 0));
+        let words = [basic.eax, basic.ecx, basic.edx, extended.ebx, extended.ecx, extended.edx];
+        format!("host-{:08x}", words.into_iter().fold(0, |hash, it| mix(hash, it.into())) as u32)
+    }
+
+    /// Switches to a thread's local storage. The kernel has none of its own.
+    pub fn set_thread_pointer(&mut self, pointer: u64) {
+        if core::mem::replace(&mut self.thread_pointer, pointer) == pointer {
+        } else if self.has_wrfsbase {
+            // SAFETY: the host has enabled the instruction, and the kernel does not use `fs`.
+            unsafe { asm!("wrfsbase {}", in(reg) pointer, options(nostack, nomem)) };
+        } else {
+            // SAFETY: the kernel does not use `fs`.
+            let _ = unsafe { host::call(sys::ARCH_PRCTL, [ARCH_SET_FS, pointer]) };
+        }
+    }
+}
+
+/// Whether `AT_HWCAP2` says that Linux allows `wrfsbase`, as it does from 5.9 on.
+fn has_wrfsbase() -> bool {
+    let mut vector = [0; 1024];
+    let length = host::File::open("/proc/self/auxv").map_or(0, |it| it.read_at(0, &mut vector));
+    vector[..length].as_chunks::<16>().0.iter().any(|pair| pair[0] == 26 && pair[8] & 2 != 0)
+}
+
+/// The fixed processor's answer: `eax`, `ebx`, `ecx` and `edx`. It says that it is AMD's, because
+/// glibc reads the features only of vendors that it knows, and AMD's caches take only two leaves.
+pub fn cpuid(leaf: u32) -> [u32; 4] {
+    let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
+    match leaf {
+        0 => [1, b, c, d],
+        1 => [0x0010_0f00, 0x0800, FEATURES_ECX, FEATURES_EDX],
+        0x8000_0000 => [0x8000_0006, b, c, d],
+        // LAHF; SYSCALL, NX and long mode.
+        0x8000_0001 => [0, 0, 1, 0x2010_0800],
+        // Caches of 32 KiB, 512 KiB and 8 MiB, with lines of 64 bytes.
+        0x8000_0005 => [0, 0, 0x2008_0140, 0x2008_0140],
+        0x8000_0006 => [0, 0, 0x0200_6140, 0x0040_8140],
+        _ => [0; 4],
+    }
+}

@@ -1,0 +1,228 @@
+//! How the kernel gets control, and gives it back.
+//!
+//! Every way in stores where the thread goes on and why it came in `GATE`, and jumps to `enter`.
+//! That saves the registers in the thread's `Frame` without touching its stack, which may be a
+//! goroutine's. Patched code and the vDSO come directly; the rest comes by a signal of the host.
+
+use alloc::format;
+use alloc::vec::Vec;
+use core::arch::global_asm;
+use core::mem::MaybeUninit;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
+
+use super::{host, user};
+use crate::Kernel;
+use crate::abi::{
+    SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV, SIGSYS, SIGTRAP,
+    SIGVTALRM, sys,
+};
+use crate::layout::KERNEL;
+use crate::world::give_up;
+
+/// A thread that computes for this many seconds without entering the kernel is taken to spin.
+const SPIN_SECONDS: u64 = 5;
+
+const STACK_BYTES: usize = 256 << 10;
+
+/// A thread's registers: the general ones in the order of Linux's `sigcontext`.
+#[derive(Clone, Default)]
+#[repr(C, align(16))]
+pub struct Frame {
+    pub xmm: [u64; 32],
+    pub general: [u64; 18],
+}
+
+/// Indices into `Frame::general`.
+pub mod register {
+    pub const R8: usize = 0;
+    pub const R9: usize = 1;
+    pub const R10: usize = 2;
+    pub const R11: usize = 3;
+    pub const RDI: usize = 8;
+    pub const RSI: usize = 9;
+    pub const RBP: usize = 10;
+    pub const RBX: usize = 11;
+    pub const RDX: usize = 12;
+    pub const RAX: usize = 13;
+    pub const RCX: usize = 14;
+    pub const RSP: usize = 15;
+    pub const RIP: usize = 16;
+    pub const FLAGS: usize = 17;
+}
+
+/// Why a thread has entered the kernel.
+#[derive(Clone, Copy)]
+pub enum Cause {
+    /// A system call at a patched site.
+    Call,
+    /// A system call that seccomp has trapped.
+    TrappedCall,
+    /// The vDSO's `clock_gettime`.
+    Clock,
+    /// The entry of a hooked function.
+    Hook,
+    /// An instruction has faulted, with this `si_code` and `si_addr`.
+    Fault { signal: u64, code: u64, address: u64 },
+}
+
+/// Values of `Gate::cause` that are not the number of a signal.
+pub const CALL: u32 = 100;
+pub const CLOCK: u32 = 101;
+pub const HOOK: u32 = 102;
+
+#[repr(C)]
+pub struct Gate {
+    pub rip: AtomicU64,
+    pub cause: AtomicU64,
+    rsp: AtomicU64,
+    /// The end of the running thread's frame.
+    frame: AtomicU64,
+    fault: [AtomicU64; 2],
+}
+
+pub static GATE: Gate = Gate {
+    rip: AtomicU64::new(0),
+    cause: AtomicU64::new(0),
+    rsp: AtomicU64::new(0),
+    frame: AtomicU64::new(0),
+    fault: [const { AtomicU64::new(0) }; 2],
+};
+
+/// The seconds of processor time since the last entry.
+static QUIET_SECONDS: AtomicU64 = AtomicU64::new(0);
+
+#[repr(align(16))]
+struct Stack(#[expect(dead_code, reason = "only its address is used")] [u8; STACK_BYTES]);
+
+static mut STACK: Stack = Stack([0; STACK_BYTES]);
+static mut SIGNAL_STACK: Stack = Stack([0; STACK_BYTES]);
+static mut STATE: MaybeUninit<Kernel> = MaybeUninit::uninit();
+
+// `on_start` and `on_entry` return the frame of the thread that is to run. The upper halves of
+// vector registers are not saved: no compiler keeps values there across a call.
+global_asm!(
+    ".globl _start, enter, return_from_signal",
+    "_start: mov rdi, [rsp]; lea rsp, [rip + {stack} + {size}]; call {on_start}; jmp 2f",
+    "enter: mov [rip + {gate} + 16], rsp; mov rsp, [rip + {gate} + 24]",
+    "  pushfq; push qword ptr [rip + {gate}]; push qword ptr [rip + {gate} + 16]",
+    "  .irp name, rcx, rax, rdx, rbx, rbp, rsi, rdi, r15, r14, r13, r12, r11, r10, r9, r8",
+    "  push \\name",
+    "  .endr",
+    "  .irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+    "  movaps [rsp - 256 + 16 * \\n], xmm\\n",
+    "  .endr",
+    "  lea rsp, [rip + {stack} + {size}]; cld; call {on_entry}",
+    "2: lea rsp, [rax + 256]",
+    "  .irp n, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15",
+    "  movaps xmm\\n, [rax + 16 * \\n]",
+    "  .endr",
+    "  .irp name, r8, r9, r10, r11, r12, r13, r14, r15, rdi, rsi, rbp, rbx, rdx, rax, rcx",
+    "  pop \\name",
+    "  .endr",
+    "  pop qword ptr [rip + {gate} + 16]; pop qword ptr [rip + {gate}]; popfq",
+    "  mov [rip + {gate} + 24], rsp; mov rsp, [rip + {gate} + 16]; jmp [rip + {gate}]",
+    "return_from_signal: mov eax, 15; syscall",
+    stack = sym STACK,
+    size = const STACK_BYTES,
+    gate = sym GATE,
+    on_start = sym on_start,
+    on_entry = sym on_entry,
+);
+
+unsafe extern "C" {
+    pub fn enter();
+    fn return_from_signal();
+}
+
+extern "C" fn on_start(argument_count: u64) -> *mut Frame {
+    let state = &raw mut STATE;
+    // SAFETY: this runs once, before anything else refers to the state.
+    unsafe { (*state).write(crate::boot(argument_count)) }.run()
+}
+
+extern "C" fn on_entry() -> *mut Frame {
+    QUIET_SECONDS.store(0, Relaxed);
+    let [code, address] = [&GATE.fault[0], &GATE.fault[1]].map(|it| it.load(Relaxed));
+    let cause = match GATE.cause.load(Relaxed) as u32 {
+        CALL => Cause::Call,
+        CLOCK => Cause::Clock,
+        HOOK => Cause::Hook,
+        signal if u64::from(signal) == SIGSYS => Cause::TrappedCall,
+        signal => Cause::Fault { signal: signal.into(), code, address },
+    };
+    let state = &raw mut STATE;
+    // SAFETY: `on_start` has written it. Only the program enters, so no other reference is alive.
+    unsafe { (*state).assume_init_mut() }.entered(cause)
+}
+
+/// The host's handler of all signals. It only changes where the interrupted code goes on.
+extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
+    // The registers follow `uc_flags`, `uc_link` and `uc_stack`.
+    let registers = &mut context[5..];
+    let at = registers[register::RIP];
+    if u64::from(signal) == SIGVTALRM {
+        if QUIET_SECONDS.fetch_add(1, Relaxed) >= SPIN_SECONDS && !KERNEL.contains(&at) {
+            let what = "preempt a thread that spins without a system call or a clock read";
+            give_up(what.into(), crate::stall::stack(registers).collect());
+        }
+    } else if at == user::load_or_zero as *const () as u64 {
+        // Past its one load, which is three bytes long.
+        (registers[register::RAX], registers[register::RIP]) = (0, at + 3);
+    } else if KERNEL.contains(&at) {
+        give_up(format!("serve a system call with the bad pointer {:#x}", info[2]), Vec::new());
+    } else {
+        GATE.rip.store(at, Relaxed);
+        GATE.cause.store(signal.into(), Relaxed);
+        GATE.fault[0].store(info[1] & 0xffff_ffff, Relaxed);
+        GATE.fault[1].store(info[2], Relaxed);
+        registers[register::RIP] = enter as *const () as u64;
+    }
+}
+
+/// An instruction of classic BPF.
+const fn bpf(code: u64, if_true: u64, if_false: u64, constant: u64) -> u64 {
+    code | if_true << 16 | if_false << 24 | constant << 32
+}
+
+/// Allows a system call if its instruction is the kernel's, and raises `SIGSYS` otherwise.
+static FILTER: [u64; 7] = {
+    let (load, equal, at_least, give) = (0x20, 0x15, 0x35, 0x06);
+    let (pointer_low, pointer_high, allow, trap) = (8, 12, 0x7fff_0000, 0x3_0000);
+    [
+        bpf(load, 0, 0, pointer_high),
+        bpf(equal, 0, 4, 0),
+        bpf(load, 0, 0, pointer_low),
+        bpf(at_least, 0, 2, KERNEL.start),
+        bpf(at_least, 1, 0, KERNEL.end),
+        bpf(give, 0, 0, allow),
+        bpf(give, 0, 0, trap),
+    ]
+};
+
+/// Makes all system calls, faults and reads of the time stamp counter of other code enter the
+/// kernel, and the process end with the thread that has started it. Gives up if the host forbids
+/// any of this.
+pub fn take_control() {
+    fn must<const N: usize>(what: &str, number: u64, arguments: [u64; N]) {
+        // SAFETY: each of these calls only reads what its arguments point to. The handlers that
+        // they install run on a stack of their own.
+        if let Err(errno) = unsafe { host::call(number, arguments) } {
+            give_up(format!("{what} on this machine (errno {})", errno.0), Vec::new());
+        }
+    }
+    must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
+    let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
+    must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
+    let (handler, restorer) = (on_signal as *const (), return_from_signal as *const ());
+    let action = [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER, restorer as u64, u64::MAX];
+    for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {
+        must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
+    }
+    must("handle signals", sys::RT_SIGPROCMASK, [2, [0_u64].as_ptr() as u64, 0, 8]);
+    must("watch for spinning", sys::SETITIMER, [1, [1_u64, 0, 1, 0].as_ptr() as u64]);
+    must("trap RDTSC", sys::PRCTL, [26, 2]);
+    must("set no_new_privs", sys::PRCTL, [38, 1]);
+    let program = [FILTER.len() as u64, FILTER.as_ptr() as u64];
+    must("install a seccomp filter", sys::PRCTL, [22, 2, program.as_ptr() as u64]);
+}

@@ -1,0 +1,115 @@
+//! System calls of the real kernel.
+
+use alloc::vec::Vec;
+use core::arch::asm;
+
+use crate::abi::{EINTR, Errno, sys};
+use crate::layout::{HEAP, KERNEL};
+
+/// Makes a system call.
+///
+/// # Safety
+///
+/// The call must not change memory that Rust refers to, other than through pointers given here.
+pub unsafe fn call<const N: usize>(number: u64, given: [u64; N]) -> Result<u64, Errno> {
+    let [a, b, c, d, e, f] = core::array::from_fn(|at| given.get(at).copied().unwrap_or(0));
+    let result: i64;
+    // SAFETY: these are the registers that `syscall` reads and clobbers; the rest is the caller's.
+    unsafe {
+        asm!("syscall", inlateout("rax") number => result, in("rdi") a, in("rsi") b, in("rdx") c,
+            in("r10") d, in("r8") e, in("r9") f, out("rcx") _, out("r11") _, options(nostack));
+    }
+    if (-4095..0).contains(&result) { Err(Errno(-result as i32)) } else { Ok(result as u64) }
+}
+
+pub fn exit(code: u64) -> ! {
+    loop {
+        // SAFETY: it touches no memory.
+        let _ = unsafe { call(sys::EXIT_GROUP, [code]) };
+    }
+}
+
+/// A file descriptor of the host.
+pub struct File(pub u64);
+
+impl File {
+    pub fn open(path: &str) -> Result<File, Errno> {
+        let path: Vec<u8> = path.bytes().chain([0]).collect();
+        // SAFETY: the path is terminated, and only read.
+        unsafe { call(sys::OPEN, [path.as_ptr() as u64]) }.map(File)
+    }
+
+    /// A file in memory.
+    pub fn anonymous() -> File {
+        // SAFETY: the name is terminated, and only read.
+        let made = unsafe { call(sys::MEMFD_CREATE, [c"page-cache".as_ptr() as u64]) };
+        File(made.expect("a file in memory can be made"))
+    }
+
+    pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> usize {
+        let arguments = [self.0, buffer.as_mut_ptr() as u64, buffer.len() as u64, offset];
+        // SAFETY: it writes within the buffer.
+        unsafe { call(sys::PREAD64, arguments) }.unwrap_or(0) as usize
+    }
+
+    pub fn write_at(&self, offset: u64, bytes: &[u8]) {
+        let arguments = [self.0, bytes.as_ptr() as u64, bytes.len() as u64, offset];
+        // SAFETY: only the program maps these files.
+        let written = unsafe { call(sys::PWRITE64, arguments) };
+        assert!(written == Ok(bytes.len() as u64), "there is memory for a mapped file");
+    }
+
+    pub fn set_length(&self, length: u64) {
+        // SAFETY: only the program maps these files.
+        unsafe { call(sys::FTRUNCATE, [self.0, length]) }.expect("a file in memory has any length");
+    }
+}
+
+impl Drop for File {
+    fn drop(&mut self) {
+        // SAFETY: it touches no memory.
+        let _ = unsafe { call(sys::CLOSE, [self.0]) };
+    }
+}
+
+/// Reads what is there, or waits. Returns 0 at the end, and for an error.
+pub fn read(descriptor: u64, buffer: &mut [u8]) -> usize {
+    loop {
+        // SAFETY: it writes within the buffer.
+        match unsafe {
+            call(sys::READ, [descriptor, buffer.as_mut_ptr() as u64, buffer.len() as u64])
+        } {
+            Err(EINTR) => {}
+            read => return read.unwrap_or(0) as usize,
+        }
+    }
+}
+
+/// Writes, or ends the process: then its world is gone.
+pub fn write_all(descriptor: u64, mut bytes: &[u8]) {
+    while !bytes.is_empty() {
+        // SAFETY: it only reads the bytes.
+        match unsafe { call(sys::WRITE, [descriptor, bytes.as_ptr() as u64, bytes.len() as u64]) } {
+            Ok(written) => bytes = &bytes[written as usize..],
+            Err(EINTR) => {}
+            Err(_) => exit(1),
+        }
+    }
+}
+
+/// Whether a range of addresses may be the program's.
+pub fn is_for_program(start: u64, length: u64) -> bool {
+    let end = start.saturating_add(length);
+    end <= KERNEL.start || start >= KERNEL.end && end <= HEAP.start
+}
+
+/// `mmap`, `munmap`, `mprotect` or `madvise` on the program's memory. Its first two arguments are
+/// the range.
+pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result<u64, Errno> {
+    assert!([sys::MMAP, sys::MUNMAP, sys::MPROTECT, sys::MADVISE].contains(&number));
+    if !is_for_program(arguments[0], arguments[1]) {
+        return Err(crate::abi::ENOMEM);
+    }
+    // SAFETY: the range is none of the kernel's, and no slice of it outlives a call.
+    unsafe { call(number, arguments) }
+}

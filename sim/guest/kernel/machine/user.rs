@@ -1,0 +1,56 @@
+//! The program's memory.
+//!
+//! An access to an address that is not mapped raises a signal, upon which the guest gives up
+//! (`entry`). No result may be kept beyond the call in which it was taken.
+
+use alloc::string::String;
+use core::arch::global_asm;
+use core::ffi::CStr;
+
+/// A type of which any bits are a value, and which has no padding.
+pub trait Plain: Copy {}
+
+impl Plain for u8 {}
+impl Plain for u16 {}
+impl Plain for u32 {}
+impl Plain for u64 {}
+impl<T: Plain, const N: usize> Plain for [T; N] {}
+
+pub fn read<T: Plain>(address: u64) -> T {
+    // SAFETY: any bits are a `T`, and a fault never returns.
+    unsafe { (address as *const T).read_unaligned() }
+}
+
+pub fn write<T: Plain>(address: u64, value: T) {
+    // SAFETY: the program does not know the kernel's addresses, and a fault never returns.
+    unsafe { (address as *mut T).write_unaligned(value) }
+}
+
+/// Writes unless the address is null.
+pub fn write_optional<T: Plain>(address: u64, value: T) {
+    if address != 0 {
+        write(address, value);
+    }
+}
+
+pub fn bytes<'a>(address: u64, length: u64) -> &'a mut [u8] {
+    if length == 0 {
+        return &mut [];
+    }
+    // SAFETY: the program does not run during a call, calls use one of its buffers at a time, and
+    // a fault never returns.
+    unsafe { core::slice::from_raw_parts_mut(address as *mut u8, length as usize) }
+}
+
+/// A string that ends with a zero.
+pub fn string(address: u64) -> String {
+    // SAFETY: as for `bytes`.
+    unsafe { CStr::from_ptr(address as *const _) }.to_string_lossy().into_owned()
+}
+
+global_asm!(".globl load_or_zero", "load_or_zero: mov rax, [rdi]; ret");
+
+unsafe extern "C" {
+    /// The word at any address. If that faults, `entry` makes it return 0.
+    pub safe fn load_or_zero(address: u64) -> u64;
+}

@@ -1,0 +1,86 @@
+//! The guest kernel. It has one host thread; the program's threads are saved registers, and switch
+//! only where they enter the kernel.
+//!
+//! `machine` has all assembly and all `unsafe`. The rest is a state machine: a call that must wait
+//! returns `Stop::Blocked`, and is tried again when its thread is woken.
+#![no_std]
+#![no_main]
+#![deny(warnings, unsafe_code, clippy::undocumented_unsafe_blocks)]
+
+extern crate alloc;
+
+mod abi;
+mod calls;
+mod clock;
+mod layout;
+mod loader;
+#[allow(unsafe_code)]
+mod machine;
+#[allow(dead_code, reason = "the world's half is not used here")]
+#[path = "../src/protocol.rs"]
+mod protocol;
+mod random;
+mod scheduler;
+mod stall;
+mod world;
+
+use alloc::vec::Vec;
+
+use self::abi::Errno;
+use self::calls::{Descriptors, Files, Memory, Signals, Sockets};
+use self::clock::Clock;
+use self::machine::cpu::Cpu;
+use self::machine::patch::Patches;
+use self::protocol::{Batch, Program, Stalls};
+use self::random::Randomness;
+use self::scheduler::Threads;
+
+/// Why a call has no result.
+enum Stop {
+    /// It has failed.
+    Errno(Errno),
+    /// Its thread waits, and will try again.
+    Blocked,
+}
+
+impl From<Errno> for Stop {
+    fn from(errno: Errno) -> Stop {
+        Stop::Errno(errno)
+    }
+}
+
+type Outcome<T = u64> = Result<T, Stop>;
+
+#[derive(Default)]
+struct Kernel {
+    program: Program,
+    cpu: Cpu,
+    patches: Patches,
+    clock: Clock,
+    random: Randomness,
+    threads: Threads,
+    signals: Signals,
+    memory: Memory,
+    descriptors: Descriptors,
+    files: Files,
+    sockets: Sockets,
+    stalls: Stalls,
+    /// The calls of this turn.
+    outbox: Batch,
+    inbox: Vec<u8>,
+    /// A hash of all entries so far.
+    hash: u64,
+}
+
+/// Loads the program that the world names. With any argument, only says whether that would work on
+/// this machine: prints the CPU features that a program would see.
+fn boot(argument_count: u64) -> Kernel {
+    machine::entry::take_control();
+    let mut kernel = Kernel { cpu: Cpu::hide_features(), ..Kernel::default() };
+    if argument_count > 1 {
+        machine::host::write_all(1, kernel.cpu.name().as_bytes());
+        machine::host::exit(0);
+    }
+    kernel.await_turn();
+    kernel
+}

@@ -1,0 +1,47 @@
+//! Random streams, one for each kind of choice, so that none shifts another.
+
+/// Mixes a word into a hash, with the finalizer of SplitMix64 (Steele, Lea and Flood, 2014).
+pub const fn mix(hash: u64, word: u64) -> u64 {
+    let mut mixed = hash.rotate_left(21) ^ word;
+    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
+#[derive(Default)]
+pub struct Stream(u64);
+
+impl Stream {
+    pub fn word(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mix(0, self.0)
+    }
+
+    /// A number below `n`, or 0.
+    pub fn below(&mut self, n: u64) -> u64 {
+        ((u128::from(self.word()) * u128::from(n)) >> 64) as u64
+    }
+
+    pub fn fill(&mut self, bytes: &mut [u8]) {
+        for chunk in bytes.chunks_mut(8) {
+            chunk.copy_from_slice(&self.word().to_le_bytes()[..chunk.len()]);
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Randomness {
+    pub scheduler: Stream,
+    pub stalls: Stream,
+    /// What the program gets.
+    pub entropy: Stream,
+    /// What the time stamp counter read when the host started.
+    pub ticks_at_boot: u64,
+}
+
+impl Randomness {
+    pub fn new(seed: u64) -> Randomness {
+        let [scheduler, stalls, entropy] = [1, 2, 3].map(|number| Stream(mix(seed, number)));
+        Randomness { scheduler, stalls, entropy, ticks_at_boot: mix(seed, 4) >> 24 }
+    }
+}

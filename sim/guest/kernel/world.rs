@@ -1,0 +1,107 @@
+//! The guest's half of the protocol, on standard input and output.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::abi::Errno;
+use crate::machine::host;
+use crate::protocol::{self, Batch, Call, Event, Field, NEVER, Reply};
+use crate::random::Randomness;
+use crate::scheduler::Channel;
+use crate::{Kernel, Outcome};
+
+/// Ends the guest, because the sandbox "cannot `what`". It needs none of the kernel's state.
+pub fn give_up(what: String, stack: Vec<u64>) -> ! {
+    let mut batch = Batch::default();
+    batch.push(&0_u64);
+    batch.push(&Call::Unsupported { what, stack });
+    batch.send(|bytes| host::write_all(1, bytes));
+    host::exit(1)
+}
+
+impl Kernel {
+    /// Makes a call at the current time.
+    pub fn tell(&mut self, call: &Call) {
+        self.outbox.push(&self.clock.now);
+        self.outbox.push(call);
+    }
+
+    /// Makes a call for the current thread, which waits. When it tries again, returns the answer.
+    pub fn ask(&mut self, call: impl FnOnce(u32) -> Call) -> Outcome<Reply> {
+        match self.threads.call().reply.take() {
+            Some(Reply { errno: errno @ 1.., .. }) => Err(Errno(errno).into()),
+            Some(reply) => Ok(reply),
+            None => {
+                let call = call(self.threads.current().id);
+                self.tell(&call);
+                self.block(Channel::Answer)
+            }
+        }
+    }
+
+    /// Ends the turn soon, because a thread waits for an answer that should take microseconds.
+    pub fn hurry(&mut self) {
+        self.clock.horizon = self.clock.horizon.min(self.clock.now + 20_000);
+    }
+
+    pub fn end_turn(&mut self, ready: u64, deadline: u64) {
+        self.tell(&Call::Yield { ready, deadline, hash: self.hash });
+        self.outbox.send(|bytes| host::write_all(1, bytes));
+        self.await_turn();
+    }
+
+    /// Ends the program. Its memory stays for the world to hash, until that ends the process.
+    pub fn exit(&mut self, code: i32, signal: u32) -> ! {
+        self.tell(&Call::Exit { code, signal });
+        self.outbox.send(|bytes| host::write_all(1, bytes));
+        self.await_turn();
+        unreachable!("a program that has ended has no turn")
+    }
+
+    /// Takes the world's events, up to the next turn.
+    pub fn await_turn(&mut self) {
+        let mut inbox = core::mem::take(&mut self.inbox);
+        let mut events = Vec::new();
+        loop {
+            let batch = protocol::receive(&mut inbox, |to| host::read(0, to));
+            let mut batch = batch.unwrap_or_else(|| host::exit(0));
+            events.extend(core::iter::from_fn(|| Event::take(&mut batch)));
+            match events.pop() {
+                Some(Event::Run { clocks }) => break self.clock.begin_turn(clocks),
+                Some(Event::HashMemory {}) => {
+                    let hash = crate::calls::hash_memory();
+                    self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash });
+                    self.outbox.send(|bytes| host::write_all(1, bytes));
+                }
+                _ => unreachable!("a batch ends with a question"),
+            }
+        }
+        self.inbox = inbox;
+        events.into_iter().for_each(|event| self.handle(event));
+    }
+
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Seed { seed } => self.random = Randomness::new(seed),
+            Event::Boot { program } => {
+                self.program = program;
+                self.load();
+                self.open_standard_streams();
+            }
+            Event::Accepted { listener, socket, from } => self.accepted(listener, socket, from),
+            Event::Writable { socket } => self.on_socket(socket, |it| it.open_window()),
+            Event::Full { socket } => self.on_socket(socket, |it| it.is_full = true),
+            Event::Received { socket, bytes } => {
+                self.on_socket(socket, |it| it.input.extend(&bytes))
+            }
+            Event::Closed { socket, errno } => self.on_socket(socket, |it| it.end(errno)),
+            Event::Answer { thread, reply } => {
+                let index = self.threads.all.iter().position(|it| it.id == thread);
+                self.resume(index.expect("a thread that waits does not exit")).reply = Some(reply);
+            }
+            Event::Signal { number } => self.raise(None, number.into()),
+            Event::Stall { stalls } => self.set_stalls(stalls),
+            Event::Run { .. } | Event::HashMemory {} => unreachable!("it ends a batch"),
+        }
+    }
+}

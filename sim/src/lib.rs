@@ -37,6 +37,7 @@ pub mod bench;
 pub mod client;
 pub mod convert;
 pub mod disk;
+pub mod hosts;
 pub mod loop_world;
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;

@@ -6,7 +6,8 @@ SECTIONS {
   . = ALIGN(4096);
   .rodata : { *(.rodata .rodata.*) }
   . = ALIGN(4096);
-  .data : { *(.data .data.*) *(.got .got.*) }
+  .got : { *(.got) }
+  .data : { *(.data .data.*) }
   .bss : { *(.bss .bss.*) }
   /DISCARD/ : { *(.eh_frame .eh_frame_hdr .gcc_except_table .gcc_except_table.* .note .note.*) }
 }

@@ -214,6 +214,8 @@ pub struct MemberStatus {
     pub applied: u64,
     /// Its store's revision.
     pub revision: i64,
+    /// `applied` and `revision` may have moved since the world last saw them.
+    pub is_stale: bool,
     /// How its last process ended, if it did.
     pub exit: Option<Exit>,
     /// The member ID of its current or last process, if known.

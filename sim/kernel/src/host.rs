@@ -159,6 +159,11 @@ impl<M, T> Kernel<M, T> {
         self.hosts[id.0].clocks.at(self.now)
     }
 
+    /// What a host's clocks will read after a delay, unless a fault changes them.
+    pub fn clocks_after(&self, id: HostId, delay: Duration) -> Reading {
+        self.hosts[id.0].clocks.at((self.now() + delay).0)
+    }
+
     /// Accounts for a step of computation. What the process sends or writes afterwards leaves when
     /// its steps so far are over, and it takes no event before then.
     pub fn step(&mut self, id: HostId) {

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detcd::member::io::Credentials;
 use detsim::capability::{Capabilities, Capability};
-use detsim::client::{self, ClientEvent};
+use detsim::client;
 use detsim::world::{
     Backups, Clients, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World, WorldError,
     WorldEvent,
@@ -224,13 +224,7 @@ impl ProcessWorld {
     fn poll_clients(&mut self, limit: Duration) {
         self.sockets.turn(&mut self.clients, limit);
         while let Some(event) = self.clients.events.pop_front() {
-            let event = match event {
-                ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
-                ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
-                ClientEvent::Saved(op, name, chunks) => {
-                    WorldEvent::Completed { op, outcome: self.save_backup(&name, chunks) }
-                }
-            };
+            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
             self.waiting.push_back(event);
         }
     }

@@ -23,6 +23,7 @@ use self::pool::Pool;
 pub use self::pool::{ConnectionId, Sockets};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::{self, Shape};
+use crate::world::WorldEvent;
 
 /// How clients use their connections.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +43,17 @@ pub enum ClientEvent {
     Watched(OpId, WatchMessage),
     /// It is over, and has received these chunks of a snapshot, to be saved under this name.
     Saved(OpId, String, Vec<pb::SnapshotResponse>),
+}
+
+impl ClientEvent {
+    /// The event as a world reports it. `save` stores a snapshot, and gives its operation's outcome.
+    pub fn into_world(self, save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome) -> WorldEvent {
+        match self {
+            ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
+            ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
+            ClientEvent::Saved(op, name, chunks) => WorldEvent::Completed { op, outcome: save(&name, chunks) },
+        }
+    }
 }
 
 /// What an operation waits for.

@@ -3,25 +3,16 @@
 
 use detcd::id::MemberId;
 use detcd::proto::raftpb::MessageType;
-use detsim_kernel::HostId;
 use detsim_record::MemberIndex;
 
-use super::{CLIENTS, LoopWorld, Shared, host_of};
+use super::{LoopWorld, Shared, host_of};
 use crate::capability::Capability;
-use crate::disk::{Fault as DeviceFault, OperationKind, VirtualDisk};
+use crate::hosts::{self, host_at};
 use crate::fault::{
-    CrashPoint, CrashTrigger, DiskFault, EffectCounts, End, Fault, FaultEffect, FaultTarget,
+    CrashPoint, CrashTrigger, DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget,
     LinkQuality, MessageClass, NetworkFault, Side,
 };
 use crate::world::{Faults, World, WorldError};
-
-/// The host at an end of a link.
-fn host_at(end: End) -> HostId {
-    match end {
-        End::Clients => CLIENTS,
-        End::Member(index) => host_of(index),
-    }
-}
 
 /// The class of a raft message, if it has one.
 fn class_of(kind: MessageType) -> Option<MessageClass> {
@@ -75,90 +66,41 @@ impl Shared {
 impl LoopWorld {
     /// Applies a network fault.
     fn network_fault(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
-        let (from, to) = match fault {
-            NetworkFault::Cut { from, to, .. }
-            | NetworkFault::Heal { from, to }
-            | NetworkFault::Reset { from, to }
-            | NetworkFault::HalfOpen { from, to }
-            | NetworkFault::Quality { from, to, .. } => (*from, *to),
-            NetworkFault::HealAll => (End::Clients, End::Clients),
-        };
-        for end in [from, to] {
-            if let End::Member(index) = end {
-                self.need_member(index)?;
-            }
-        }
+        hosts::members_of(fault).try_for_each(|index| self.need_member(index))?;
         self.shared.fact(("network", format!("{fault:?}")));
-        let (from, to) = (host_at(from), host_at(to));
         let Shared { kernel, class_cuts, .. } = &mut self.shared;
-        match fault {
-            NetworkFault::Cut { class: MessageClass::All, .. } => kernel.cut(from, to),
-            NetworkFault::Cut { class, .. } => _ = class_cuts.insert((from, to, *class)),
-            NetworkFault::Heal { .. } => {
-                class_cuts.retain(|cut| (cut.0, cut.1) != (from, to));
-                kernel.heal(from, to);
+        match *fault {
+            NetworkFault::Cut { from, to, class } if class != MessageClass::All => {
+                class_cuts.insert((host_at(from), host_at(to), class));
             }
-            NetworkFault::HealAll => {
-                class_cuts.clear();
-                let hosts = || (0..=self.names.len()).map(HostId);
-                for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from, to))) {
-                    kernel.set_quality(from, to, None);
-                    kernel.heal(from, to);
-                }
+            NetworkFault::Heal { from, to } => {
+                class_cuts.retain(|cut| (cut.0, cut.1) != (host_at(from), host_at(to)));
             }
-            NetworkFault::Reset { .. } => kernel.reset(from, to),
-            NetworkFault::HalfOpen { .. } => kernel.leave_half_open(from, to),
-            NetworkFault::Quality { quality, .. } => kernel.set_quality(from, to, Some(quality)),
+            NetworkFault::HealAll => class_cuts.clear(),
+            _ => {}
         }
+        hosts::inject_network(kernel, self.names.len(), fault);
         Ok(())
     }
 
     /// Applies a disk fault to a member.
     fn disk_fault(&mut self, index: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.need_member(index)?;
-        if matches!(fault, DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_)) {
+        if hosts::replaces_disk(fault) {
             self.need_idle(index)?;
         }
         self.shared.fact(("disk", index, format!("{fault:?}")));
         if fault.loses() {
             self.shared.observer.ledger.damaged(index);
         }
-        let (host, kernel) = (host_of(index), &mut self.shared.kernel);
-        let disk = VirtualDisk(kernel.disk(host).clone());
-        let (wal_dir, snap_dir) = &self.shared.hosts[index].dirs;
-        let mut is_damaged = false;
-        match fault {
-            DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),
-            DiskFault::Bandwidth(bytes) => disk.inject(DeviceFault::Bandwidth(*bytes)),
-            DiskFault::SyncError => disk.inject(DeviceFault::SyncError),
-            DiskFault::WriteError => disk.inject(DeviceFault::WriteError),
-            DiskFault::ReadError => disk.inject(DeviceFault::ReadError),
-            DiskFault::Full => disk.inject(DeviceFault::Full),
-            DiskFault::ReadOnly => disk.inject(DeviceFault::ReadOnly),
-            DiskFault::LostWrite => disk.inject(DeviceFault::LostWrite),
-            DiskFault::MisdirectedWrite => disk.inject(DeviceFault::MisdirectedWrite),
-            DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
-            DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
-            DiskFault::Lose(missing) => {
-                is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty()
-            }
-            DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
-            DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
-            DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
-            DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),
-            DiskFault::Hang => kernel.hang_disk(host),
-            DiskFault::Remember => kernel.remember_disk(host),
-            DiskFault::RollBack => kernel.roll_back_disk(host),
-            DiskFault::Recover => {
-                if let Some(super::Process::Detcd(detcd)) = &self.processes[index]
-                    && disk.is_hung()
-                {
-                    detcd.count_hung_jobs(kernel);
-                }
-                kernel.recover_disk(host);
-            }
+        let kernel = &mut self.shared.kernel;
+        if let Some(super::Process::Detcd(detcd)) = &self.processes[index]
+            && *fault == DiskFault::Recover
+            && kernel.disk(host_of(index)).is_hung()
+        {
+            detcd.count_hung_jobs(kernel);
         }
-        kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
+        hosts::inject_disk(kernel, index, &self.shared.hosts[index].dirs, fault);
         Ok(())
     }
 
@@ -175,21 +117,10 @@ impl LoopWorld {
 
     /// Sets or clears the point at which a host's process is killed.
     pub(super) fn set_crash_point(&mut self, index: MemberIndex, point: Option<CrashPoint>) {
-        use OperationKind::{Metadata, Sync, Write};
         self.shared.fact(("crash point", index, format!("{point:?}")));
         let host = &mut self.shared.hosts[index];
         (host.crash_point, host.crashes_after) = (point, None);
-        let on_disk = point.and_then(|CrashPoint { side, occasion, count, power, .. }| {
-            let kinds: &[OperationKind] = match occasion {
-                CrashTrigger::Write => &[Write],
-                CrashTrigger::Sync => &[Sync],
-                CrashTrigger::Name => &[Metadata],
-                CrashTrigger::Disk => &[Write, Sync, Metadata],
-                CrashTrigger::Send(_) => return None,
-            };
-            Some(detsim_kernel::CrashPoint { kinds, count, side, cuts_power: power })
-        });
-        self.shared.kernel.set_crash_point(host_of(index), on_disk);
+        self.shared.kernel.set_crash_point(host_of(index), point.and_then(hosts::on_disk));
     }
 }
 
@@ -246,13 +177,6 @@ impl Faults for LoopWorld {
     }
 
     fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
-        let kernel = &self.shared.kernel;
-        match target {
-            FaultTarget::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
-            FaultTarget::Member(index) if index.0 < self.names.len() => {
-                kernel.host_effects(host_of(index))
-            }
-            FaultTarget::Member(_) => EffectCounts::default(),
-        }
+        hosts::effect_counts(&self.shared.kernel, self.names.len(), target)
     }
 }

@@ -42,9 +42,10 @@ use self::logical::LogicalEngine;
 use self::observer::Observer;
 use self::process::Process;
 use crate::capability::{Capabilities, Capability};
-use crate::client::{self, ClientEvent, ClientFrame, Clients, ServerFrame};
+use crate::client::{self, ClientFrame, Clients, ServerFrame};
 use crate::disk::{DiskTimes, VirtualDisk};
 use crate::fault::{CrashPoint, LinkQuality, MessageClass};
+use crate::hosts::{CLIENTS, host_of};
 use crate::language::Script;
 pub use crate::run::{DatabaseKind, Wire};
 use crate::seed::Stream;
@@ -125,14 +126,6 @@ enum Task {
 }
 
 type Kernel = detsim_kernel::Kernel<Frame, Task>;
-
-/// The host of all clients.
-const CLIENTS: HostId = HostId(0);
-
-/// The host of the member with this index.
-const fn host_of(index: MemberIndex) -> HostId {
-    HostId(index.number())
-}
 
 /// Where clients find the member with this index.
 fn client_address(index: MemberIndex) -> String {
@@ -384,13 +377,7 @@ impl LoopWorld {
         kernel
             .set_deadline(CLIENTS, (due != Time::NEVER).then_some(detsim_kernel::Monotonic(due.0)));
         while let Some(event) = self.shared.clients.events.pop_front() {
-            let event = match event {
-                ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
-                ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
-                ClientEvent::Saved(op, name, chunks) => {
-                    WorldEvent::Completed { op, outcome: self.save_backup(&name, chunks) }
-                }
-            };
+            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
             self.happened.push_back(event);
         }
         result

@@ -9,6 +9,7 @@ use detsim_record::{MemberIndex, PerMember};
 
 use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
 use super::{Frame, LoopWorld, Task, client_address, host_of};
+use crate::hosts::address;
 use crate::language::flags::host_name;
 use crate::world::{Exit, Launch, WorldError, WorldEvent, host_address};
 
@@ -35,17 +36,6 @@ pub(super) fn parse(given: &[(String, String)]) -> Result<Config, (Exit, Vec<Log
         }
         (Exit { code: error.exit_code.into(), reason: error.text }, lines)
     })
-}
-
-/// `host:port` of a URL, with the scheme's port when it names none.
-fn address(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-    let host = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
-    if host.rsplit(']').next().is_some_and(|tail| tail.contains(':')) {
-        return host;
-    }
-    let port = if scheme == "https" { 443 } else { 80 };
-    format!("{host}:{port}")
 }
 
 /// Where a member listens for peers. A wildcard stands for the host's own address, and for those
@@ -257,17 +247,5 @@ impl LoopWorld {
             None => Ok(()),
             Some(_) => Err(WorldError::Harness(format!("{} is running", self.names[index].0))),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_without_a_port_has_that_of_its_scheme() {
-        assert_eq!(address("https://[::1]"), "[::1]:443");
-        assert_eq!(address("http://n2/"), "n2:80");
-        assert_eq!(address("http://localhost:2380"), "127.0.0.1:2380");
     }
 }

@@ -10,7 +10,6 @@ use super::observer::raft_view;
 use super::process::Process;
 use super::{CLIENTS, Host, LoopWorld, Shared};
 use crate::capability::Capabilities;
-use crate::fault::DiskFault;
 use crate::seed::RandomSource;
 use crate::world::{
     Backups, Clients, DiskState, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
@@ -104,6 +103,7 @@ impl Hosts for LoopWorld {
             term: raft.map_or(0, |it| it.term),
             applied: raft.map_or(0, |it| it.applied),
             revision: running.and_then(|it| it.revision()).unwrap_or_default(),
+            is_stale: false,
             exit: host.exit.clone(),
             identity: host.identity.map(|(member, _)| member.0),
         }
@@ -165,16 +165,7 @@ impl Simulation for LoopWorld {
     }
 
     fn disk(&self, member: MemberIndex) -> DiskState {
-        let disk = self.shared.disk(member);
-        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
-        let errors = errors.into_iter().zip(disk.fails_next());
-        DiskState {
-            changes: disk.changes(),
-            pending_errors: errors
-                .filter_map(|(it, is_pending)| is_pending.then_some(it))
-                .collect(),
-            busy_until: Time(disk.busy_until().0),
-        }
+        crate::hosts::disk_state(&self.shared.kernel, member)
     }
 
     fn enter(&mut self, member: MemberIndex, generation: usize) {

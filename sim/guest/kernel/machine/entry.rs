@@ -162,7 +162,7 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
     let registers = &mut context[5..];
     let at = registers[register::RIP];
     if u64::from(signal) == SIGVTALRM {
-        if QUIET_SECONDS.fetch_add(1, Relaxed) >= SPIN_SECONDS && !KERNEL.contains(&at) {
+        if QUIET_SECONDS.fetch_add(1, Relaxed) >= SPIN_SECONDS {
             let what = "preempt a thread that spins without a system call or a clock read";
             give_up(what.into(), crate::stall::stack(registers).collect());
         }

@@ -269,7 +269,7 @@ impl Runner<'_> {
             }
             let status = self.world.status(index);
             let here = (status.applied, status.revision);
-            if *applied.get_or_insert(here) != here {
+            if status.is_stale || *applied.get_or_insert(here) != here {
                 return false;
             }
         }

@@ -63,6 +63,15 @@ pub enum Fault {
     NamesLie,
 }
 
+/// What `stat` tells of a file or a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Metadata {
+    /// Its inode's number, which is never reused.
+    pub inode: u64,
+    /// A file's length in bytes; `None` for a directory.
+    pub len: Option<u64>,
+}
+
 /// A shared, human-readable trace with one line per event.
 #[derive(Clone, Debug, Default)]
 pub struct Lines(Arc<Mutex<Vec<String>>>);
@@ -268,6 +277,18 @@ impl Disk {
     /// Draws a number below `n` from the disk's stream of faults, to choose what to damage.
     pub fn draw(&self, n: u64) -> u64 {
         lock(&self.state).fault_rng().below(n)
+    }
+
+    /// Looks a path up. Not a disk operation.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing, or leads through a file.
+    pub fn metadata(&self, path: &str) -> io::Result<Metadata> {
+        let state = lock(&self.state);
+        let node = state.names.find(path)?;
+        let len = (!state.names.is_dir(node)).then(|| state.file(node).len());
+        Ok(Metadata { inode: node as u64, len })
     }
 
     /// A file's length, and that without the zeros at its end. Not a disk operation.
@@ -498,6 +519,11 @@ impl File {
     /// Only if the process that opened the file has ended.
     pub fn len(&self) -> io::Result<u64> {
         self.run(|state| Ok(state.file(self.node).len()))
+    }
+
+    /// The length without the zeros at the end. Not a disk operation.
+    pub fn used(&self) -> u64 {
+        lock(&self.state).file(self.node).used()
     }
 
     /// Takes the file's exclusive lock.

@@ -310,12 +310,23 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Closes a socket. What it has sent still arrives. Its events that wait are dropped.
-    pub fn close(&mut self, id: SocketId) {
+    /// Tells the other end that nothing more will be sent, as `shutdown` does. That end may hear of
+    /// it again when the socket is closed.
+    pub fn shutdown(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.owned(id);
         if socket.state == TcpState::Established && peer.state == TcpState::Established {
             self.transmit(id, Segment::Fin);
         }
+    }
+
+    /// The host at the other end of an accepted connection.
+    pub fn peer_host(&mut self, id: SocketId) -> HostId {
+        self.network.connections.owned(id)[1].host
+    }
+
+    /// Closes a socket. What it has sent still arrives. Its events that wait are dropped.
+    pub fn close(&mut self, id: SocketId) {
+        self.shutdown(id);
         self.network.connections.close(id);
     }
 }

@@ -1,0 +1,36 @@
+//! The sandbox world: unmodified `etcd` binaries as guests of the simulator's kernel, in virtual
+//! time, on its network and disks. A run is a function of the binaries, the script and the seed.
+//!
+//! `process` runs any Linux program on a host of the kernel; `world` makes a cluster of such.
+//! `README.md` says how, and what this world cannot see.
+
+mod child;
+mod process;
+mod symbols;
+mod world;
+
+pub use self::child::{Cpu, Unavailable, probe};
+pub use self::world::{CAPABILITIES, SandboxWorld};
+
+use detsim::world::WorldError;
+
+/// The world's name in records and messages.
+pub const NAME: &str = "sandbox";
+
+/// The error of a run that needs what the sandbox lacks. `what` follows "cannot".
+fn cannot(what: String) -> WorldError {
+    WorldError::Unsupported { world: NAME, what }
+}
+
+/// What a process does later.
+#[derive(Debug)]
+enum Task {
+    /// It performs its calls that are due, and may take a turn.
+    Step,
+    /// It is asked for its status, or the answer is overdue.
+    Probe,
+}
+
+/// Connections carry only bytes.
+type Kernel = detsim_kernel::Kernel<std::convert::Infallible, Task>;
+type Event = detsim_kernel::Event<std::convert::Infallible, Task>;

@@ -1,0 +1,50 @@
+//! The name server of each host. It answers at once from the kernel's table, over TCP (RFC 7766),
+//! which both Go's resolver and glibc's can be told to use.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+
+use simple_dns::rdata::RData;
+use simple_dns::{CLASS, Packet, PacketFlag, QTYPE, RCODE, ResourceRecord, TYPE};
+
+pub const SERVER: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 53), 53);
+
+/// The files that lead resolvers to it.
+pub const FILES: [(&str, &str); 3] = [
+    ("etc/hosts", "127.0.0.1 localhost\n"),
+    ("etc/nsswitch.conf", "hosts: files dns\n"),
+    ("etc/resolv.conf", "nameserver 127.0.0.53\noptions use-vc\n"),
+];
+
+/// Takes the whole queries from the front of a stream, and returns their responses.
+pub fn answer(received: &mut Vec<u8>, names: &BTreeMap<String, IpAddr>) -> Vec<u8> {
+    let mut responses = Vec::new();
+    while let Some((length, rest)) = received.split_first_chunk()
+        && let Some(query) = rest.get(..u16::from_be_bytes(*length).into())
+    {
+        if let Some(response) = respond(query, names) {
+            responses.extend((response.len() as u16).to_be_bytes().into_iter().chain(response));
+        }
+        received.drain(..2 + query.len());
+    }
+    responses
+}
+
+fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
+    let query = Packet::parse(query).ok()?;
+    let question = query.questions.first()?;
+    let mut response = Packet::new_reply(query.id());
+    response.set_flags(PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
+    response.questions.push(question.clone());
+    let data = match (names.get(&question.qname.to_string().to_lowercase()), question.qtype) {
+        (Some(IpAddr::V4(ip)), QTYPE::TYPE(TYPE::A)) => Some(RData::A((*ip).into())),
+        (Some(IpAddr::V6(ip)), QTYPE::TYPE(TYPE::AAAA)) => Some(RData::AAAA((*ip).into())),
+        (Some(_), _) => None,
+        (None, _) => {
+            *response.rcode_mut() = RCODE::NameError;
+            None
+        }
+    };
+    response.answers.extend(data.map(|it| ResourceRecord::new(question.qname.clone(), CLASS::IN, 0, it)));
+    response.build_bytes_vec().ok()
+}

@@ -1,0 +1,220 @@
+//! A Linux program as the process of a host. It knows nothing of etcd.
+//!
+//! In a turn, the guest runs ahead of the kernel's clock. Its calls are then performed at their
+//! times, so a kill in between drops the later ones. Its next turn begins when they are all done.
+
+mod dns;
+mod files;
+mod sockets;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::Hash;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
+use detsim_kernel::{HostId, Monotonic, Time};
+
+use self::files::Files;
+use self::sockets::Sockets;
+use crate::child::{Child, Unavailable};
+use crate::{Event, Kernel, Task};
+
+/// The kernel's tokens of a guest's sockets are below this.
+pub const TOKENS: u32 = 1 << 31;
+
+/// The address of a host: `10.0.0.1` is that of the first member.
+pub fn address_of(host: HostId) -> Ipv4Addr {
+    let number = if host.0 == 0 { 0xfffe } else { host.0 as u32 };
+    Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits() + number)
+}
+
+/// What to run.
+#[derive(Clone, Debug, Default)]
+pub struct Command {
+    /// The program on the real machine. The guest sees only its file name.
+    pub program: PathBuf,
+    pub arguments: Vec<String>,
+    /// Read-only files that it sees besides its disk, by their paths from the root.
+    pub files: BTreeMap<String, Bytes>,
+    /// See `Program::always_traps`.
+    pub always_traps: bool,
+}
+
+/// What a process has done that its owner must know.
+#[derive(Debug)]
+pub enum Report {
+    /// It has written to standard output (1) or standard error (2).
+    Printed(u32, Vec<u8>),
+    /// It has made a file durable.
+    Synced,
+    /// A thread, by its ID, is delayed here.
+    Stalled(u32, Duration, Vec<u64>),
+    /// It has ended: with this code, or else by this signal.
+    Exited(Result<i32, u32>),
+    /// It needs something that the sandbox lacks, here.
+    Unsupported(String, Vec<u64>),
+}
+
+#[derive(Debug)]
+pub struct Process {
+    pub program: PathBuf,
+    host: HostId,
+    child: Child,
+    /// The calls of its last turn that are not due yet.
+    calls: VecDeque<(u64, Call)>,
+    /// When it wants its next turn.
+    ready: Time,
+    /// Something has happened to it since its last turn.
+    has_news: bool,
+    /// When the earliest `Task::Step` is due.
+    step_at: Time,
+    sockets: Sockets,
+    files: Files,
+}
+
+impl Process {
+    /// Starts a program on a host that has no process.
+    pub fn start(kernel: &mut Kernel, host: HostId, command: Command, seed: u64) -> Result<Process, Unavailable> {
+        let Command { program, mut arguments, files, always_traps } = command;
+        let mut child = Child::start()?;
+        // So that a run does not depend on where the binary is.
+        arguments.insert(0, "guest".to_owned());
+        let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
+        let environment = Vec::new();
+        child.post(&protocol::Event::Seed { seed });
+        child.post(&protocol::Event::Boot { program: Program { path, arguments, environment, ip, always_traps } });
+        kernel.spawn(host);
+        let mut process = Process {
+            program,
+            host,
+            child,
+            calls: VecDeque::new(),
+            ready: kernel.now(),
+            has_news: false,
+            step_at: Time::NEVER,
+            sockets: Sockets::default(),
+            files: Files::new(kernel.disk(host).mount(), files),
+        };
+        process.arm(kernel);
+        Ok(process)
+    }
+
+    /// Tells the guest something in a turn as soon as it can have one.
+    pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
+        self.child.post(event);
+        (self.ready, self.has_news) = (kernel.now(), true);
+        self.arm(kernel);
+    }
+
+    /// Tells the guest something in its next turn.
+    pub fn post(&mut self, event: &protocol::Event) {
+        self.child.post(event);
+    }
+
+    pub fn cpu_time(&self) -> Duration {
+        self.child.cpu_time()
+    }
+
+    /// A hash of the program's writable memory.
+    pub fn memory_hash(&mut self) -> Option<u64> {
+        match self.child.exchange(&protocol::Event::HashMemory {}).pop()? {
+            (_, Call::Yield { hash, .. }) => Some(hash),
+            _ => None,
+        }
+    }
+
+    /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.
+    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, reports: &mut Vec<Report>) {
+        match event {
+            Event::Task(_) => self.step(kernel, reports),
+            Event::Deadline => self.ready = kernel.now(),
+            Event::DiskDone(lane) => self.disk_done(kernel, lane, reports),
+            Event::DiskRecovered => self.begin_operations(kernel),
+            Event::Crashed => unreachable!("the owner ends the process"),
+            of_socket => self.on_socket(kernel, of_socket),
+        }
+        self.arm(kernel);
+    }
+
+    /// Asks for the next step. Turns are only taken in steps, so that simultaneous events share one.
+    fn arm(&mut self, kernel: &mut Kernel) {
+        let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
+        if next < self.step_at {
+            self.step_at = next;
+            kernel.schedule(self.host, next.since(kernel.now()), Task::Step);
+        }
+    }
+
+    fn step(&mut self, kernel: &mut Kernel, reports: &mut Vec<Report>) {
+        let now = kernel.now();
+        if now < self.step_at {
+            return;
+        }
+        self.step_at = Time::NEVER;
+        while let Some((_, call)) = self.calls.pop_front_if(|(at, _)| *at <= now.0) {
+            kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
+            self.perform(kernel, call, reports);
+        }
+        let has_ended = matches!(reports.last(), Some(Report::Exited(_) | Report::Unsupported(..)));
+        if self.calls.is_empty() && self.ready <= now && !has_ended {
+            self.turn(kernel);
+        }
+    }
+
+    fn turn(&mut self, kernel: &mut Kernel) {
+        if std::mem::take(&mut self.has_news) {
+            kernel.step(self.host);
+        }
+        let quantum = Duration::from_nanos(QUANTUM_NS);
+        let (first, last) = (kernel.clocks(self.host), kernel.clocks_after(self.host, quantum));
+        let clocks = Clocks {
+            now: kernel.now().0,
+            monotonic: first.monotonic.0,
+            monotonic_span: last.monotonic.0 - first.monotonic.0,
+            wall: first.wall.0,
+            wall_span: last.wall.0.abs_diff(first.wall.0),
+        };
+        self.ready = Time::NEVER;
+        self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
+    }
+
+    fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
+        match call {
+            Call::Yield { ready, deadline, .. } => {
+                self.ready = self.ready.min(Time(ready));
+                kernel.set_deadline(self.host, (deadline != NEVER).then_some(Monotonic(deadline)));
+            }
+            Call::Print { stream, bytes } => reports.push(Report::Printed(stream, bytes)),
+            Call::Stalled { thread, span, stack } => {
+                reports.push(Report::Stalled(thread, Duration::from_nanos(span), stack));
+            }
+            Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ok(code))),
+            Call::Exit { signal, .. } => reports.push(Report::Exited(Err(signal))),
+            Call::Unsupported { what, stack } => reports.push(Report::Unsupported(what, stack)),
+            Call::File { thread, operation } => self.request(kernel, thread, operation),
+            Call::Release { handle } => self.files.release(handle),
+            Call::Listen { thread, socket, address } => self.listen(kernel, thread, socket, address),
+            Call::Connect { socket, address } => self.connect(kernel, socket, address),
+            Call::Send { socket, bytes } => self.send(kernel, socket, bytes),
+            Call::Consume { socket, count } => self.sockets.on_connection(socket, |it| kernel.consume(it, count)),
+            Call::Shutdown { socket } => self.sockets.on_connection(socket, |it| kernel.shutdown(it)),
+            Call::Close { socket } => self.close(kernel, socket),
+        }
+    }
+}
+
+/// A call as a line of the trace. Bytes that go to a socket or a disk have lines of their own.
+fn describe(HostId(host): HostId, call: &Call) -> String {
+    let member = host - 1;
+    match call {
+        Call::Print { bytes, .. } => format!("{member} prints {:?}", String::from_utf8_lossy(bytes)),
+        Call::Send { socket, bytes } => format!("{member} sends {} bytes on {socket}", bytes.len()),
+        Call::File { thread, operation: protocol::FileOperation::Write { handle, .. } } => {
+            format!("{member} thread {thread} writes to {handle}")
+        }
+        other => format!("{member} {other:?}"),
+    }
+}

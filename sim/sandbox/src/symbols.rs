@@ -1,0 +1,83 @@
+//! The names of a program's functions: from Go's `pclntab`, which survives stripping, and from the
+//! ELF symbol table.
+
+use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use detsim_guest::protocol::LOAD_BIAS;
+use object::{Object, ObjectKind, ObjectSection, ObjectSymbol, SymbolKind};
+
+/// A program's functions.
+#[derive(Debug, Default)]
+pub struct Symbols {
+    /// Each one's address in a guest's memory, and its full name, in the order of addresses.
+    pub functions: Vec<(u64, String)>,
+    /// Where its code ends.
+    end: u64,
+}
+
+impl Symbols {
+    /// Those of a program, which are read once. There are none if it cannot be read.
+    pub fn of(program: &Path) -> Arc<Symbols> {
+        static KNOWN: Mutex<BTreeMap<PathBuf, Arc<Symbols>>> = Mutex::new(BTreeMap::new());
+        let read = || Symbols::read(&std::fs::read(program).ok()?);
+        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(known.entry(program.to_owned()).or_insert_with(|| Arc::new(read().unwrap_or_default())))
+    }
+
+    fn read(bytes: &[u8]) -> Option<Symbols> {
+        let file = object::File::parse(bytes).ok()?;
+        let text = file.section_by_name(".text")?;
+        let table = file.sections().find(|it| it.name().is_ok_and(|it| it.ends_with(".gopclntab")));
+        let of_go = table.and_then(|table| go_functions(table.data().ok()?, text.address()));
+        let mut functions = of_go.unwrap_or_else(|| {
+            let code = file.symbols().filter(|symbol| symbol.kind() == SymbolKind::Text);
+            code.filter_map(|it| Some((it.address(), it.name().ok()?.to_owned()))).collect()
+        });
+        let bias = if file.kind() == ObjectKind::Dynamic { LOAD_BIAS } else { 0 };
+        functions.iter_mut().for_each(|(address, _)| *address += bias);
+        functions.sort_unstable();
+        Some(Symbols { functions, end: bias + text.address() + text.size() })
+    }
+
+    /// The functions of a stack's return addresses, as far as they are the program's.
+    pub fn names<'a>(&'a self, stack: &'a [u64]) -> impl Iterator<Item = &'a str> {
+        stack.iter().filter(|address| **address < self.end).filter_map(|address| {
+            let after = self.functions.partition_point(|(start, _)| start < address);
+            Some(&*self.functions[after.checked_sub(1)?].1)
+        })
+    }
+}
+
+/// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
+pub fn is_etcds(name: &str) -> bool {
+    let package = name.split(".(").next().unwrap_or(name);
+    name.starts_with("go.etcd.io/") && !package.ends_with("pb") && !package.contains("pb.")
+}
+
+/// Reads the table whose layouts Go's `debug/gosym` describes: those of Go 1.2, 1.16 and 1.18 on.
+fn go_functions(table: &[u8], text: u64) -> Option<Vec<(u64, String)>> {
+    let number = |at: u64, width: u64| {
+        let bytes = table.get(at as usize..)?.get(..width as usize)?;
+        Some(bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte)))
+    };
+    let word = |index: u64| number(8 * index, 8);
+    // The width of an address, what it counts from, and where names, index and records begin.
+    let (width, base, names, index, records) = match number(0, 4)? {
+        0xffff_fffb => (8, 0, 0, 16, 0),
+        0xffff_fffa => (8, 0, word(3)?, word(7)?, word(7)?),
+        0xffff_fff0 | 0xffff_fff1 => {
+            (4, word(3).filter(|it| *it != 0).unwrap_or(text), word(4)?, word(8)?, word(8)?)
+        }
+        _ => return None,
+    };
+    let function = |entry: u64| {
+        let record = records.checked_add(number(entry + width, width)?)?;
+        let name = names.checked_add(number(record.checked_add(width)?, 4)?)?;
+        let name = CStr::from_bytes_until_nul(table.get(name as usize..)?).ok()?;
+        Some((base.checked_add(number(entry, width)?)?, name.to_string_lossy().into_owned()))
+    };
+    (0..word(1)?).map(|at| function(index.checked_add(2 * width * at)?)).collect()
+}

@@ -1,0 +1,257 @@
+//! A cluster of real servers on the kernel's hosts, as the runner sees it.
+
+mod backups;
+mod clients;
+mod faults;
+mod log;
+mod members;
+mod monitor;
+mod stalls;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::Hash;
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd::member::io::Credentials;
+use detsim::capability::{Capabilities, Capability};
+use detsim::client::Clients;
+use detsim::fault::LinkQuality;
+use detsim::hosts::{self, CLIENTS, host_of};
+use detsim::language::Script;
+use detsim::run::Options;
+use detsim::seed::RandomSource;
+use detsim::world::{self, Backups, DiskState, Simulation, World, WorldError, WorldEvent};
+use detsim_guest::protocol;
+use detsim_kernel::{HostId, Monotonic, Settings};
+use detsim_record::{Call, Internals, MemberIndex, MemberName, OpId, PerMember, RaftState, Time};
+use detsim_servers::Server;
+
+use self::clients::{ClientHost, Wire};
+use self::members::Member;
+use crate::{Kernel, NAME, cannot, probe};
+
+/// What the sandbox world can do, if its servers allow it.
+pub const CAPABILITIES: &[Capability] = &[
+    Capability::VirtualTime,
+    Capability::RealProcesses,
+    Capability::LinkFaults,
+    Capability::HostNames,
+    Capability::PowerLoss,
+    Capability::CrashPoints,
+    Capability::DiskFaults,
+    Capability::FullDisks,
+    Capability::ClockFaults,
+    Capability::SlowProcessors,
+    Capability::Stalls,
+    Capability::Backups,
+    Capability::RangeStream,
+];
+
+/// TCP's receive window. Linux starts at half of this, and lets it grow.
+const WINDOW_BYTES: u64 = 256 << 10;
+
+/// The latency from a host to itself.
+const LOOPBACK: (Duration, Duration) = (Duration::from_micros(5), Duration::from_micros(20));
+
+/// Real servers in a simulation. It must stay on the thread that has made it: guests end with that.
+#[derive(Debug)]
+pub struct SandboxWorld {
+    capabilities: Capabilities,
+    /// The binaries; the first is the default.
+    servers: Vec<Server>,
+    kernel: Kernel,
+    /// A healthy link between two hosts.
+    link: LinkQuality,
+    names: Vec<MemberName>,
+    members: Vec<Member>,
+    clients: ClientHost,
+    /// The roles that servers have logged.
+    roles: Vec<RaftState>,
+    /// Snapshots that clients have saved, by name.
+    backups: BTreeMap<String, Bytes>,
+    /// Events that `advance` has not returned yet.
+    happened: VecDeque<WorldEvent>,
+    always_traps: bool,
+    hashes_memory: bool,
+    /// The processor time of the guests that have ended.
+    cpu_time: Duration,
+}
+
+fn capabilities(servers: &[Server]) -> Capabilities {
+    let mut capabilities = Capabilities::of(CAPABILITIES);
+    capabilities.deny(Capability::MessageClasses, "it sees only bytes");
+    detsim_servers::limit(&mut capabilities, servers);
+    capabilities
+}
+
+impl SandboxWorld {
+    /// A world without members, at time zero, for a script's options and a seed. Members run the
+    /// first of `servers` unless they select another.
+    ///
+    /// # Errors
+    ///
+    /// If [`probe`] fails.
+    pub fn new(servers: &[Server], script: &Script, seed: u64) -> Result<SandboxWorld, WorldError> {
+        probe().map_err(|unavailable| cannot(unavailable.0))?;
+        let options = Options::of(script, seed);
+        let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
+        let window_bytes = u32::try_from(options.client_window()).unwrap_or(u32::MAX >> 1);
+        Ok(SandboxWorld::empty(servers, seed, link, window_bytes))
+    }
+
+    fn empty(servers: &[Server], seed: u64, link: LinkQuality, window_bytes: u32) -> SandboxWorld {
+        let mut kernel = Kernel::new(Settings { window_bytes: WINDOW_BYTES, ..Settings::new(seed) });
+        kernel.add_host("all clients", |_| link.clone());
+        kernel.spawn(CLIENTS);
+        SandboxWorld {
+            capabilities: capabilities(servers),
+            servers: servers.to_vec(),
+            kernel,
+            link,
+            names: Vec::new(),
+            members: Vec::new(),
+            clients: ClientHost::new(CLIENTS, window_bytes, Vec::new()),
+            roles: Vec::new(),
+            backups: BTreeMap::new(),
+            happened: VecDeque::new(),
+            always_traps: false,
+            hashes_memory: false,
+            cpu_time: Duration::ZERO,
+        }
+    }
+
+    /// Leaves the code of guests unpatched, so that each system call is a signal. That is slow, and
+    /// must not change the run.
+    pub fn always_trap(&mut self) {
+        self.always_traps = true;
+    }
+
+    fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
+        self.kernel.trace.fact(self.kernel.now(), what);
+    }
+
+    fn with_clients(&mut self, call: impl FnOnce(&mut Clients, &mut Wire<'_>)) {
+        self.clients.call(&mut self.kernel, call);
+        self.collect_from_clients();
+    }
+
+    /// Takes what has happened to the clients' operations, and sets their timer.
+    fn collect_from_clients(&mut self) {
+        let due = self.clients.clients.next_deadline();
+        // No fault touches the clients' clock, so it reads virtual time.
+        self.kernel.set_deadline(CLIENTS, (due != Time::NEVER).then_some(Monotonic(due.0)));
+        while let Some(event) = self.clients.clients.events.pop_front() {
+            let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
+            self.happened.push_back(event);
+        }
+    }
+
+    /// Adds a member's disk operations to the lines of the trace, if those are kept.
+    fn trace_disk(&self, member: MemberIndex) {
+        if let Some(lines) = self.kernel.trace.lines() {
+            self.kernel.disk(host_of(member)).trace_to(member.0, lines.clone());
+        }
+    }
+}
+
+impl World for SandboxWorld {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    fn now(&self) -> Time {
+        Time(self.kernel.now().0)
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if let Some(event) = self.happened.pop_front() {
+                return event;
+            }
+            match self.kernel.next(detsim_kernel::Time(until.0)) {
+                None => return WorldEvent::Reached,
+                Some((CLIENTS, event)) => {
+                    self.clients.handle(&mut self.kernel, event);
+                    self.collect_from_clients();
+                }
+                Some((HostId(host), event)) => self.handle(MemberIndex(host - 1), event),
+            }
+        }
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.capabilities.has(Capability::Backups).then_some(self)
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        Some(self)
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        Some(self)
+    }
+}
+
+impl world::Clients for SandboxWorld {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        self.with_clients(|clients, wire| clients.invoke(wire, op, member.0, call, timeout));
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.with_clients(|clients, wire| clients.close_watch(wire, op));
+    }
+
+    fn log_in(&mut self, token: &str) {
+        self.clients.clients.credentials = Credentials::Token(token.to_owned().into());
+    }
+}
+
+impl Simulation for SandboxWorld {
+    fn trace_hash(&self) -> u64 {
+        self.kernel.hash()
+    }
+
+    fn keep_trace(&mut self) {
+        self.kernel.trace.keep_lines();
+        self.names.indices().for_each(|member| self.trace_disk(member));
+    }
+
+    fn trace(&self) -> Vec<String> {
+        self.kernel.trace.lines().map(|lines| lines.all()).unwrap_or_default()
+    }
+
+    fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
+        self.kernel.streams().branch(number, kinds);
+        for member in self.names.indices().filter(|_| kinds.contains(&RandomSource::Clocks)) {
+            let seed = self.seed_of(member, self.kernel.incarnation(host_of(member)));
+            if let Some(running) = &mut self.members[member].running {
+                running.process.post(&protocol::Event::Seed { seed });
+            }
+        }
+    }
+
+    fn disk(&self, member: MemberIndex) -> DiskState {
+        hosts::disk_state(&self.kernel, member)
+    }
+
+    fn enter(&mut self, _: MemberIndex, _: usize) {}
+
+    fn internals(&mut self) -> Internals {
+        self.names.indices().for_each(|member| self.trace_memory(member));
+        Internals::default()
+    }
+
+    fn hash_memory(&mut self) {
+        self.hashes_memory = true;
+    }
+
+    fn guest_cpu_time(&self) -> Duration {
+        let running = self.members.iter().filter_map(|member| member.running.as_ref());
+        self.cpu_time + running.map(|it| it.process.cpu_time()).sum()
+    }
+}

@@ -44,7 +44,9 @@ pub fn members_of(fault: &NetworkFault) -> impl Iterator<Item = MemberIndex> {
 /// messages is left to the world.
 pub fn inject_network<M, T>(kernel: &mut Kernel<M, T>, members: usize, fault: &NetworkFault) {
     match *fault {
-        NetworkFault::Cut { from, to, class: MessageClass::All } => kernel.cut(host_at(from), host_at(to)),
+        NetworkFault::Cut { from, to, class: MessageClass::All } => {
+            kernel.cut(host_at(from), host_at(to))
+        }
         NetworkFault::Cut { .. } => {}
         NetworkFault::Heal { from, to } => kernel.heal(host_at(from), host_at(to)),
         NetworkFault::HealAll => {
@@ -77,34 +79,31 @@ pub fn inject_disk<M, T>(
 ) {
     let host = host_of(member);
     let disk = VirtualDisk(kernel.disk(host).clone());
-        let mut is_damaged = false;
-        match fault {
-            DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),
-            DiskFault::Bandwidth(bytes) => disk.inject(DeviceFault::Bandwidth(*bytes)),
-            DiskFault::SyncError => disk.inject(DeviceFault::SyncError),
-            DiskFault::WriteError => disk.inject(DeviceFault::WriteError),
-            DiskFault::ReadError => disk.inject(DeviceFault::ReadError),
-            DiskFault::Full => disk.inject(DeviceFault::Full),
-            DiskFault::ReadOnly => disk.inject(DeviceFault::ReadOnly),
-            DiskFault::LostWrite => disk.inject(DeviceFault::LostWrite),
-            DiskFault::MisdirectedWrite => disk.inject(DeviceFault::MisdirectedWrite),
-            DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
-            DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
-            DiskFault::Lose(missing) => {
-                is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty()
-            }
-            DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
-            DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
-            DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
-            DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),
-            DiskFault::Hang => kernel.hang_disk(host),
-            DiskFault::Remember => kernel.remember_disk(host),
-            DiskFault::RollBack => kernel.roll_back_disk(host),
-            DiskFault::Recover => kernel.recover_disk(host),
-        }
-        kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
+    let mut is_damaged = false;
+    match fault {
+        DiskFault::SyncLatency(time) => disk.inject(DeviceFault::SyncTime(*time)),
+        DiskFault::Bandwidth(bytes) => disk.inject(DeviceFault::Bandwidth(*bytes)),
+        DiskFault::SyncError => disk.inject(DeviceFault::SyncError),
+        DiskFault::WriteError => disk.inject(DeviceFault::WriteError),
+        DiskFault::ReadError => disk.inject(DeviceFault::ReadError),
+        DiskFault::Full => disk.inject(DeviceFault::Full),
+        DiskFault::ReadOnly => disk.inject(DeviceFault::ReadOnly),
+        DiskFault::LostWrite => disk.inject(DeviceFault::LostWrite),
+        DiskFault::MisdirectedWrite => disk.inject(DeviceFault::MisdirectedWrite),
+        DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
+        DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
+        DiskFault::Lose(missing) => is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty(),
+        DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
+        DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
+        DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
+        DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),
+        DiskFault::Hang => kernel.hang_disk(host),
+        DiskFault::Remember => kernel.remember_disk(host),
+        DiskFault::RollBack => kernel.roll_back_disk(host),
+        DiskFault::Recover => kernel.recover_disk(host),
     }
-
+    kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
+}
 
 /// The kernel's crash point, unless the trigger is a message.
 pub fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
@@ -121,7 +120,11 @@ pub fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
 }
 
 /// The effects of faults so far, in a world with this many members.
-pub fn effect_counts<M, T>(kernel: &Kernel<M, T>, members: usize, target: FaultTarget) -> EffectCounts {
+pub fn effect_counts<M, T>(
+    kernel: &Kernel<M, T>,
+    members: usize,
+    target: FaultTarget,
+) -> EffectCounts {
     match target {
         FaultTarget::Link(from, to) => kernel.link_effects(host_at(from), host_at(to)),
         FaultTarget::Member(index) if index.0 < members => kernel.host_effects(host_of(index)),

@@ -8,6 +8,7 @@ use detsim::loop_world;
 use detsim::world::{World, WorldError};
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
+use detsim_sandbox::SandboxWorld;
 use detsim_servers::{Server, ServerError};
 
 use crate::library::{Loaded, read};
@@ -31,13 +32,25 @@ pub struct WorldKind {
 type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, WorldError>;
 
 /// All worlds. The first is the default.
-pub static WORLDS: [WorldKind; 2] = [
+pub static WORLDS: [WorldKind; 3] = [
     WorldKind {
         name: "loop",
         capabilities: loop_world::CAPABILITIES,
         has_tls: false,
         probe: || Ok(None),
         make: |_, scenario, _, seed| Ok(Box::new(loop_world(&scenario.script, seed))),
+    },
+    WorldKind {
+        name: detsim_sandbox::NAME,
+        capabilities: detsim_sandbox::CAPABILITIES,
+        has_tls: false,
+        probe: || match detsim_sandbox::probe() {
+            Ok(cpu) => Ok(Some(cpu.to_string())),
+            Err(unavailable) => Err(Usage(unavailable.to_string())),
+        },
+        make: |choice, scenario, _, seed| {
+            Ok(Box::new(SandboxWorld::new(&choice.servers, &scenario.script, seed)?))
+        },
     },
     WorldKind {
         name: "process",
@@ -100,7 +113,7 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 /// Options that select the world.
 #[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop or process. Default: loop; for one plan or record, the world that it ran in.
+    /// The world: loop, sandbox or process. Default: loop; for one plan or record, the world that it ran in.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
     /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a

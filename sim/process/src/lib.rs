@@ -141,13 +141,7 @@ fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
         let reason = "members have none of their own, because only Linux's root may mount one";
         capabilities.deny(Capability::FullDisks, reason);
     }
-    let utility = servers[0].utility();
-    if !utility.is_file() {
-        capabilities.deny(Capability::Backups, format!("there is no {}", utility.display()));
-    }
-    if let Some(old) = servers.iter().find(|server| !server.streams_ranges()) {
-        capabilities.deny(Capability::RangeStream, format!("{} has no RangeStream", old.version));
-    }
+    detsim_servers::limit(&mut capabilities, servers);
     capabilities
 }
 

@@ -104,7 +104,8 @@ impl Child {
     /// its process is gone, the answer is that it is unsupported.
     pub fn exchange(&mut self, last: &Event) -> Vec<(u64, Call)> {
         self.post(last);
-        let (Some(input), Some(output)) = (&mut self.process.stdin, &mut self.process.stdout) else {
+        let (Some(input), Some(output)) = (&mut self.process.stdin, &mut self.process.stdout)
+        else {
             unreachable!("both are pipes")
         };
         // A guest that has given up has still said why.
@@ -118,7 +119,8 @@ impl Child {
         if let Some(batch) = protocol::receive(&mut self.buffer, &mut read) {
             return calls(batch).collect();
         }
-        let status = self.process.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
+        let status =
+            self.process.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
         let what = format!("go on without the real process of a guest ({status})");
         vec![(0, Call::Unsupported { what, stack: Vec::new() })]
     }

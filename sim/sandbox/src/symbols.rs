@@ -24,7 +24,9 @@ impl Symbols {
         static KNOWN: Mutex<BTreeMap<PathBuf, Arc<Symbols>>> = Mutex::new(BTreeMap::new());
         let read = || Symbols::read(&std::fs::read(program).ok()?);
         let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(known.entry(program.to_owned()).or_insert_with(|| Arc::new(read().unwrap_or_default())))
+        Arc::clone(
+            known.entry(program.to_owned()).or_insert_with(|| Arc::new(read().unwrap_or_default())),
+        )
     }
 
     fn read(bytes: &[u8]) -> Option<Symbols> {

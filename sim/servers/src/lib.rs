@@ -12,12 +12,24 @@ pub mod tool;
 use std::fmt::Display;
 use std::path::Path;
 
+use detsim_harness::capability::{Capabilities, Capability};
 use detsim_harness::world::WorldError;
 use thiserror::Error;
 
 pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
 pub use self::obtain::{is_release, obtain};
 pub use self::server::{Release, Server, choose, identify};
+
+/// Takes from a world's capabilities what these servers, or their tools, cannot do.
+pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
+    let utility = servers[0].utility();
+    if !utility.is_file() {
+        capabilities.deny(Capability::Backups, format!("there is no {}", utility.display()));
+    }
+    if let Some(old) = servers.iter().find(|server| !server.streams_ranges()) {
+        capabilities.deny(Capability::RangeStream, format!("{} has no RangeStream", old.version));
+    }
+}
 
 /// A server cannot do what is asked.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]

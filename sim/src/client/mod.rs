@@ -47,11 +47,16 @@ pub enum ClientEvent {
 
 impl ClientEvent {
     /// The event as a world reports it. `save` stores a snapshot, and gives its operation's outcome.
-    pub fn into_world(self, save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome) -> WorldEvent {
+    pub fn into_world(
+        self,
+        save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome,
+    ) -> WorldEvent {
         match self {
             ClientEvent::Completed(op, outcome) => WorldEvent::Completed { op, outcome },
             ClientEvent::Watched(op, message) => WorldEvent::Watched { op, message },
-            ClientEvent::Saved(op, name, chunks) => WorldEvent::Completed { op, outcome: save(&name, chunks) },
+            ClientEvent::Saved(op, name, chunks) => {
+                WorldEvent::Completed { op, outcome: save(&name, chunks) }
+            }
         }
     }
 }

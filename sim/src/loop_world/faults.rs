@@ -7,11 +7,11 @@ use detsim_record::MemberIndex;
 
 use super::{LoopWorld, Shared, host_of};
 use crate::capability::Capability;
-use crate::hosts::{self, host_at};
 use crate::fault::{
     CrashPoint, CrashTrigger, DiskFault, EffectCounts, Fault, FaultEffect, FaultTarget,
     LinkQuality, MessageClass, NetworkFault, Side,
 };
+use crate::hosts::{self, host_at};
 use crate::world::{Faults, World, WorldError};
 
 /// The class of a raft message, if it has one.

@@ -45,6 +45,8 @@ fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
             None
         }
     };
-    response.answers.extend(data.map(|it| ResourceRecord::new(question.qname.clone(), CLASS::IN, 0, it)));
+    response
+        .answers
+        .extend(data.map(|it| ResourceRecord::new(question.qname.clone(), CLASS::IN, 0, it)));
     response.build_bytes_vec().ok()
 }

@@ -42,7 +42,7 @@ pub struct Files {
 fn errno(error: &io::Error) -> i32 {
     match error.kind() {
         ErrorKind::NotFound => 2,
-        
+
         ErrorKind::AlreadyExists => 17,
         ErrorKind::NotADirectory => 20,
         ErrorKind::IsADirectory => 21,
@@ -107,11 +107,15 @@ impl Files {
                 // The dynamic linker tells libraries apart by their inodes.
                 let metadata = Metadata { inode: 1 << 32 | digest(path.as_bytes()) >> 32, len };
                 return Some(match (operation, found) {
-                    (FileOperation::Open { .. }, Some(bytes)) => self.hold(Open::Fixed(bytes), metadata),
+                    (FileOperation::Open { .. }, Some(bytes)) => {
+                        self.hold(Open::Fixed(bytes), metadata)
+                    }
                     _ => status(metadata),
                 });
             }
-            FileOperation::Read { handle, offset, count } => (handle, offset as usize, count as usize),
+            FileOperation::Read { handle, offset, count } => {
+                (handle, offset as usize, count as usize)
+            }
             FileOperation::Load { handle } => (handle, 0, usize::MAX),
             _ => return None,
         };
@@ -176,12 +180,16 @@ impl Files {
             }
             FileOperation::Rename { from, to } => disk.rename(&from, &to)?,
             FileOperation::SyncDirectory { path } => disk.sync_dir(&path)?,
-            FileOperation::Read { handle, offset, count } => return self.read(handle, offset, count),
+            FileOperation::Read { handle, offset, count } => {
+                return self.read(handle, offset, count);
+            }
             FileOperation::Load { handle } => {
                 let used = self.file(handle)?.used();
                 return self.read(handle, 0, used);
             }
-            FileOperation::Write { handle, offset, bytes } => self.file(handle)?.write_at(offset, &bytes)?,
+            FileOperation::Write { handle, offset, bytes } => {
+                self.file(handle)?.write_at(offset, &bytes)?
+            }
             FileOperation::SetLength { handle, length } => self.file(handle)?.set_len(length)?,
             FileOperation::Sync { handle } => self.file(handle)?.sync_data()?,
         }
@@ -211,7 +219,12 @@ impl Process {
         }
     }
 
-    pub(super) fn disk_done(&mut self, kernel: &mut Kernel, lane: usize, reports: &mut Vec<Report>) {
+    pub(super) fn disk_done(
+        &mut self,
+        kernel: &mut Kernel,
+        lane: usize,
+        reports: &mut Vec<Report>,
+    ) {
         let Begun { thread, reply, is_sync } = self.files.lanes[lane].take().expect("it was begun");
         reports.extend(is_sync.then_some(Report::Synced));
         self.notify(kernel, &protocol::Event::Answer { thread, reply });

@@ -77,7 +77,12 @@ pub struct Process {
 
 impl Process {
     /// Starts a program on a host that has no process.
-    pub fn start(kernel: &mut Kernel, host: HostId, command: Command, seed: u64) -> Result<Process, Unavailable> {
+    pub fn start(
+        kernel: &mut Kernel,
+        host: HostId,
+        command: Command,
+        seed: u64,
+    ) -> Result<Process, Unavailable> {
         let Command { program, mut arguments, files, always_traps } = command;
         let mut child = Child::start()?;
         // So that a run does not depend on where the binary is.
@@ -85,7 +90,9 @@ impl Process {
         let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
         let environment = Vec::new();
         child.post(&protocol::Event::Seed { seed });
-        child.post(&protocol::Event::Boot { program: Program { path, arguments, environment, ip, always_traps } });
+        child.post(&protocol::Event::Boot {
+            program: Program { path, arguments, environment, ip, always_traps },
+        });
         kernel.spawn(host);
         let mut process = Process {
             program,
@@ -196,11 +203,17 @@ impl Process {
             Call::Unsupported { what, stack } => reports.push(Report::Unsupported(what, stack)),
             Call::File { thread, operation } => self.request(kernel, thread, operation),
             Call::Release { handle } => self.files.release(handle),
-            Call::Listen { thread, socket, address } => self.listen(kernel, thread, socket, address),
+            Call::Listen { thread, socket, address } => {
+                self.listen(kernel, thread, socket, address)
+            }
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
             Call::Send { socket, bytes } => self.send(kernel, socket, bytes),
-            Call::Consume { socket, count } => self.sockets.on_connection(socket, |it| kernel.consume(it, count)),
-            Call::Shutdown { socket } => self.sockets.on_connection(socket, |it| kernel.shutdown(it)),
+            Call::Consume { socket, count } => {
+                self.sockets.on_connection(socket, |it| kernel.consume(it, count))
+            }
+            Call::Shutdown { socket } => {
+                self.sockets.on_connection(socket, |it| kernel.shutdown(it))
+            }
             Call::Close { socket } => self.close(kernel, socket),
         }
     }
@@ -210,7 +223,9 @@ impl Process {
 fn describe(HostId(host): HostId, call: &Call) -> String {
     let member = host - 1;
     match call {
-        Call::Print { bytes, .. } => format!("{member} prints {:?}", String::from_utf8_lossy(bytes)),
+        Call::Print { bytes, .. } => {
+            format!("{member} prints {:?}", String::from_utf8_lossy(bytes))
+        }
         Call::Send { socket, bytes } => format!("{member} sends {} bytes on {socket}", bytes.len()),
         Call::File { thread, operation: protocol::FileOperation::Write { handle, .. } } => {
             format!("{member} thread {thread} writes to {handle}")

@@ -60,7 +60,10 @@ impl Process {
             Err(_) => EADDRINUSE,
         };
         self.sockets.open.insert(socket, Socket::Listener(standard(at)));
-        self.notify(kernel, &protocol::Event::Answer { thread, reply: Reply { errno, ..Reply::default() } });
+        self.notify(
+            kernel,
+            &protocol::Event::Answer { thread, reply: Reply { errno, ..Reply::default() } },
+        );
     }
 
     pub(super) fn connect(&mut self, kernel: &mut Kernel, socket: u32, to: Address) {
@@ -105,10 +108,16 @@ impl Process {
                 self.sockets.accepted += 1;
                 self.sockets.open.insert(socket, Socket::Connection(id));
                 let listener = std::mem::replace(kernel.token(id), socket);
-                protocol::Event::Accepted { listener, socket, from: address_of(kernel.peer_host(id)).to_bits() }
+                protocol::Event::Accepted {
+                    listener,
+                    socket,
+                    from: address_of(kernel.peer_host(id)).to_bits(),
+                }
             }
             Event::Writable(id) => protocol::Event::Writable { socket: *kernel.token(id) },
-            Event::Bytes(id, bytes) => protocol::Event::Received { socket: *kernel.token(id), bytes: bytes.into() },
+            Event::Bytes(id, bytes) => {
+                protocol::Event::Received { socket: *kernel.token(id), bytes: bytes.into() }
+            }
             Event::Closed(id, reason) => {
                 let errno = match reason {
                     CloseReason::Eof => 0,

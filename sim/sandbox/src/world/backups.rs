@@ -8,7 +8,9 @@ use detcd::proto::etcdserverpb::SnapshotResponse;
 use detsim::backup;
 use detsim::capability::Capability;
 use detsim::fault::BackupDamage;
-use detsim::world::{BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent};
+use detsim::world::{
+    BackupStatus, Backups, Exit, Hosts, Restore, Simulation, World, WorldError, WorldEvent,
+};
 use detsim_record::{Imported, MemberIndex, MemberName, Outcome, Time};
 use detsim_servers::tool;
 
@@ -25,13 +27,18 @@ fn path(name: &str) -> String {
 
 impl Backups for SandboxWorld {
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
-        let arguments = tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), restore);
+        let arguments =
+            tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
         self.need_idle(member)?;
         self.spawn(member, command, restore.wipe, None)
     }
 
-    fn defragment_offline(&mut self, member: MemberIndex, data_dir: &str) -> Result<(), WorldError> {
+    fn defragment_offline(
+        &mut self,
+        member: MemberIndex,
+        data_dir: &str,
+    ) -> Result<(), WorldError> {
         let command = self.tool(tool::defragment_arguments(data_dir), None)?;
         self.need_idle(member)?;
         self.spawn(member, command, false, None)
@@ -47,9 +54,9 @@ impl Backups for SandboxWorld {
         self.cpu_time += aside.guest_cpu_time();
         match ended {
             WorldEvent::Restored { result: Err(exit), .. } => Ok(Err(exit)),
-            WorldEvent::Restored { .. } => {
-                tool::parse_status(&aside.members[member].output).map(Ok).map_err(|it| it.in_world(NAME))
-            }
+            WorldEvent::Restored { .. } => tool::parse_status(&aside.members[member].output)
+                .map(Ok)
+                .map_err(|it| it.in_world(NAME)),
             WorldEvent::Failed(error) => Err(error),
             _ => Err(WorldError::Harness(format!("`snapshot status` of {name} does not end"))),
         }
@@ -83,7 +90,8 @@ impl SandboxWorld {
 
     /// The default server's tool with these arguments, and a snapshot for it to read.
     fn tool(&self, arguments: Vec<String>, snapshot: Option<&str>) -> Result<Command, WorldError> {
-        let file = snapshot.map(|name| Ok::<_, WorldError>((path(name), self.saved(name)?.clone())));
+        let file =
+            snapshot.map(|name| Ok::<_, WorldError>((path(name), self.saved(name)?.clone())));
         let files = file.transpose()?.into_iter().collect();
         Ok(Command { program: self.servers[0].utility(), arguments, files, ..Command::default() })
     }

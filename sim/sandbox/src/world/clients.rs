@@ -35,14 +35,17 @@ pub struct Wire<'a> {
 /// The socket that an event concerns.
 pub fn socket_of(event: &Event) -> Option<SocketId> {
     match event {
-        Event::Writable(socket) | Event::Bytes(socket, _) | Event::Closed(socket, _) => Some(*socket),
+        Event::Writable(socket) | Event::Bytes(socket, _) | Event::Closed(socket, _) => {
+            Some(*socket)
+        }
         _ => None,
     }
 }
 
 impl ClientHost {
     pub fn new(host: HostId, window_bytes: u32, endpoints: Vec<String>) -> ClientHost {
-        let settings = client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
+        let settings =
+            client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
         let connections = Connections { endpoints, host, window_bytes, open: Vec::new() };
         ClientHost { clients: Clients::new(settings), connections }
     }

@@ -73,9 +73,10 @@ impl SandboxWorld {
     /// Fails unless a fault fits the state of its hosts.
     fn admit(&self, fault: &Fault) -> Result<(), WorldError> {
         match fault {
-            Fault::Kill(member) | Fault::Stop(member) | Fault::Pause(member) | Fault::Resume(member) => {
-                self.need_running(*member)
-            }
+            Fault::Kill(member)
+            | Fault::Stop(member)
+            | Fault::Pause(member)
+            | Fault::Resume(member) => self.need_running(*member),
             Fault::Disk(member, fault) if hosts::replaces_disk(fault) => self.need_idle(*member),
             Fault::CopyDisk(from, to) => self.need_idle(*from).and(self.need_idle(*to)),
             Fault::CrashPoint(member, _)
@@ -87,12 +88,18 @@ impl SandboxWorld {
             Fault::Network(NetworkFault::Cut { class, .. }) if *class != MessageClass::All => {
                 Err(self.unsupported(Capability::MessageClasses))
             }
-            Fault::Network(fault) => hosts::members_of(fault).try_for_each(|it| self.need_member(it)),
+            Fault::Network(fault) => {
+                hosts::members_of(fault).try_for_each(|it| self.need_member(it))
+            }
             Fault::Resolve(..) => Ok(()),
         }
     }
 
-    fn set_crash_point(&mut self, member: MemberIndex, point: Option<CrashPoint>) -> Result<(), WorldError> {
+    fn set_crash_point(
+        &mut self,
+        member: MemberIndex,
+        point: Option<CrashPoint>,
+    ) -> Result<(), WorldError> {
         let of_messages = || self.unsupported(Capability::MessageClasses);
         let point = point.map(|it| hosts::on_disk(it).ok_or_else(of_messages)).transpose()?;
         self.members[member].crashes_without_power = point.is_some_and(|it| it.cuts_power);

@@ -62,7 +62,8 @@ impl HostLog {
     /// The log for a run's record.
     pub fn into_record(self, servers: Vec<String>) -> MemberLog {
         let lines = self.lines.into_iter().map(|(at, line)| LogEvent { at, ..log::parse(&line) });
-        let stall = |(at, message)| LogEvent { at, level: LogLevel::Debug, message, fields: Vec::new() };
+        let stall =
+            |(at, message)| LogEvent { at, level: LogLevel::Debug, message, fields: Vec::new() };
         let mut lines: Vec<LogEvent> = lines.chain(self.stalls.into_iter().map(stall)).collect();
         lines.sort_by_key(|line| line.at);
         MemberLog { servers, dropped: self.dropped, lines }

@@ -76,7 +76,8 @@ impl Hosts for SandboxWorld {
         }
         let member = MemberIndex(self.names.len());
         let latency = |to: HostId| if to == host_of(member) { LOOPBACK } else { self.link.latency };
-        self.kernel.add_host(&name.0, |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN });
+        self.kernel
+            .add_host(&name.0, |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN });
         self.clients.connections.endpoints.push(hosts::address(&self.client_url(member)));
         self.names.push(name.clone());
         self.members.push(Member::default());
@@ -86,14 +87,16 @@ impl Hosts for SandboxWorld {
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.need_idle(member)?;
-        let server = detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
+        let server =
+            detsim_servers::choose(&self.servers, launch).map_err(|it| it.in_world(NAME))?;
         let mut flags = server.flags(launch).map_err(|it| it.in_world(NAME))?;
         let (name, data_dir) = (self.names[member].0.clone(), "data".to_owned());
         let (peer_url, client_url) = (self.peer_url(member), self.client_url(member));
         add_defaults(&mut flags, Place { name, data_dir, peer_url, client_url }.flags());
         let flag = |name: &str| flags.iter().rfind(|it| it.0 == name).map_or("", |it| &it.1);
         let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
-        let endpoint = hosts::address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
+        let endpoint =
+            hosts::address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
         let inside = |dir: &str| from_root(&format!("{}/member/{dir}", flag("data-dir")));
         let wal = Some(from_root(flag("wal-dir"))).filter(|dir| !dir.is_empty());
         let host = &mut self.members[member];
@@ -104,14 +107,22 @@ impl Hosts for SandboxWorld {
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
         self.clients.connections.endpoints[member].clone_from(&endpoint);
         let monitor = Some(Monitor::new(host_of(member), endpoint));
-        self.spawn(member, Command { program, arguments, ..Command::default() }, launch.wipe, monitor)?;
+        self.spawn(
+            member,
+            Command { program, arguments, ..Command::default() },
+            launch.wipe,
+            monitor,
+        )?;
         self.apply_stall(member)
     }
 
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let Member { running, exit, identity, .. } = &self.members[member];
-        let status = MemberStatus { exit: exit.clone(), identity: *identity, ..MemberStatus::default() };
-        let Some(Running { monitor: Some(monitor), is_stopping, .. }) = running else { return status };
+        let status =
+            MemberStatus { exit: exit.clone(), identity: *identity, ..MemberStatus::default() };
+        let Some(Running { monitor: Some(monitor), is_stopping, .. }) = running else {
+            return status;
+        };
         let seen = monitor.seen;
         let leads = |it: &Member| it.identity == Some(seen.leader);
         let leader = self.members.index_where(|it| leads(it) && it.running.is_some());
@@ -130,17 +141,19 @@ impl Hosts for SandboxWorld {
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
         // Only a text that JSON escapes can hide in a line.
         let is_plain = !text.contains(|it: char| it.is_control() || "\"\\<>&".contains(it));
-        let has = |line: &str| if is_plain { line.contains(text) } else { log::contains(line, text) };
+        let has =
+            |line: &str| if is_plain { line.contains(text) } else { log::contains(line, text) };
         self.members[member].log.of_last_process().any(has)
     }
 
     fn free_members(&mut self) {
-        self.names.indices().for_each(|member| drop(self.reap(member)));
+        self.names.indices().for_each(|member| _ = self.reap(member));
     }
 
     fn evidence(&mut self) -> Evidence {
         self.free_members();
-        let mut evidence = Evidence { roles: std::mem::take(&mut self.roles), ..Evidence::default() };
+        let mut evidence =
+            Evidence { roles: std::mem::take(&mut self.roles), ..Evidence::default() };
         for Member { log, servers, .. } in self.members.iter_mut().map(std::mem::take) {
             let new = servers.iter().filter(|it| !evidence.servers.contains(it));
             evidence.servers.extend(new.cloned().collect::<Vec<_>>());
@@ -256,7 +269,9 @@ impl SandboxWorld {
         let exit = match status {
             Ok(code) if is_tool => Exit { code, reason: tool::exit_reason(printed.as_bytes()) },
             Ok(code) => Exit { code, reason: log::exit_reason(&printed) },
-            Err(signal) => Exit { code: 128 + signal as i32, reason: format!("ended by signal {signal}") },
+            Err(signal) => {
+                Exit { code: 128 + signal as i32, reason: format!("ended by signal {signal}") }
+            }
         };
         self.happened.push_back(if is_tool {
             WorldEvent::Restored { member, result: if exit.code == 0 { Ok(()) } else { Err(exit) } }
@@ -287,7 +302,8 @@ impl SandboxWorld {
 
     /// Adds a guest's memory to the trace, if that is asked for.
     pub(super) fn trace_memory(&mut self, member: MemberIndex) {
-        if let Some(running) = self.members[member].running.as_mut().filter(|_| self.hashes_memory) {
+        if let Some(running) = self.members[member].running.as_mut().filter(|_| self.hashes_memory)
+        {
             let hash = running.process.memory_hash();
             self.fact(("memory", member, hash));
         }

@@ -101,7 +101,8 @@ impl SandboxWorld {
     }
 
     fn empty(servers: &[Server], seed: u64, link: LinkQuality, window_bytes: u32) -> SandboxWorld {
-        let mut kernel = Kernel::new(Settings { window_bytes: WINDOW_BYTES, ..Settings::new(seed) });
+        let mut kernel =
+            Kernel::new(Settings { window_bytes: WINDOW_BYTES, ..Settings::new(seed) });
         kernel.add_host("all clients", |_| link.clone());
         kernel.spawn(CLIENTS);
         SandboxWorld {

@@ -62,7 +62,12 @@ impl Monitor {
 
     /// Notes a role that the server has logged.
     pub fn logged(&mut self, state: &RaftState) {
-        self.seen = Seen { identity: Some(state.identity), leader: state.leader, term: state.term, ..self.seen };
+        self.seen = Seen {
+            identity: Some(state.identity),
+            leader: state.leader,
+            term: state.term,
+            ..self.seen
+        };
         self.awaited = self.awaited.and(Some(false));
     }
 
@@ -83,14 +88,17 @@ impl Monitor {
         let is_timer = matches!(event, Event::Task(_));
         self.has_timer &= !is_timer;
         self.client.handle(kernel, event);
-        while let Some(ClientEvent::Completed(_, outcome)) = self.client.clients.events.pop_front() {
+        while let Some(ClientEvent::Completed(_, outcome)) = self.client.clients.events.pop_front()
+        {
             self.answered(&outcome);
         }
         if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
             (self.calls, self.awaited) = (self.calls + 1, Some(true));
             let op = OpId(self.calls);
-            self.client.clients.credentials = if self.uses_token { credentials.clone() } else { Credentials::None };
-            self.client.call(kernel, |clients, wire| clients.invoke(wire, op, 0, &Call::Status, TIMEOUT));
+            self.client.clients.credentials =
+                if self.uses_token { credentials.clone() } else { Credentials::None };
+            self.client
+                .call(kernel, |clients, wire| clients.invoke(wire, op, 0, &Call::Status, TIMEOUT));
         }
         if self.is_stale() {
             self.arm(kernel);
@@ -99,10 +107,13 @@ impl Monitor {
 
     fn answered(&mut self, outcome: &Outcome) {
         let is_latest = self.awaited.take() == Some(true);
-        let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) = outcome else {
+        let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
+            outcome
+        else {
             // etcd 3.6 tells only root, and a restored member waits for ever for an old token's
             // index. A server that refuses both ways is left alone until it changes again.
-            let is_refused = matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
+            let is_refused =
+                matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
             self.is_due |= !(is_refused && self.has_failed);
             (self.has_failed, self.uses_token) = (is_refused && !self.has_failed, !self.uses_token);
             return;

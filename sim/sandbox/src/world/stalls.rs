@@ -29,7 +29,11 @@ fn short(name: &str) -> &str {
 }
 
 fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {
-    let stalls = Stalls { one_in: stall.one_in, longest: stall.longest.as_nanos() as u64, ..Stalls::default() };
+    let stalls = Stalls {
+        one_in: stall.one_in,
+        longest: stall.longest.as_nanos() as u64,
+        ..Stalls::default()
+    };
     let functions = |test: &dyn Fn(&str) -> bool| -> Vec<u64> {
         symbols.functions.iter().filter(|(_, name)| test(name)).map(|(at, _)| *at).collect()
     };
@@ -41,7 +45,9 @@ fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {
         }
         StallSites::Named(ref end) => match functions(&|name| name.ends_with(end)) {
             none if none.is_empty() => {
-                return Err(cannot(format!("stall in `{end}`: the server has no such Go function, or has inlined it")));
+                return Err(cannot(format!(
+                    "stall in `{end}`: the server has no such Go function, or has inlined it"
+                )));
             }
             functions => Stalls { functions, ..stalls },
         },
@@ -61,7 +67,13 @@ impl SandboxWorld {
         Ok(())
     }
 
-    pub(super) fn stalled(&mut self, member: MemberIndex, thread: u32, span: Duration, stack: &[u64]) {
+    pub(super) fn stalled(
+        &mut self,
+        member: MemberIndex,
+        thread: u32,
+        span: Duration,
+        stack: &[u64],
+    ) {
         self.kernel.count_on_host(host_of(member), FaultEffect::ThreadStalled, 1);
         let now = self.now();
         let host = &mut self.members[member];
@@ -70,7 +82,8 @@ impl SandboxWorld {
         let mut names: Vec<&str> = symbols.names(stack).collect();
         names.drain(..names.iter().position(|name| is_etcds(name)).unwrap_or(0));
         let names: Vec<&str> = names.into_iter().take(3).map(short).collect();
-        let place = if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
+        let place =
+            if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
         host.log.push_stall(now, format!("detsim: thread {thread} stalls for {span:.1?}{place}"));
     }
 }

@@ -106,7 +106,7 @@ impl Named {
     pub fn find(named: &str, seed: Option<u64>, world: &WorldArgs) -> Result<Named, Usage> {
         if named == sweep::NAME {
             let (drawn, choice) = (seed.ok_or_else(|| without_seed(named))?, Choice::new(world)?);
-            let script = detsim::swarm::draw(drawn, detsim::swarm::FAULTS).script;
+            let script = choice.swarm()?.draw(drawn).script;
             return Ok(Named { loaded: sweep::loaded(script), seed, choice });
         }
         let loaded = Library::find().one(named)?;

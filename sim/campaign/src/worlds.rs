@@ -1,11 +1,15 @@
 //! The worlds, and the choice of one with its servers.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
-use detsim::capability::{Capabilities, Capability};
+use detsim::capability::Capability;
+use detsim::language::ast::Flag;
+use detsim::language::flags::long;
 use detsim::loop_world;
-use detsim::world::{World, WorldError};
+use detsim::swarm::{LONG, SHORT, Scale, Swarm};
+use detsim::world::{Launch, World, WorldError};
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::SandboxWorld;
@@ -91,8 +95,13 @@ impl WorldKind {
         self.has(Capability::RealProcesses)
     }
 
-    fn can_hash_memory(&self) -> bool {
+    fn simulates_servers(&self) -> bool {
         self.has_servers() && self.has(Capability::VirtualTime)
+    }
+
+    /// The scale of its generated scenarios. Real servers are expensive to simulate.
+    fn scale(&self) -> &'static Scale {
+        if self.simulates_servers() { &SHORT } else { &LONG }
     }
 
     /// Fails unless an option that is given is for this world.
@@ -185,7 +194,7 @@ impl Choice {
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", options.tls, |kind| kind.has_tls)?;
-        kind.admit("--hash-memory", options.hash_memory, WorldKind::can_hash_memory)?;
+        kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
         let cpu = (kind.probe)()?;
         if !kind.has_servers() {
             return Ok(Choice { kind, servers: Vec::new(), environment: None });
@@ -207,7 +216,7 @@ impl Choice {
             servers: servers.iter().map(binary).collect::<Result<_, _>>().map_err(unusable)?,
             cpu,
             has_tls,
-            hashes_memory: options.hash_memory || then.hashes_memory && kind.can_hash_memory(),
+            hashes_memory: options.hash_memory || then.hashes_memory && kind.simulates_servers(),
         };
         Ok(Choice { kind, servers, environment: Some(environment) })
     }
@@ -249,7 +258,7 @@ impl Choice {
     /// The same world, whose trace hashes also cover its servers' memory if it can do that.
     #[must_use]
     pub fn hashing_memory(&self) -> Choice {
-        let hashes_memory = self.kind.can_hash_memory();
+        let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
         Choice { environment, ..self.clone() }
     }
@@ -266,16 +275,23 @@ impl Choice {
         if is_default { Vec::new() } else { self.arguments() }
     }
 
-    /// What the world can do for a script that asks.
+    /// What generates scenarios that the world and its servers can run.
     ///
     /// # Errors
     ///
     /// If the world cannot be made.
-    pub fn capabilities(&self) -> Result<Capabilities, Usage> {
+    pub fn swarm(&self) -> Result<Swarm, Usage> {
         // With another database, the loop world has no backups.
         let asking = Loaded::new("", read("", "option database=pages\ncluster n1")?);
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
-        Ok(world.map_err(|error| Usage(error.to_string()))?.capabilities().clone())
+        let capabilities = world.map_err(|error| Usage(error.to_string()))?.capabilities().clone();
+        let servers = self.servers.clone();
+        let takes = Arc::new(move |flag: &Flag| {
+            let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
+            let launch = Launch { flags, ..Launch::default() };
+            servers.iter().all(|server| server.flags(&launch).is_ok())
+        });
+        Ok(Swarm { takes, ..Swarm::new(self.kind.scale(), capabilities) })
     }
 
     /// A fresh world for a scenario.

@@ -315,7 +315,7 @@ impl End<'_> {
                 recorder.write_error = Some(what);
             }
         }
-        let (file, goals) = (shown(&self.known.file), sweep::coverage().goals);
+        let (file, goals) = (shown(&self.known.file), recorder.coverage().goals);
         // A shard has seen too few runs to tell what is stale.
         let warnings = if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) };
         let report =

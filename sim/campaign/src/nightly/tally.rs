@@ -46,7 +46,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         list.sort();
         list.dedup();
     }
-    let all = sweep::coverage();
+    let all = recorder.coverage();
     let goals = reached(&recorder.runs, &all.goals).into_iter();
     let outcomes: BTreeSet<_> = recorder.runs.iter().flat_map(|run| &run.requests).collect();
     night.coverage = Coverage {

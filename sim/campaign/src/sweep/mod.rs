@@ -31,14 +31,15 @@ use crate::output::{self, ColourArgs, replay_command};
 use crate::progress::{self, Goal, rough_duration};
 use crate::seeds::Seeds;
 use crate::shrink::Workers;
-use crate::worlds::Choice;
+use crate::worlds::{Choice, WorldKind};
 use crate::{Usage, pool, time};
+use detsim::capability::Capability;
 use detsim::check::Checker;
 use detsim::language::Script;
 use detsim::language::value::{Value, ValueType, show_duration, show_percent};
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{self, goals, requests};
+use detsim::swarm::{goals, requests};
 
 /// The name of all generated scenarios; the seed identifies each.
 pub const NAME: &str = detsim_reports::nights::GENERATED;
@@ -146,7 +147,7 @@ pub fn branch_share(text: &str) -> Result<u32, Usage> {
 pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let suite = Suite::new(&command.suite)?;
     if let Some(seed) = command.show {
-        print!("{}", suite.fit(swarm::draw(seed, command.suite.faults).script));
+        print!("{}", suite.swarm.draw(seed).script);
         return Ok(0);
     }
     if command.check_determinism > 0 {
@@ -172,7 +173,7 @@ pub fn execute(command: &Sweep, suite: &Suite) -> Result<(SweepRecorder, Interru
         return Err(Usage(format!("shard {shard} of the seeds {seeds} is empty")));
     }
     let (faults, repeated) =
-        (show_duration(options.faults), show_percent(command.check_determinism));
+        (show_duration(suite.swarm.faults), show_percent(command.check_determinism));
     let (head, out) = (Head::new(faults, repeated, shard).of(suite), command.report.out.as_deref());
     let open = if command.resume { SweepRecorder::resume } else { SweepRecorder::begin };
     let mut recorder = open(head, out)?;
@@ -212,7 +213,7 @@ fn run(command: &Sweep, suite: &Suite, recorder: &mut SweepRecorder, interrupt: 
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
-    let explorer = Mutex::new(Explorer::new(generated, options.faults, options.branches));
+    let explorer = Mutex::new(Explorer::new(generated, suite.swarm.clone(), options.branches));
     let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
     let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all =
@@ -284,7 +285,7 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     let (job, branch, features, script) = match task {
         Task::Given(job) => (*job, 0, Vec::new(), String::new()),
         Task::Generated(Trial { seed, drawn, branch, .. }) => {
-            generated = loaded(suite.fit(drawn.script.clone()));
+            generated = loaded(drawn.script.clone());
             let (job, script) = (Job { scenario: &generated, seed: *seed }, &generated.script);
             (job, *branch, labels(&drawn.features), script.to_string())
         }
@@ -313,11 +314,13 @@ fn sweep_one(task: &Task<'_>, suite: &Suite, check_per_10k: u32) -> (SeedResult,
     (SeedResult { summary, features, goals, requests, obligations, repeated, script }, record)
 }
 
-/// All that runs could reach.
-pub fn coverage() -> CoverageGoals<'static> {
-    let goals = goals::GOALS.iter().map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
+/// All that runs could reach in a world.
+fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
+    let goals = goals::GOALS.iter().filter(|it| it.needs.iter().all(|need| world.has(*need)));
+    let goals = goals.map(|it| CoverageGoal { name: it.name, meaning: it.meaning });
     let rules = Checker::ALL
         .iter()
+        .filter(|checker| world.has(Capability::Internals) || !checker.is_white_box())
         .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
     CoverageGoals {
         goals: goals.collect(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::run_summary::RunSummary;
-use detsim_reports::sweep::swarm::{self as report, SeedResult};
+use detsim_reports::sweep::swarm::{self as report, CoverageGoals, SeedResult};
 use detsim_reports::{command, summary};
 
 use super::state::{Head, StateFile};
@@ -14,9 +14,10 @@ use super::{LOOP, NAME, Report, coverage};
 use crate::folder::{Folder, write_junit};
 use crate::library::shown;
 use crate::output::{self, with_write_error};
+use crate::worlds::{Choice, WorldKind};
 use crate::{Usage, header};
 use detsim::language::value::show_duration;
-use detsim::swarm::FAULTS;
+use detsim::swarm::LONG;
 
 /// Of the runs of a scenario that fail alike, so many are saved, and then only shorter ones. One
 /// that fails with every seed would fill the disk in a night.
@@ -69,6 +70,12 @@ impl SweepRecorder {
         SweepRecorder { state, head, folder, runs, write_error, gaps, saved }
     }
 
+    /// All that the runs could reach in their world.
+    pub fn coverage(&self) -> CoverageGoals<'static> {
+        let named = self.head.environment.as_ref().and_then(|it| WorldKind::named(&it.world).ok());
+        coverage(named.unwrap_or(Choice::default().kind()))
+    }
+
     /// Remembers it if something could not be written.
     pub fn note<T>(&mut self, written: io::Result<T>) {
         if let Err(error) = written {
@@ -108,7 +115,7 @@ impl SweepRecorder {
             let script = header::write(&swept.script, record.environment.as_ref());
             let file = self.folder.put(&format!("{name}.scenario"), script)?;
             // The seed alone reproduces only its own scenario, as it is simulated by default.
-            if self.head.faults != show_duration(FAULTS)
+            if self.head.faults != show_duration(LONG.faults)
                 || run.branch > 0
                 || self.head.world != LOOP
             {
@@ -137,7 +144,7 @@ impl SweepRecorder {
 
     /// Writes the statistics, and the page of all runs to `page`. Returns the statistics.
     pub fn write_reports(&mut self, title: &str, page: &str) -> String {
-        let coverage = coverage();
+        let coverage = self.coverage();
         let json = report::json(&self.runs, &coverage);
         self.put(page, report::page(title, &self.runs, &coverage));
         self.put("sweep.json", json.clone());
@@ -173,7 +180,7 @@ impl SweepRecorder {
         print!("{}", summary::table(&summaries, command.look.colours()));
         // The goals are those of generated scenarios. For others they are only on the page.
         if summaries.iter().any(|run| run.scenario == NAME) {
-            print!("{}", report::summary(&self.runs, &coverage()));
+            print!("{}", report::summary(&self.runs, &self.coverage()));
         }
         let failures = summary::failures(&summaries, &shown(self.folder.path()));
         let gap = if failures.is_empty() { "" } else { "\n" };

@@ -36,6 +36,9 @@ pub struct Head {
     pub faults: String,
     /// Share of seeds that run twice.
     pub check_determinism: String,
+    /// The known defects that are not worked around.
+    #[serde(default)]
+    reproduce: Option<String>,
     /// The shard of the seeds.
     #[serde(default)]
     shard: Shard,
@@ -60,8 +63,18 @@ impl Head {
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         let binary = binary::digest().to_owned();
         let (world, environment, scenarios) = (LOOP.to_owned(), None, BTreeMap::new());
-        let format = FORMAT;
-        Head { format, binary, faults, check_determinism, shard, world, environment, scenarios }
+        let (format, reproduce) = (FORMAT, None);
+        Head {
+            format,
+            binary,
+            faults,
+            check_determinism,
+            reproduce,
+            shard,
+            world,
+            environment,
+            scenarios,
+        }
     }
 
     /// Sets the scenarios and their world.
@@ -71,6 +84,7 @@ impl Head {
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
         }
         self.scenarios.extend(suite.generates.then(|| (super::NAME.to_owned(), (0, None))));
+        self.reproduce.clone_from(&suite.swarm.reproduce);
         Head { world: suite.world(), environment: suite.choice.environment().cloned(), ..self }
     }
 
@@ -88,7 +102,9 @@ impl Head {
         if let Some(name) = names.find(|it| self.scenarios.get(*it) != now.scenarios.get(*it)) {
             return Some(format!("the scenario {name} was added, removed or changed"));
         }
+        let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());
         let options = [
+            ("--reproduce", &reproduced(self), &reproduced(now)),
             ("the world of", &self.world, &now.world),
             ("--faults", &self.faults, &now.faults),
             ("--check-determinism", &self.check_determinism, &now.check_determinism),

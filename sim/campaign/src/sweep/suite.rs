@@ -5,18 +5,18 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use clap::Args;
+use detsim_servers::Server;
 
 use super::{NAME, branch_share};
 use crate::campaign::Job;
-use crate::library::{Library, Loaded, registry};
+use crate::library::{Library, Loaded};
 use crate::shard::Shard;
 use crate::shrink::AutoShrinkArgs;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool, time};
-use detsim::capability::{Capabilities, Capability};
-use detsim::language::Script;
-use detsim::language::ast::{Named, Statement};
+use detsim::capability::Capability;
 use detsim::run::planned_seed;
+use detsim::swarm::Swarm;
 
 /// The `Suite::world` of the loop world.
 pub const LOOP: &str = "loop";
@@ -36,9 +36,13 @@ pub struct SuiteArgs {
     /// Number of parallel runs. Default: all cores.
     #[arg(long, short)]
     pub jobs: Option<usize>,
-    /// Time with faults in each generated scenario, unless its profile overrides it.
-    #[arg(long, value_name = "TIME", value_parser = time, default_value = "60s")]
-    pub faults: Duration,
+    /// Time with faults in each generated scenario, unless its profile overrides it. Default: 60s,
+    /// and 8s for real servers in virtual time.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    pub faults: Option<Duration>,
+    /// Known defects of etcd that generated scenarios do not work around: `14370,18667`, or `all`.
+    #[arg(long, value_name = "DEFECTS")]
+    pub reproduce: Option<String>,
     /// Spend this share of the CPU time on branches: short reruns of generated scenarios in which a
     /// member crashes during a rare job of its disk.
     #[arg(long, value_name = "SHARE", value_parser = branch_share, default_value = "0%")]
@@ -48,7 +52,6 @@ pub struct SuiteArgs {
 }
 
 /// The scenarios and their world.
-#[derive(Debug)]
 pub struct Suite {
     /// Whether each seed generates a scenario.
     pub generates: bool,
@@ -56,7 +59,8 @@ pub struct Suite {
     pub scenarios: Vec<Loaded>,
     /// The world.
     pub choice: Choice,
-    capabilities: Capabilities,
+    /// What generates scenarios for it.
+    pub swarm: Swarm,
     /// The scenarios that the world has skipped. More seeds would change nothing.
     skipped: Mutex<BTreeSet<String>>,
 }
@@ -78,9 +82,16 @@ impl Suite {
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
         let choice = Choice::new(&options.world)?;
-        let capabilities = choice.capabilities()?;
-        let suite = Suite { generates, scenarios, choice, capabilities, skipped: Mutex::default() };
-        if options.branches > 0 && !(generates && suite.capabilities.has(Capability::Internals)) {
+        let mut swarm = choice.swarm()?;
+        swarm.faults = options.faults.unwrap_or(swarm.faults);
+        if let Some(names) = &options.reproduce {
+            require_known(names, &choice, generates)?;
+            swarm.reproduce = Some(names.clone());
+        }
+        let suite = Suite { generates, scenarios, choice, swarm, skipped: Mutex::default() };
+        if options.branches > 0
+            && !(generates && suite.swarm.capabilities.has(Capability::Internals))
+        {
             return Err(Usage("--branches needs generated scenarios in the loop world".to_owned()));
         }
         Ok(suite)
@@ -116,34 +127,20 @@ impl Suite {
     pub fn skip(&self, scenario: &str) {
         pool::lock(&self.skipped).insert(scenario.to_owned());
     }
+}
 
-    /// A generated scenario without the faults and requests that its world cannot express. A power
-    /// loss becomes a kill. A scripted line stays, since others may depend on it, so that its run
-    /// is skipped.
-    pub fn fit(&self, mut script: Script) -> Script {
-        let lacks = |capability: &Capability| !self.capabilities.has(*capability);
-        for statement in script.lines.iter_mut().filter_map(|line| line.statement.as_mut()) {
-            match statement {
-                Statement::Nemesis(Named { kind, .. })
-                    if kind == "power-loss" && lacks(&Capability::PowerLoss) =>
-                {
-                    "kill".clone_into(kind)
-                }
-                Statement::Workload(Named { settings, .. }) if lacks(&Capability::RangeStream) => {
-                    settings.0.retain(|(name, _)| name != "streams");
-                }
-                _ => {}
-            }
-        }
-        script.lines.retain(|line| match &line.statement {
-            Some(Statement::Nemesis(nemesis)) => {
-                let mut entries = registry().vocabulary().nemeses.iter();
-                !entries.any(|it| it.name == nemesis.kind && it.needs.iter().any(lacks))
-            }
-            _ => true,
-        });
-        script
-    }
+/// Fails unless `--reproduce` can have an effect with each of its names.
+fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
+    let defects = choice.servers().iter().flat_map(Server::known_defects);
+    let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
+    let unknown = names.split(',').find(|name| *name != "all" && !known.contains(name));
+    let what = match unknown {
+        _ if !generates => "it is for generated scenarios; others say `option reproduce=`".into(),
+        _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),
+        Some(name) => format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")),
+        None => return Ok(()),
+    };
+    Err(Usage(format!("--reproduce: {what}")))
 }
 
 fn tidy_path(name: &str) -> String {

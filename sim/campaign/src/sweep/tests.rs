@@ -7,8 +7,8 @@ use crate::campaign::simulate;
 
 /// The result of a seed with a short fault phase.
 pub fn swept(seed: u64) -> SeedResult {
-    let task = Task::Generated(Trial::fresh(seed, Duration::from_secs(1)));
-    sweep_one(&task, &Suite::new(&command(&[]).suite).expect("it names nothing"), 0).0
+    let suite = Suite::new(&command(&["--faults", "1s"]).suite).expect("it names nothing");
+    sweep_one(&Task::Generated(Trial::fresh(seed, &suite.swarm)), &suite, 0).0
 }
 
 fn runs_of(arguments: &[&str]) -> Vec<SeedResult> {

@@ -76,6 +76,12 @@ checkers! {
 }
 
 impl Checker {
+    /// Whether it checks nothing without the members' internals.
+    pub fn is_white_box(self) -> bool {
+        use Checker::{Log, Membership, Raft, Resources, Responsiveness};
+        matches!(self, Log | Responsiveness | Raft | Membership | Resources)
+    }
+
     /// Whether the checker needs a restored cluster's initial state.
     pub(super) fn needs_initial_state(self) -> bool {
         !matches!(

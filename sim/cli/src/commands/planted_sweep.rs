@@ -14,8 +14,10 @@ use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 
 use super::planted;
-use detsim::swarm::FAULTS;
+use detsim::capability::Capabilities;
+use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::explorer::{Explorer, Trial};
+use detsim::swarm::{LONG, Swarm};
 use detsim_campaign::Usage;
 use detsim_campaign::campaign::simulate;
 use detsim_campaign::library::{Library, Loaded, read};
@@ -45,7 +47,8 @@ struct Search {
 
 impl Search {
     fn new(how: &SearchArgs) -> Search {
-        let explorer = Explorer::new(how.seeds.iter(), FAULTS, how.branches);
+        let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
+        let explorer = Explorer::new(how.seeds.iter(), swarm, how.branches);
         Search { explorer, is_found: false, runs: 0, cpu: Duration::ZERO }
     }
 

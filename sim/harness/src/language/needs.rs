@@ -20,12 +20,13 @@ pub struct Need<'a> {
 /// All needs of a script, in its order.
 pub fn needs(script: &Script, vocabulary: Vocabulary) -> impl Iterator<Item = Need<'_>> {
     script.statements().flat_map(move |(line, statement)| {
-        let needed = of_statement(statement, vocabulary).into_iter();
+        let needed = statement_needs(statement, vocabulary).into_iter();
         needed.map(move |capability| Need { capability, line, statement })
     })
 }
 
-fn of_statement(statement: &Statement, vocabulary: Vocabulary) -> Vec<Capability> {
+/// The capabilities that one statement needs.
+pub fn statement_needs(statement: &Statement, vocabulary: Vocabulary) -> Vec<Capability> {
     let declared = |entries: &[Entry], named: &Named| {
         let entry = entries.iter().find(|entry| entry.name == named.kind);
         entry.map_or_else(Vec::new, |entry| entry.needs.to_vec())

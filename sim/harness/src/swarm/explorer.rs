@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use detsim_record::{DiskTransition, RunRecord, Time, Verdict};
 
-use super::{Drawn, draw};
+use super::{Drawn, Swarm};
 use crate::fault::{CrashPoint, CrashTrigger, Side};
 use crate::language::Script;
 use crate::language::ast::{Action, Branch, Line, Statement, Target};
@@ -42,8 +42,8 @@ pub struct Trial {
 
 impl Trial {
     /// A seed's own scenario.
-    pub fn fresh(seed: u64, faults: Duration) -> Trial {
-        Trial { seed, drawn: draw(seed, faults), branch: 0, transition: None }
+    pub fn fresh(seed: u64, swarm: &Swarm) -> Trial {
+        Trial { seed, drawn: swarm.draw(seed), branch: 0, transition: None }
     }
 }
 
@@ -119,7 +119,7 @@ impl TransitionKind {
 /// A sweep's runs, as an iterator that ends with the seeds.
 pub struct Explorer<S: Iterator<Item = u64>> {
     seeds: Peekable<S>,
-    faults: Duration,
+    swarm: Swarm,
     share_per_10k: u32,
     /// By the name of the transition.
     kinds: BTreeMap<String, TransitionKind>,
@@ -130,10 +130,10 @@ pub struct Explorer<S: Iterator<Item = u64>> {
 
 impl<S: Iterator<Item = u64>> Explorer<S> {
     /// Spends `share_per_10k` of the CPU time on branches, which must be less than all of it.
-    pub fn new(seeds: S, faults: Duration, share_per_10k: u32) -> Explorer<S> {
+    pub fn new(seeds: S, swarm: Swarm, share_per_10k: u32) -> Explorer<S> {
         assert!(share_per_10k < 10_000, "the seeds would never end");
         let (seeds, kinds) = (seeds.peekable(), BTreeMap::new());
-        Explorer { seeds, faults, share_per_10k, kinds, branches: 0, cpu_ns: 0 }
+        Explorer { seeds, swarm, share_per_10k, kinds, branches: 0, cpu_ns: 0 }
     }
 
     /// Takes note of a finished run.
@@ -167,7 +167,7 @@ impl<S: Iterator<Item = u64>> Iterator for Explorer<S> {
 
     fn next(&mut self) -> Option<Trial> {
         self.seeds.peek()?;
-        self.branch().or_else(|| Some(Trial::fresh(self.seeds.next()?, self.faults)))
+        self.branch().or_else(|| Some(Trial::fresh(self.seeds.next()?, &self.swarm)))
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
     use detsim_record::{MemberIndex, MemberName, Ready};
 
     use super::*;
-    use crate::swarm::FAULTS;
+    use crate::swarm::tests::simulated;
 
     /// A run with transitions of these names, one per 100 ms.
     fn made_up(seed: u64, cpu_ns: u64, names: &[&str]) -> RunRecord {
@@ -230,7 +230,7 @@ mod tests {
 
     /// The branches of a sweep of 61 seeds.
     fn branches(share: u32, run: fn(&Trial) -> RunRecord) -> Vec<Trial> {
-        let mut explorer = Explorer::new(1..=61, FAULTS, share);
+        let mut explorer = Explorer::new(1..=61, simulated(), share);
         let mut branches = Vec::new();
         while let Some(trial) = explorer.next() {
             explorer.observe(&trial, &run(&trial));

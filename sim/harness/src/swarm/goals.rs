@@ -17,6 +17,7 @@ use detsim_record::{
 };
 
 use self::evidence::Evidence;
+use crate::capability::Capability;
 use crate::check::exits;
 
 /// A condition that a sweep should reach.
@@ -26,7 +27,20 @@ pub struct Goal {
     pub name: &'static str,
     /// Its description.
     pub meaning: &'static str,
+    /// What a world needs to reach it, and to see that.
+    pub needs: &'static [Capability],
     moment: fn(&Evidence<'_>) -> Option<Time>,
+}
+
+impl Goal {
+    const fn needing(self, needs: &'static [Capability]) -> Goal {
+        Goal { needs, ..self }
+    }
+
+    /// The same goal, if only the members' internals show it.
+    const fn inside(self) -> Goal {
+        self.needing(&[Capability::Internals])
+    }
 }
 
 const fn goal(
@@ -34,7 +48,7 @@ const fn goal(
     meaning: &'static str,
     moment: fn(&Evidence<'_>) -> Option<Time>,
 ) -> Goal {
-    Goal { name, meaning, moment }
+    Goal { name, meaning, needs: &[], moment }
 }
 
 /// All goals.
@@ -47,18 +61,23 @@ pub const GOALS: &[Goal] = &[
         stale_leader_requested,
     ),
     goal("stale-leader-wrote", "a client wrote through a deposed leader", stale_write),
-    goal("split-vote", "two members campaigned in a term that nobody won", split_vote),
+    goal("split-vote", "two members campaigned in a term that nobody won", split_vote).inside(),
     goal("pre-vote-failed", "a member lost a pre-vote", pre_vote_failed),
     goal("leader-stepped-down", "a leader stepped down without seeing a later term", stepped_down),
-    goal("hung-leader-replaced", "a leader whose disk hung was replaced", hung_leader),
-    goal("entries-overwritten", "a member dropped entries for a new leader's", overwritten),
-    goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all),
-    goal("entries-lost-at-restart", "a member came back with fewer entries", lost_at_restart),
-    goal("torn-tail-repaired", "a member truncated the torn tail of its log", torn_tail),
-    goal("log-applied-again", "a member that restarted applied entries again", applied_again),
-    goal("snapshot-installed", "a member caught up by installing a snapshot", installed),
+    goal("hung-leader-replaced", "a leader whose disk hung was replaced", hung_leader)
+        .needing(&[Capability::DiskFaults]),
+    goal("entries-overwritten", "a member dropped entries for a new leader's", overwritten)
+        .inside(),
+    goal("power-loss-of-all", "all members lost their power at once", power_loss_of_all)
+        .needing(&[Capability::PowerLoss]),
+    goal("entries-lost-at-restart", "a member came back with fewer entries", lost_at_restart)
+        .inside(),
+    goal("torn-tail-repaired", "a member truncated the torn tail of its log", torn_tail).inside(),
+    goal("log-applied-again", "a member that restarted applied entries again", applied_again)
+        .inside(),
+    goal("snapshot-installed", "a member caught up by installing a snapshot", installed).inside(),
     goal("disk-ended-a-member", "a member exited because its disk failed", disk_ended),
-    goal("conf-change", "the configuration changed", conf_change),
+    goal("conf-change", "the configuration changed", conf_change).inside(),
     goal(
         "conf-changes-in-succession",
         "a configuration change was requested while another was pending",
@@ -69,18 +88,21 @@ pub const GOALS: &[Goal] = &[
     goal("proposal-dropped", "raft dropped a proposal", proposal_dropped),
     goal("leader-lost-in-flight", "a request failed because the leader changed", leader_lost),
     goal("request-timed-out", "a request timed out at a member", timed_out),
-    goal("unknown-applied", "a write of unknown outcome took effect", unknown_applied),
-    goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost),
-    goal("applied-after-timeout", "a write took effect after its client gave up", applied_late),
+    goal("unknown-applied", "a write of unknown outcome took effect", unknown_applied).inside(),
+    goal("unknown-lost", "a write of unknown outcome never took effect", unknown_lost).inside(),
+    goal("applied-after-timeout", "a write took effect after its client gave up", applied_late)
+        .inside(),
     goal("txn-else", "a transaction took its else branch", txn_else),
     goal("txn-then", "a transaction with conditions took its then branch", txn_then),
     goal("read-compacted", "a read asked for a revision that was compacted", read_compacted),
     goal("read-future", "a read asked for a future revision", read_future),
     goal("compaction-met-watch", "a watch was canceled by a compaction", compaction_met_watch),
-    goal("compaction-in-cut", "a compaction was committed while a link was cut", compaction_in_cut),
+    goal("compaction-in-cut", "a compaction was committed while a link was cut", compaction_in_cut)
+        .inside(),
     goal("watch-fragmented", "the events of a revision came in fragments", watch_fragmented),
-    goal("compacted-by-itself", "the leader compacted history automatically", compacts_itself),
-    goal("alarm-raised", "a member raised an alarm by itself", alarm_raised),
+    goal("compacted-by-itself", "the leader compacted history automatically", compacts_itself)
+        .inside(),
+    goal("alarm-raised", "a member raised an alarm by itself", alarm_raised).inside(),
     goal(
         "wrong-watch-in-company",
         "an invalid watch shared its stream with one that received events",
@@ -89,13 +111,14 @@ pub const GOALS: &[Goal] = &[
     goal("watch-progress", "an idle watch got a progress notification", watch_progress),
     goal("watch-leaderless", "a watch ended because its member had no leader", watch_leaderless),
     goal("large-value", "a value of more than a megabyte was written", large_value),
-    goal("lease-expired", "a lease expired", lease_expired),
+    goal("lease-expired", "a lease expired", lease_expired).inside(),
     goal(
         "lease-expired-unrenewed",
         "a lease expired after its renewal failed",
         lease_expired_unrenewed,
-    ),
-    goal("lease-expiry-takes-keys", "a key went away with its lease", lease_takes_keys),
+    )
+    .inside(),
+    goal("lease-expiry-takes-keys", "a key went away with its lease", lease_takes_keys).inside(),
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
     goal("write-race", "two clients wrote a key at the same time", write_race),
@@ -104,7 +127,10 @@ pub const GOALS: &[Goal] = &[
 /// The goals that a run reached, in the table's order, each with its first moment.
 pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let evidence = Evidence::new(run);
-    GOALS.iter().filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
+    let is_opaque = run.environment.is_some() && run.internals.committed.is_empty();
+    let visible =
+        GOALS.iter().filter(|it| !(is_opaque && it.needs.contains(&Capability::Internals)));
+    visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
 }
 
 fn leader_in_cut(it: &Evidence<'_>) -> Option<Time> {

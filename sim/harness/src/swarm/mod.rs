@@ -1,37 +1,34 @@
 //! Swarm testing: each seed draws its own scenario, with cluster size, flags, links, workloads,
 //! faults and their rates. Each feature is enabled in only some seeds, so that none masks another.
 //!
-//! The scenario is a function of the seed and the run's length, and each feature has its own random
+//! The scenario is a function of the seed and the [`Swarm`], and each feature has its own random
 //! stream. Configurations are always survivable: timeouts fit the link latency, and recovery bounds
 //! fit the timeouts. This module runs nothing.
 
 pub mod explorer;
+mod fit;
 pub mod goals;
 pub mod profiles;
 mod ranges;
 pub mod requests;
+mod scale;
 #[cfg(test)]
 mod tests;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::capability::Capability;
+use crate::capability::Capabilities;
 use crate::language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
 use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
 
-use self::profiles::ProfileLines;
+use self::profiles::{ProfileLines, SwarmProfile};
+pub use self::scale::{LONG, SHORT, Scale};
 
-/// The default duration of the fault phase.
-pub const FAULTS: Duration = Duration::from_secs(60);
-
-/// How many members, by weight.
-const SIZES: [(u64, usize); 7] = [(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)];
-/// How many workloads, by weight.
-const WORKLOADS: [(u64, usize); 3] = [(5, 1), (3, 2), (2, 3)];
 /// How many nemeses, by weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
@@ -41,25 +38,18 @@ const SPARE: usize = 2;
 /// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
 const LATENCIES_US: [(u64, (u64, u64)); 4] =
     [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
-const HEARTBEATS_MS: [u64; 5] = [10, 20, 50, 100, 200];
-/// Election timeouts in heartbeats; etcd refuses fewer.
-const ELECTIONS: [u64; 3] = [5, 10, 20];
 /// Longer timeouts only make runs longer.
 const ELECTION_MS_MAX: u64 = 2_000;
 /// Database modes, by weight.
 const DATABASES: [(u64, &str); 3] = [(2, "none"), (5, "logical"), (1, "pages")];
 /// Clients' stream flow-control windows in bytes, by weight.
 const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
-/// Client timeouts in milliseconds; some exceed the member's request timeout.
-const TIMEOUTS_MS: [u64; 5] = [500, 1_000, 2_000, 5_000, 10_000];
 /// The recovery bound is this plus `RECOVERY_ELECTIONS` election timeouts: if a quorum needs all
 /// survivors and only one of three has the whole log, only one election in four succeeds.
 const RECOVERY: Duration = Duration::from_secs(10);
 const RECOVERY_ELECTIONS: u64 = 30;
 /// How all members are crashed for the final restart after convergence, by weight.
 const STARTS_AGAIN: [(u64, &str); 2] = [(2, "power-loss"), (1, "kill")];
-/// The pause between two fault phases.
-const BETWEEN: Duration = Duration::from_secs(5);
 
 /// Cluster-wide flags and their possible values; each is set in half of the seeds. Auto-compaction
 /// is periodic, because revision mode runs only every five minutes.
@@ -92,64 +82,180 @@ pub struct Drawn {
     pub features: Vec<String>,
 }
 
-/// Draws the configuration of a seed.
-pub fn draw(seed: u64, faults: Duration) -> Drawn {
-    let streams = &Streams::new(seed);
-    let timing = Timing::draw(streams);
-    let profile = profiles::of(seed);
-    let mut stream = streams.stream("swarm/size");
-    let size = match profile.map(|profile| profile.sizes) {
-        None | Some([]) => *stream.weigh(&SIZES),
-        Some(sizes) => *stream.pick(sizes),
-    };
-    let members = names(1..=size);
-    let given = profile.map(|profile| profile.expand(&members, streams)).unwrap_or_default();
-    let without = profile.map_or(&[][..], |profile| profile.without);
-    let (workloads, nemeses) = company(streams, &given, without);
-    let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
-    let (faults, phases) = given.faults.map_or((faults, drawn), |faults| (faults, 1));
+/// What scenarios are drawn for.
+#[derive(Clone)]
+pub struct Swarm {
+    /// How much they ask for.
+    pub scale: &'static Scale,
+    /// The duration of the fault phase, unless a profile has its own.
+    pub faults: Duration,
+    /// The known defects of the servers that are not worked around, as for `option reproduce=`.
+    pub reproduce: Option<String>,
+    /// What their world can do.
+    pub capabilities: Capabilities,
+    /// Whether its servers take a flag.
+    pub takes: Arc<dyn Fn(&Flag) -> bool + Send + Sync>,
+}
 
-    let mut statements = vec![Statement::Seed(seed), Statement::Option(options(streams, &timing))];
-    statements.extend(given.options);
-    let flags = flags(streams, &timing, &given.flags);
-    let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
-    if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
-        let recovery = Value::Duration(timing.recovery() + timing.corruption_check_delay(size));
-        statements.push(Statement::Option(Settings(vec![("recovery".to_owned(), recovery)])));
+impl Swarm {
+    /// For a world whose servers take every flag.
+    pub fn new(scale: &'static Scale, capabilities: Capabilities) -> Swarm {
+        let takes = Arc::new(|_: &Flag| true);
+        Swarm { scale, faults: scale.faults, reproduce: None, capabilities, takes }
     }
-    // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
-    let spare = |name| Statement::Member { name, flags: flags.clone() };
-    let hosts: Vec<Statement> = match nemeses.iter().any(|it| it.kind == "membership") {
-        true => names(size + 1..=size + SPARE).into_iter().map(spare).collect(),
-        false => Vec::new(),
-    };
-    statements.push(Statement::Cluster { members: members.clone(), sizes: Vec::new(), flags });
-    statements.extend(hosts);
-    statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-    statements.extend(workloads.iter().cloned().map(Statement::Workload));
-    statements.extend(broken(&nemeses, faults, phases));
-    statements.extend(given.acts);
-    statements.push(Statement::Do(Action::Heal(None)));
-    statements.push(Statement::Converge { within: None });
-    let ends = *streams.stream("swarm/start-again").weigh(&STARTS_AGAIN);
-    statements.extend(start_again(ends));
-    statements.push(Statement::Converge { within: None });
-    statements.extend(read_all());
-    statements.push(Statement::Check { checkers: Vec::new() });
 
-    let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
-    let mut features = features(size, &workloads, &nemeses, &timing, phases);
-    features.extend(flag_features);
-    features.extend(profile.map(|profile| format!("about {}", profile.name)));
-    let options = Options::of(&script, seed).settings;
-    for option in ["database", "wire", "client-window", "follower-reads", "read-rounds"] {
-        features.extend(options.get(option).map(|value| format!("{option} {value}")));
+    /// Draws the configuration of a seed.
+    pub fn draw(&self, seed: u64) -> Drawn {
+        let streams = &Streams::new(seed);
+        let timing = Timing::draw(streams, self.scale);
+        let (members, profile, given) = self.subject(seed, streams);
+        let (size, without) = (members.len(), profile.map_or(&[][..], |profile| profile.without));
+        let (workloads, nemeses) = self.company(streams, &given, without);
+        let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
+        let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
+
+        let mut statements = vec![Statement::Seed(seed)];
+        statements.extend(self.fit(Statement::Option(options(streams, &timing))));
+        statements.extend(given.options);
+        statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
+        let flags = self.flags(streams, &timing, &given.flags);
+        let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
+        if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
+            let recovery = Value::Duration(timing.recovery() + timing.corruption_check_delay(size));
+            statements.push(option("recovery", recovery));
+        }
+        // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
+        let spare = |name| Statement::Member { name, flags: flags.clone() };
+        let hosts: Vec<Statement> = match nemeses.iter().any(|it| it.kind == "membership") {
+            true => names(size + 1..=size + SPARE).into_iter().map(spare).collect(),
+            false => Vec::new(),
+        };
+        statements.push(Statement::Cluster { members, sizes: Vec::new(), flags });
+        statements.extend(hosts);
+        statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
+        statements.extend(self.scale.awaits_start.then(await_start).into_iter().flatten());
+        statements.extend(workloads.iter().cloned().map(Statement::Workload));
+        statements.extend(broken(&nemeses, faults, phases, self.scale.between));
+        statements.extend(given.acts);
+        statements.push(Statement::Do(Action::Heal(None)));
+        statements.push(Statement::Converge { within: None });
+        let ends = *streams.stream("swarm/start-again").weigh(&STARTS_AGAIN);
+        statements.extend(start_again(ends).filter_map(|it| self.fit(it)));
+        statements.push(Statement::Converge { within: None });
+        statements.extend(read_all());
+        statements.push(Statement::Check { checkers: Vec::new() });
+
+        let script = script(story(seed, size, &workloads, &nemeses, faults), statements);
+        let mut features = features(size, &workloads, &nemeses, &timing, phases);
+        features.extend(flag_features);
+        features.extend(profile.map(|profile| format!("about {}", profile.name)));
+        let options = Options::of(&script, seed).settings;
+        let shown = ["database", "wire", "client-window", "follower-reads", "read-rounds"];
+        for option in shown.into_iter().filter(|option| self.has_option(option)) {
+            features.extend(options.get(option).map(|value| format!("{option} {value}")));
+        }
+        Drawn { script, features }
     }
-    Drawn { script, features }
+
+    /// A seed's members, and its profile with the lines, if it has one that is possible.
+    fn subject(
+        &self,
+        seed: u64,
+        streams: &Streams,
+    ) -> (Vec<String>, Option<&'static SwarmProfile>, ProfileLines) {
+        let profile = profiles::of(seed, self.scale);
+        let mut stream = streams.stream("swarm/size");
+        let size = match profile.map(|profile| profile.sizes) {
+            None | Some([]) => *stream.weigh(self.scale.sizes),
+            Some(sizes) => *stream.pick(sizes),
+        };
+        let members = names(1..=size);
+        let given = profile.and_then(|it| self.fit_profile(it.expand(&members, streams)));
+        (members, profile.filter(|_| given.is_some()), given.unwrap_or_default())
+    }
+
+    /// The profile's workloads and nemeses, plus randomly drawn ones.
+    fn company(
+        &self,
+        streams: &Streams,
+        given: &ProfileLines,
+        without: &[&str],
+    ) -> (Vec<Named>, Vec<Named>) {
+        // Long runs get no extra workloads or nemeses.
+        let is_quiet = given.faults.is_some_and(|faults| faults > LONG.faults);
+        let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
+            let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
+                (true, _) => &[(1, 0)],
+                (false, true) => alone,
+                (false, false) => &BESIDE,
+            };
+            *streams.stream(&format!("swarm/{of}")).weigh(weights)
+        };
+        let join = |mut drawn: Vec<Named>, named: &[Named]| {
+            let is_given = |kind: &str| named.iter().any(|it| it.kind == kind);
+            drawn.retain(|it| !without.contains(&it.kind.as_str()) && !is_given(&it.kind));
+            drawn.extend(named.iter().cloned());
+            drawn
+        };
+        let count = beside(&given.workloads, self.scale.workloads, "workloads");
+        let workloads = self.named(VOCABULARY.workloads.iter(), count, streams, "swarm/workload");
+        let share = |entry: &Entry| self.scale.background.iter().find(|it| it.0 == entry.name);
+        let is_on = |entry: &&Entry| {
+            let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
+            share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
+        };
+        let (all, path) = (VOCABULARY.nemeses.iter(), "swarm/nemesis");
+        let count = beside(&given.nemeses, &NEMESES, "nemeses");
+        let drawn = self.named(all.clone().filter(|it| share(it).is_none()), count, streams, path);
+        let background = self.named(all.filter(is_on), usize::MAX, streams, path);
+        let nemeses = drawn.into_iter().chain(background).filter_map(|it| self.fit_nemesis(it));
+        (join(workloads, &given.workloads), join(nemeses.collect(), &given.nemeses))
+    }
+
+    /// Picks `count` possible entries and draws their parameters. Each entry draws its own rank and
+    /// the lowest win, so adding an entry changes only the seeds that pick it.
+    fn named<'a>(
+        &self,
+        entries: impl Iterator<Item = &'a Entry>,
+        count: usize,
+        streams: &Streams,
+        path: &str,
+    ) -> Vec<Named> {
+        let own = |entry: &Entry| format!("{path}/{}", entry.name);
+        let lots = entries.filter(|it| self.can(it));
+        let mut lots: Vec<(u64, &Entry)> =
+            lots.map(|entry| (streams.stream(&own(entry)).below(u64::MAX), entry)).collect();
+        lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
+        lots.truncate(count);
+        lots.sort_by_key(|(_, entry)| entry.name);
+        let drawn = lots.into_iter().map(|(_, entry)| Named {
+            kind: entry.name.to_owned(),
+            settings: ranges::settings(entry, self.scale, streams, &own(entry)),
+        });
+        drawn.collect()
+    }
+
+    /// Randomly drawn flags that the servers take, overridden by the profile's.
+    fn flags(&self, streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
+        let drawn = FLAGS.iter().filter_map(|(name, values)| {
+            let mut stream = streams.stream(&format!("swarm/flag/{name}"));
+            let fixed = self.scale.flags.iter().find(|(fixed, _)| fixed == name);
+            let values =
+                fixed.map(|it| it.1).or_else(|| (stream.below(2) == 0).then_some(values))?;
+            Some(Flag::new(name, stream.pick::<&str>(values)))
+        });
+        let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
+        let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
+        drawn.filter(|flag| (self.takes)(flag)).chain(given.iter().cloned()).collect()
+    }
 }
 
 fn names(numbers: RangeInclusive<usize>) -> Vec<String> {
     numbers.map(|number| format!("n{number}")).collect()
+}
+
+fn option(name: &str, value: Value) -> Statement {
+    Statement::Option(Settings(vec![(name.to_owned(), value)]))
 }
 
 fn options(streams: &Streams, timing: &Timing) -> Settings {
@@ -166,11 +272,11 @@ fn options(streams: &Streams, timing: &Timing) -> Settings {
 }
 
 /// Splits the fault time into `phases` phases, with a heal and a pause between them.
-fn broken(nemeses: &[Named], faults: Duration, phases: u32) -> Vec<Statement> {
+fn broken(nemeses: &[Named], faults: Duration, phases: u32, between: Duration) -> Vec<Statement> {
     let mut statements = Vec::new();
     for phase in 0..phases {
         if phase > 0 {
-            statements.extend([Statement::Do(Action::Heal(None)), Statement::Wait(BETWEEN)]);
+            statements.extend([Statement::Do(Action::Heal(None)), Statement::Wait(between)]);
         }
         statements.extend(nemeses.iter().cloned().map(Statement::Nemesis));
         statements.push(Statement::Run(faults / phases));
@@ -178,36 +284,16 @@ fn broken(nemeses: &[Named], faults: Duration, phases: u32) -> Vec<Statement> {
     statements
 }
 
-/// The profile's workloads and nemeses, plus randomly drawn ones.
-fn company(streams: &Streams, given: &ProfileLines, without: &[&str]) -> (Vec<Named>, Vec<Named>) {
-    // Long runs get no extra workloads or nemeses.
-    let is_quiet = given.faults.is_some_and(|faults| faults > FAULTS);
-    let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
-        let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
-            (true, _) => &[(1, 0)],
-            (false, true) => alone,
-            (false, false) => &BESIDE,
-        };
-        *streams.stream(&format!("swarm/{of}")).weigh(weights)
-    };
-    let join = |mut drawn: Vec<Named>, named: &[Named]| {
-        let is_given = |kind: &str| named.iter().any(|it| it.kind == kind);
-        drawn.retain(|it| !without.contains(&it.kind.as_str()) && !is_given(&it.kind));
-        drawn.extend(named.iter().cloned());
-        drawn
-    };
-    let count = beside(&given.workloads, &WORKLOADS, "workloads");
-    let workloads = named(VOCABULARY.workloads, count, streams, "swarm/workload");
-    let count = beside(&given.nemeses, &NEMESES, "nemeses");
-    let nemeses = named(VOCABULARY.nemeses, count, streams, "swarm/nemesis");
-    (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
-}
-
 /// Parses a built-in script fragment.
 fn read(text: &str) -> impl Iterator<Item = Statement> + use<> {
     let script = parse("swarm", text, VOCABULARY)
         .unwrap_or_else(|errors| unreachable!("what is written here is legal: {errors:?}\n{text}"));
     script.lines.into_iter().filter_map(|line| line.statement)
+}
+
+/// Waits for the first start.
+fn await_start() -> impl Iterator<Item = Statement> + use<> {
+    read("cluster n1\nexpect all ready within=60s\n").skip(1)
 }
 
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
@@ -234,24 +320,24 @@ struct Timing {
 }
 
 impl Timing {
-    fn draw(streams: &Streams) -> Timing {
+    fn draw(streams: &Streams, scale: &Scale) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let fits = |heartbeat: u64, election: u64| {
             let round_us = 2 * latency_us.1;
             let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
             is_calm && election <= ELECTION_MS_MAX
         };
-        let pairs =
-            HEARTBEATS_MS.iter().flat_map(|beat| ELECTIONS.map(|count| (*beat, beat * count)));
+        let with = |beat: u64| scale.elections.iter().map(move |count| (beat, beat * count));
+        let pairs = scale.heartbeats_ms.iter().copied().flat_map(with);
         let pairs: Vec<(u64, u64)> =
             pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
         let mut stream = streams.stream("swarm/timeouts");
-        let is_usual = stream.below(2) == 0;
+        let is_usual = stream.below(scale.usual_one_in) == 0;
         let (heartbeat_ms, election_ms) = match (is_usual, *stream.pick(&pairs)) {
             (true, _) => (100, 1_000),
             (false, drawn) => drawn,
         };
-        let timeout_ms = *streams.stream("swarm/client-timeout").pick(&TIMEOUTS_MS);
+        let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
         Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
     }
 
@@ -287,38 +373,6 @@ impl Timing {
             ("recovery".to_owned(), Value::Duration(self.recovery())),
         ])
     }
-}
-
-/// Randomly drawn flags, overridden by the profile's.
-fn flags(streams: &Streams, timing: &Timing, given: &[Flag]) -> Vec<Flag> {
-    let drawn = FLAGS.iter().filter_map(|(name, values)| {
-        let mut stream = streams.stream(&format!("swarm/flag/{name}"));
-        (stream.below(2) == 0).then(|| Flag::new(name, stream.pick::<&str>(values)))
-    });
-    let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
-    let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
-    drawn.chain(given.iter().cloned()).collect()
-}
-
-/// Picks `count` entries and draws their parameters. Each entry draws its own rank and the lowest
-/// win, so adding an entry changes only the seeds that pick it.
-fn named(entries: &[Entry], count: usize, streams: &Streams, path: &str) -> Vec<Named> {
-    let lot = |entry: &Entry| streams.stream(&format!("{path}/{}", entry.name)).below(u64::MAX);
-    let mut lots: Vec<(u64, &Entry)> =
-        entries.iter().filter(|it| is_drawn(it)).map(|entry| (lot(entry), entry)).collect();
-    lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
-    lots.truncate(count);
-    lots.sort_by_key(|(_, entry)| entry.name);
-    let drawn = lots.into_iter().map(|(_, entry)| Named {
-        kind: entry.name.to_owned(),
-        settings: ranges::settings(entry, streams, &format!("{path}/{}", entry.name)),
-    });
-    drawn.collect()
-}
-
-/// Whether swarms draw it. Only real servers have threads to stall.
-fn is_drawn(entry: &Entry) -> bool {
-    !entry.needs.contains(&Capability::Stalls)
 }
 
 fn listed(named: &[Named]) -> String {

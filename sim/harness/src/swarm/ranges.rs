@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use super::Scale;
 use crate::language::value::{Entry, Parameter, Settings, Value, ValueType};
 use crate::seed::{Draw, Stream, Streams};
 
@@ -49,6 +50,8 @@ const RANGES: &[(&str, Range)] = &[
     ("mixed.streams", Default),
     ("mixed.value", OneOf(&["0", "16", "1KB"])),
     ("power-loss.busy", OneOf(&["50%", "100%"])),
+    ("stall.sites", Range::Some),
+    ("stall.targets", OneOf(&["all", "one,all", "leader,all"])),
     ("watch.avoid", Default),
     ("watch.compact", OneOf(&["200ms..1s", "1s..5s"])),
     ("watch.require-leader", OneOf(&["50%", "100%"])),
@@ -62,11 +65,13 @@ const RANGES: &[(&str, Range)] = &[
 
 /// Draws some of the parameters of a workload or nemesis. Each has its own random stream, so adding
 /// a parameter does not affect the others.
-pub fn settings(entry: &Entry, streams: &Streams, path: &str) -> Settings {
+pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> Settings {
     let drawn = entry.parameters.iter().filter_map(|parameter| {
         let mut stream = streams.stream(&format!("{path}/{}", parameter.name));
-        let is_drawn = stream.below(2) == 0;
-        let value = value(entry.name, parameter, &mut stream);
+        let fixed = find(scale.parameters, entry.name, parameter);
+        let fixed = fixed.and_then(|choices| parameter.kind.read(stream.pick::<&str>(choices)));
+        let is_drawn = fixed.is_some() || stream.below(2) == 0;
+        let value = fixed.or_else(|| value(entry.name, parameter, &mut stream));
         let is_default = value == parameter.kind.read(parameter.default);
         let value = value.filter(|_| is_drawn && !is_default)?;
         Some((parameter.name.to_owned(), value))
@@ -74,11 +79,15 @@ pub fn settings(entry: &Entry, streams: &Streams, path: &str) -> Settings {
     Settings(drawn.collect())
 }
 
+/// What a table has for an entry's parameter.
+fn find<T: Copy>(table: &[(&str, T)], entry: &str, parameter: &Parameter) -> Option<T> {
+    let named = |name: &str| table.iter().find(|(it, _)| *it == name).map(|(_, found)| *found);
+    named(&format!("{entry}.{}", parameter.name)).or_else(|| named(parameter.name))
+}
+
 /// Draws a value; `None` leaves the parameter unset.
 fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
-    let own = format!("{entry}.{}", parameter.name);
-    let find = |name: &str| RANGES.iter().find(|(it, _)| *it == name).map(|(_, range)| *range);
-    match find(&own).or_else(|| find(parameter.name)) {
+    match find(RANGES, entry, parameter) {
         Some(OneOf(choices)) => {
             let chosen = *stream.pick(choices);
             // Another entry's parameter of this name may be of another kind.
@@ -140,6 +149,7 @@ fn some(words: &[&str], stream: &mut Stream) -> Value {
 mod tests {
     use super::*;
     use crate::run::VOCABULARY;
+    use crate::swarm::{LONG, SHORT};
 
     /// Parameters of kinds that the table does not name.
     const UNKNOWN: Entry = Entry {
@@ -168,13 +178,14 @@ mod tests {
     };
 
     fn drawn(entry: &Entry, seeds: u64) -> Vec<Settings> {
-        (0..seeds).map(|seed| settings(entry, &Streams::new(seed), "test")).collect()
+        (0..seeds).map(|seed| settings(entry, &LONG, &Streams::new(seed), "test")).collect()
     }
 
     #[test]
     fn every_value_in_the_table_is_valid_for_its_parameter() {
         let all = VOCABULARY.workloads.iter().chain(VOCABULARY.nemeses);
-        for (name, range) in RANGES {
+        let fixed = SHORT.parameters.iter().map(|(name, choices)| (*name, OneOf(choices)));
+        for (name, range) in RANGES.iter().copied().chain(fixed) {
             let named: Vec<Parameter> = match name.split_once('.') {
                 Some((kind, own)) => {
                     let entry = all.clone().find(|entry| entry.name == kind);
@@ -185,12 +196,12 @@ mod tests {
                     .clone()
                     .flat_map(|it| it.parameters)
                     .copied()
-                    .filter(|it| it.name == *name)
+                    .filter(|it| it.name == name)
                     .collect(),
             };
             assert!(!named.is_empty(), "nothing has {name}");
             let OneOf(choices) = range else { continue };
-            for choice in *choices {
+            for choice in choices {
                 let fits = named.iter().any(|it| it.kind.read(choice).is_some());
                 assert!(fits, "{name}={choice}");
             }

@@ -1,18 +1,36 @@
 //! Generated scenarios are valid, canonical and deterministic, for thousands of seeds.
 
 use super::*;
-use crate::language::parse;
+use crate::capability::Capability;
+use crate::language::{needs, parse};
 use crate::run::planned_seed;
 
 const SEEDS: u64 = 2_000;
 
+/// A swarm for a world that lacks only these capabilities.
+fn without(scale: &'static Scale, lacking: &[Capability]) -> Swarm {
+    let mut capabilities = Capabilities::of(Capability::ALL);
+    lacking.iter().for_each(|it| capabilities.deny(*it, "it is a test"));
+    Swarm::new(scale, capabilities)
+}
+
+/// A swarm for simulated members.
+pub fn simulated() -> Swarm {
+    without(&LONG, &[Capability::RealProcesses, Capability::Stalls])
+}
+
+/// A swarm for real servers in a simulation.
+fn short() -> Swarm {
+    without(&SHORT, &[Capability::Internals, Capability::MessageClasses])
+}
+
 fn drawn() -> impl Iterator<Item = (u64, Drawn)> {
-    (0..SEEDS).map(|seed| (seed, draw(seed, FAULTS)))
+    (0..SEEDS).map(|seed| (seed, simulated().draw(seed)))
 }
 
 #[test]
 fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
-    for (seed, drawn) in drawn() {
+    for (seed, drawn) in drawn().chain((0..SEEDS).map(|seed| (seed, short().draw(seed)))) {
         let text = drawn.script.to_string();
         let read = parse("drawn", &text, VOCABULARY).unwrap_or_else(|errors| {
             panic!("seed {seed}: {}\n{text}", errors.first().expect("an error"))
@@ -27,8 +45,8 @@ fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
 
 #[test]
 fn drawing_is_a_function_of_the_seed() {
-    let one: Vec<Drawn> = (0..200).map(|seed| draw(seed, FAULTS)).collect();
-    let backwards = (0..200).rev().map(|seed| draw(seed, FAULTS));
+    let one: Vec<Drawn> = (0..200).map(|seed| simulated().draw(seed)).collect();
+    let backwards = (0..200).rev().map(|seed| simulated().draw(seed));
     let mut other: Vec<Drawn> = backwards.collect();
     other.reverse();
     assert_eq!(one, other);
@@ -45,7 +63,7 @@ fn every_kind_is_drawn_with_others_and_alone() {
         kinds.map(str::to_owned).collect()
     };
     for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
-        for entry in entries.iter().filter(|entry| is_drawn(entry)) {
+        for entry in entries.iter().filter(|entry| simulated().can(entry)) {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
             let with: Vec<Vec<String>> = with.collect();
@@ -82,7 +100,7 @@ fn the_features_of_a_swarm_are_spread() {
 #[test]
 fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
     for (seed, _) in drawn() {
-        let timing = Timing::draw(&Streams::new(seed));
+        let timing = Timing::draw(&Streams::new(seed), &LONG);
         let round_us = 2 * timing.latency_us.1;
         assert!(timing.heartbeat_ms * 1_000 >= round_us, "seed {seed}");
         assert!(timing.election_ms >= 5 * timing.heartbeat_ms, "seed {seed}");
@@ -94,8 +112,8 @@ fn timeouts_fit_the_links_and_recovery_fits_the_timeouts() {
 #[test]
 fn faults_last_as_long_as_asked() {
     for seed in 0..200 {
-        let drawn = draw(seed, Duration::from_secs(10));
-        let profile = profiles::of(seed);
+        let drawn = Swarm { faults: Duration::from_secs(10), ..simulated() }.draw(seed);
+        let profile = profiles::of(seed, &LONG);
         let given = profile.map(|it| it.expand(&names(1..=3), &Streams::new(seed)));
         if given.is_some_and(|given| given.faults.is_some()) {
             continue;
@@ -122,4 +140,49 @@ fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
         assert_eq!((converged, heal.as_str()), (2, "heal"), "seed {seed}");
         assert!(all.starts_with("get "), "seed {seed}: {all}");
     }
+}
+
+#[test]
+fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
+    use Capability::*;
+    let refused = ["compaction-batch-limit", "feature-gates", "compat-version"];
+    let lacking = [Internals, MessageClasses, PowerLoss, Backups, RangeStream, DiskFaults];
+    for scale in [&LONG, &SHORT] {
+        let takes = Arc::new(move |flag: &Flag| !refused.contains(&flag.name.as_str()));
+        let swarm = Swarm { takes, ..without(scale, &lacking) };
+        for seed in 0..SEEDS / 2 {
+            let script = swarm.draw(seed).script;
+            let text = script.to_string();
+            assert!(parse("drawn", &text, VOCABULARY).is_ok(), "{text}");
+            assert!(
+                needs(&script, VOCABULARY).all(|it| !lacking.contains(&it.capability)),
+                "{text}"
+            );
+            assert!(refused.iter().chain(&["database="]).all(|it| !text.contains(it)), "{text}");
+            let mut crashes = text.lines().filter(|line| line.starts_with("nemesis kill-at"));
+            assert!(crashes.all(|it| it.contains(" at=") && !it.contains("votes")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn short_runs_are_short_and_most_have_stalls() {
+    let mut stalled = 0;
+    for seed in 0..500 {
+        let Drawn { script, features } = short().draw(seed);
+        stalled += usize::from(features.iter().any(|it| it == "nemesis stall"));
+        let (mut lasts, mut latest) = (Duration::ZERO, Duration::ZERO);
+        for (_, statement) in script.statements() {
+            match statement {
+                Statement::Run(time) | Statement::Wait(time) => lasts += *time,
+                Statement::Nemesis(it) => match it.settings.get("every") {
+                    Some(Value::Span(_, high)) => latest = latest.max(*high),
+                    _ => panic!("the default is too rare:\n{script}"),
+                },
+                _ => {}
+            }
+        }
+        assert!((5..=16).contains(&lasts.as_secs()) && latest.as_secs() <= 3, "{script}");
+    }
+    assert!((375..475).contains(&stalled), "{stalled}");
 }

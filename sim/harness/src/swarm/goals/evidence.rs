@@ -47,7 +47,7 @@ impl<'a> Evidence<'a> {
     pub fn new(run: &'a RunRecord) -> Evidence<'a> {
         let committed = run.internals.committed.iter();
         let committed = committed.filter_map(|entry| Some((entry.op?, entry.at)));
-        let leads = run.internals.raft.iter().filter(|state| state.role == RaftRole::Leader);
+        let leads = run.raft_states().iter().filter(|state| state.role == RaftRole::Leader);
         let lasting = lasting_faults(&run.history.nemesis_events);
         let faults = |kind| lasting.iter().filter(|it| it.fault.kind == kind).copied().collect();
         Evidence {
@@ -126,7 +126,7 @@ impl<'a> Evidence<'a> {
 
     /// The first matching change of a member's raft state, within one incarnation.
     pub fn raft_step(&self, predicate: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
-        pairs(&self.run.internals.raft, |state| state.member)
+        pairs(self.run.raft_states(), |state| state.member)
             .find(|(before, after)| {
                 before.incarnation == after.incarnation && predicate(before, after)
             })
@@ -176,7 +176,7 @@ fn pairs<T>(all: &[T], whose: fn(&T) -> MemberIndex) -> impl Iterator<Item = (&T
 fn leaderships(run: &RunRecord) -> Vec<Leadership> {
     let mut open: BTreeMap<MemberIndex, Leadership> = BTreeMap::new();
     let mut leaderships = Vec::new();
-    for state in &run.internals.raft {
+    for state in run.raft_states() {
         let leads = state.role == RaftRole::Leader;
         let goes_on = open.get(&state.member).is_some_and(|it| leads && it.term == state.term);
         if goes_on {

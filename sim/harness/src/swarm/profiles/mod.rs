@@ -8,19 +8,36 @@
 //! options replace drawn ones of the same name. All other statements run after the faults, before
 //! the final recovery.
 
+mod short;
 mod table;
 
 use std::time::Duration;
 
+pub use self::short::SHORT_PROFILES;
 pub use self::table::PROFILES;
-use super::read;
+use super::{Scale, read};
 use crate::language::ast::{Flag, Named, Statement};
 use crate::seed::{Draw, Streams};
 
-/// The number of seeds without a profile in each rotation.
-const FREE: usize = 11;
+/// Default values for a profile's fields.
+const PLAIN: SwarmProfile =
+    SwarmProfile { name: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
+
+/// Nemeses that may leave fewer members behind than a cluster began with.
+const LOSSES: &[&str] = &[
+    "membership",
+    "rot",
+    "damaged-files",
+    "lies",
+    "roll-back",
+    "lost-files",
+    "read-only",
+    // Unsynced data is lost in a later power loss.
+    "sync-error",
+];
 
 /// A combination of features for a seed to focus on.
+#[derive(Debug)]
 pub struct SwarmProfile {
     /// Its name in a seed's feature list.
     pub name: &'static str,
@@ -53,11 +70,12 @@ pub struct ProfileLines {
 }
 
 /// A seed's profile, if any. Subjects rotate, so a few dozen consecutive seeds cover all of them.
-pub fn of(seed: u64) -> Option<&'static SwarmProfile> {
-    let most = PROFILES.iter().map(|profile| profile.turns).max().unwrap_or(0);
-    let rounds = (0..most).flat_map(|round| PROFILES.iter().filter(move |it| it.turns > round));
+pub fn of(seed: u64, scale: &Scale) -> Option<&'static SwarmProfile> {
+    let all = scale.profiles;
+    let most = all.iter().map(|profile| profile.turns).max().unwrap_or(0);
+    let rounds = (0..most).flat_map(|round| all.iter().filter(move |it| it.turns > round));
     let turns: Vec<&SwarmProfile> = rounds.collect();
-    turns.get((seed % (turns.len() + FREE) as u64) as usize).copied()
+    turns.get((seed % (turns.len() + scale.free) as u64) as usize).copied()
 }
 
 impl SwarmProfile {

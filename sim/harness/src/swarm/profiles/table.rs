@@ -1,25 +1,8 @@
-//! All profiles. Long because it is one list, which seeds rotate through.
+//! The profiles of long runs. Long because it is one list, which seeds rotate through.
 
-use super::SwarmProfile;
+use super::{LOSSES, PLAIN, SwarmProfile};
 
-/// Default values for a profile's fields.
-const PLAIN: SwarmProfile =
-    SwarmProfile { name: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
-
-/// Nemeses that may leave fewer members behind than a cluster began with.
-const LOSSES: &[&str] = &[
-    "membership",
-    "rot",
-    "damaged-files",
-    "lies",
-    "roll-back",
-    "lost-files",
-    "read-only",
-    // Unsynced data is lost in a later power loss.
-    "sync-error",
-];
-
-/// All profiles.
+/// All profiles of long runs.
 pub const PROFILES: &[SwarmProfile] = &[
     SwarmProfile {
         name: "snapshots on their way",

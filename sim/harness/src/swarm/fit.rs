@@ -1,0 +1,97 @@
+//! Keeps a generated scenario to what its world and servers can do, so that no seed is skipped.
+
+use super::Swarm;
+use super::profiles::ProfileLines;
+use crate::capability::Capability;
+use crate::fault::CrashTrigger;
+use crate::language::ast::{Flag, Named, Statement};
+use crate::language::value::{Entry, Settings, Value};
+use crate::language::{CRASH_TRIGGERS, flags, statement_needs};
+use crate::run::VOCABULARY;
+
+/// The options that say how simulated members are built.
+const OF_MEMBERS: [&str; 5] = ["database", "wire", "wal-segment", "follower-reads", "read-rounds"];
+
+impl Swarm {
+    fn has(&self, capability: Capability) -> bool {
+        self.capabilities.has(capability)
+    }
+
+    /// Whether an option of the run means anything in the world.
+    pub(super) fn has_option(&self, name: &str) -> bool {
+        self.has(Capability::Internals) || !OF_MEMBERS.contains(&name)
+    }
+
+    /// Whether the world can run a workload or nemesis.
+    pub(super) fn can(&self, entry: &Entry) -> bool {
+        entry.needs.iter().all(|need| self.has(*need))
+    }
+
+    /// What remains of a profile; nothing if its scripted lines, which depend on each other and on
+    /// its flags, are impossible.
+    pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Option<ProfileLines> {
+        let count = given.flags.len();
+        given.flags.retain(|flag| (self.takes)(flag));
+        given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
+        given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
+        given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
+        given.acts = given.acts.into_iter().filter_map(|it| self.fit(it)).collect();
+        let mut needs = given.acts.iter().flat_map(|it| statement_needs(it, VOCABULARY));
+        let has_flags = given.acts.is_empty() || given.flags.len() == count;
+        (has_flags && needs.all(|need| self.has(need))).then_some(given)
+    }
+
+    /// A statement without the settings that the world lacks; nothing if that leaves no sense.
+    pub(super) fn fit(&self, statement: Statement) -> Option<Statement> {
+        match statement {
+            Statement::Option(Settings(mut options)) => {
+                options.retain(|(name, _)| self.has_option(name));
+                (!options.is_empty()).then_some(Statement::Option(Settings(options)))
+            }
+            Statement::Workload(workload) => Some(Statement::Workload(self.fit_workload(workload))),
+            Statement::Nemesis(nemesis) => self.fit_nemesis(nemesis).map(Statement::Nemesis),
+            other => Some(other),
+        }
+    }
+
+    fn fit_workload(&self, mut workload: Named) -> Named {
+        if !self.has(Capability::RangeStream) {
+            workload.settings.0.retain(|(name, _)| name != "streams");
+        }
+        workload
+    }
+
+    /// A nemesis with only the choices that are possible. A power loss becomes a kill.
+    pub(super) fn fit_nemesis(&self, mut nemesis: Named) -> Option<Named> {
+        if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
+            "kill".clone_into(&mut nemesis.kind);
+            nemesis.settings.0.retain(|(name, _)| name != "busy");
+        }
+        let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
+        let all = nemesis.settings.clone().with_defaults(entry.parameters);
+        for (name, value) in all.0 {
+            let Value::Words(mut words) = value else { continue };
+            let count = words.len();
+            words.retain(|word| self.can_choose(&name, word));
+            if words.is_empty() {
+                return None;
+            } else if words.len() < count {
+                nemesis.settings.0.retain(|(other, _)| *other != name);
+                nemesis.settings.0.push((name, Value::Words(words)));
+            }
+        }
+        self.can(entry).then_some(nemesis)
+    }
+
+    /// Whether a nemesis may draw this word for a parameter.
+    fn can_choose(&self, parameter: &str, word: &str) -> bool {
+        let is_message = |(name, trigger): &(&str, CrashTrigger)| {
+            *name == word && matches!(trigger, CrashTrigger::Send(_))
+        };
+        match parameter {
+            "at" => self.has(Capability::MessageClasses) || !CRASH_TRIGGERS.iter().any(is_message),
+            "flags" => !flags::is_flag(word) || (self.takes)(&Flag::new(word, "1")),
+            _ => true,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! How much a generated scenario asks for. That depends on what a simulated second costs.
+
+use std::time::Duration;
+
+use super::profiles::{PROFILES, SHORT_PROFILES, SwarmProfile};
+
+/// The tables from which scenarios are drawn.
+#[derive(Debug)]
+pub struct Scale {
+    /// The default duration of the fault phase.
+    pub faults: Duration,
+    /// The pause between two fault phases.
+    pub(super) between: Duration,
+    /// Clients and faults begin when the cluster is ready, and not while it starts.
+    pub(super) awaits_start: bool,
+    /// The subjects that seeds rotate through.
+    pub(super) profiles: &'static [SwarmProfile],
+    /// The number of seeds without a profile in each rotation.
+    pub(super) free: usize,
+    /// How many members, by weight.
+    pub(super) sizes: &'static [(u64, usize)],
+    /// How many workloads, by weight.
+    pub(super) workloads: &'static [(u64, usize)],
+    /// Heartbeat intervals and election timeouts in heartbeats; etcd refuses fewer than 5.
+    pub(super) heartbeats_ms: &'static [u64],
+    pub(super) elections: &'static [u64],
+    /// One seed in so many keeps etcd's default timeouts.
+    pub(super) usual_one_in: u64,
+    /// Client timeouts in milliseconds.
+    pub(super) timeouts_ms: &'static [u64],
+    /// Flags that every seed has, with their values.
+    pub(super) flags: &'static [(&'static str, &'static [&'static str])],
+    /// Parameters that are always drawn, by name or by `kind.name`, with their values.
+    pub(super) parameters: &'static [(&'static str, &'static [&'static str])],
+    /// Nemeses that run beside the others, each with its share of 10,000 seeds.
+    pub(super) background: &'static [(&'static str, u32)],
+}
+
+/// A minute of faults, at up to thousands of requests a second.
+pub static LONG: Scale = Scale {
+    faults: Duration::from_secs(60),
+    between: Duration::from_secs(5),
+    awaits_start: false,
+    profiles: PROFILES,
+    free: 11,
+    sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
+    workloads: &[(5, 1), (3, 2), (2, 3)],
+    heartbeats_ms: &[10, 20, 50, 100, 200],
+    elections: &[5, 10, 20],
+    usual_one_in: 2,
+    // Some exceed the member's request timeout.
+    timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
+    flags: &[],
+    parameters: &[],
+    background: &[],
+};
+
+/// A few seconds of dense faults, for a world in which a request costs milliseconds. Short election
+/// timeouts and frequent snapshots make the most of them.
+pub static SHORT: Scale = Scale {
+    faults: Duration::from_secs(8),
+    between: Duration::from_secs(1),
+    awaits_start: true,
+    profiles: SHORT_PROFILES,
+    free: 7,
+    sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
+    workloads: &[(2, 1), (1, 2)],
+    heartbeats_ms: &[20, 50],
+    elections: &[5, 10],
+    usual_one_in: 6,
+    timeouts_ms: &[500, 1_000, 2_000],
+    flags: &[("snapshot-count", &["10", "20", "50", "200"])],
+    parameters: &[
+        ("clients", &["2", "4", "8"]),
+        ("every", &["100ms..500ms", "200ms..1s", "500ms..2s", "1s..3s"]),
+        ("for", &["20ms..200ms", "100ms..1s", "500ms..2s", "1s..3s"]),
+        ("rate", &["20/s", "50/s", "100/s"]),
+        ("kubernetes.compact", &["200ms..1s", "2s..3s"]),
+        ("lease.ttl", &["1s..2s", "2s..5s"]),
+        ("stall.every", &["10ms..100ms"]),
+        ("stall.for", &["1s..3s", "3s..10s"]),
+    ],
+    background: &[("stall", 8_500)],
+};

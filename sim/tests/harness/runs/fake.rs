@@ -225,6 +225,7 @@ impl Hosts for FakeWorld {
         let puppet = &self.puppets[member];
         let ready = puppet.running && !puppet.paused && leader.is_some();
         MemberStatus {
+            is_stale: false,
             running: puppet.running,
             ready,
             leader: leader.filter(|_| ready),

@@ -69,7 +69,11 @@ fn every_documented_example_is_valid() {
 
 #[test]
 fn plans_replay_their_runs_event_for_event() {
-    for name in ["process/crash-loop", "process/power-loss-all", "partition/one-way-under-load"] {
+    for name in [
+        "process/kills/crash-loop",
+        "process/power/power-loss-all",
+        "partition/cuts/one-way-under-load",
+    ] {
         let text = std::fs::read_to_string(root().join(format!("{name}.scenario")));
         let first = simulate(name, &script(name, &text.expect("it is shipped")), 2);
         let plan = script("plan", &first.plan);

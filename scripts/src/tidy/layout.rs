@@ -62,7 +62,7 @@ fn push(findings: &mut Vec<Finding>, path: &str, rule: &'static str, message: St
     findings.push(Finding { path: path.to_owned(), line: 0, rule, message });
 }
 
-/// Reports folders with Rust sources that have too many files and subfolders.
+/// Reports folders that have too many files and subfolders, besides the README that lists them.
 fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
     let mut folders: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for path in tree.sizes.keys() {
@@ -72,8 +72,8 @@ fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
         }
     }
     for (folder, entries) in folders {
-        let count = entries.len();
-        if count > ENTRIES_MAX && entries.iter().any(|entry| entry.ends_with(".rs")) {
+        let count = entries.iter().filter(|entry| **entry != "README.md").count();
+        if count > ENTRIES_MAX {
             let message =
                 format!("{count} entries, {ENTRIES_MAX} are allowed: make folders by subject");
             push(findings, folder, "folder-size", message);

@@ -32,7 +32,9 @@ const FOREIGN: &[&str] = &[
 
 /// Checks every document and comment.
 pub fn check(tree: &Tree, findings: &mut Vec<Finding>) {
-    let known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
+    let scenarios: Vec<String> = tree.sizes.keys().filter_map(|path| scenario(path)).collect();
+    let mut known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
+    known.extend(scenarios.iter().map(String::as_str));
     let folders: BTreeSet<&str> =
         tree.sizes.keys().flat_map(|path| path.rsplit('/').skip(1)).collect();
     let roots: BTreeSet<&str> =
@@ -67,6 +69,12 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
         .chain(stems)
         .chain([path])
         .flat_map(|whole| whole.match_indices('/').map(|(at, _)| &whole[at + 1..]).chain([whole]))
+}
+
+/// The name of a scenario in a folder within its group, which leaves that folder out.
+fn scenario(path: &str) -> Option<String> {
+    let (group, rest) = path.strip_prefix("scenarios/")?.split_once('/')?;
+    Some(format!("{group}/{}", rest.strip_suffix(".scenario")?.rsplit_once('/')?.1))
 }
 
 /// The prose of a document, or the lines of another file that are comments, numbered from 1.

@@ -1,7 +1,11 @@
 //! Finds scenarios: in the nearest `scenarios` folder in or above the current directory, or else
 //! embedded in the binary. Also loads named files: a scenario, a plan, or a run's record or page,
 //! which contain its plan.
+//!
+//! A scenario's name is its group, which is the first folder, and its file's stem. Folders in
+//! between sort a large group by subject, and a scenario can move among them under the same name.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -15,7 +19,7 @@ use detsim::language::ast::{Expect, Statement};
 use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::Registry;
 
-/// The scenarios embedded at build time, by name.
+/// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
 
 /// Maximum number of errors reported per file.
@@ -86,8 +90,41 @@ impl Loaded {
 /// The available scenarios.
 #[derive(Debug)]
 pub struct Library {
-    /// Names and sources, sorted by name.
-    entries: Vec<(String, Text)>,
+    /// Sorted by name.
+    entries: Vec<Entry>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    /// `disk/full`; the path if another scenario of the group has the same stem.
+    name: String,
+    /// Below the library's folder, without the extension: `disk/space/full`.
+    path: String,
+    text: Text,
+}
+
+impl Entry {
+    /// Whether this is its name or its path, or a folder above it.
+    fn is_selected_by(&self, selected: &str) -> bool {
+        self.name == selected || Path::new(&self.path).starts_with(selected) && !selected.is_empty()
+    }
+
+    fn load(&self) -> Result<Loaded, Usage> {
+        match &self.text {
+            Text::File(path) => load_file(&self.name, path),
+            Text::Embedded(text) => {
+                load(&self.name, &format!("scenarios/{}.scenario", self.path), text)
+            }
+        }
+    }
+}
+
+/// A path without the folders between its first and its last part.
+fn name_of(path: &str) -> String {
+    match (path.split_once('/'), path.rsplit_once('/')) {
+        (Some((group, _)), Some((_, stem))) => format!("{group}/{stem}"),
+        _ => path.to_owned(),
+    }
 }
 
 #[derive(Debug)]
@@ -110,45 +147,54 @@ impl Library {
     /// The scenarios that were shipped with the binary.
     pub fn embedded() -> Library {
         let embedded =
-            EMBEDDED.iter().map(|(name, text)| ((*name).to_owned(), Text::Embedded(text)));
-        Library::sorted(embedded.collect())
+            EMBEDDED.iter().map(|(path, text)| ((*path).to_owned(), Text::Embedded(text)));
+        Library::named(embedded.collect())
     }
 
     /// The scenarios in and below `root`.
     pub fn in_folder(root: &Path) -> Library {
         let mut entries = Vec::new();
         collect(root, root, &mut entries);
-        Library::sorted(entries)
+        Library::named(entries)
     }
 
-    fn sorted(mut entries: Vec<(String, Text)>) -> Library {
-        entries.sort_by(|one, other| one.0.cmp(&other.0));
+    fn named(by_path: Vec<(String, Text)>) -> Library {
+        let mut namesakes: BTreeMap<String, usize> = BTreeMap::new();
+        for (path, _) in &by_path {
+            *namesakes.entry(name_of(path)).or_default() += 1;
+        }
+        let entry = |(path, text): (String, Text)| {
+            let name = name_of(&path);
+            Entry { name: if namesakes[&name] == 1 { name } else { path.clone() }, path, text }
+        };
+        let mut entries: Vec<Entry> = by_path.into_iter().map(entry).collect();
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
         Library { entries }
     }
 
     /// The scenarios' names.
     pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
-        self.entries.iter().map(|(name, _)| name.as_str())
+        self.entries.iter().map(|entry| entry.name.as_str())
     }
 
     /// The scenario files; empty for embedded scenarios.
     pub fn files(&self) -> Vec<PathBuf> {
-        let files = self.entries.iter().filter_map(|(_, text)| match text {
+        let files = self.entries.iter().filter_map(|entry| match &entry.text {
             Text::File(path) => Some(path.clone()),
             Text::Embedded(_) => None,
         });
         files.collect()
     }
 
-    /// Loads scenarios by name, group (the part before the slash), file or folder; all if none is
-    /// named.
+    /// Loads scenarios by name, group (the part before the slash), subject (`planted/raft`), file
+    /// or folder; all if none is named.
     ///
     /// # Errors
     ///
     /// If a name matches nothing, or a script cannot be read or has errors.
     pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
         if sought.is_empty() {
-            return self.entries.iter().map(|(name, text)| load(name, text)).collect();
+            return self.entries.iter().map(Entry::load).collect();
         }
         let mut selected = Vec::new();
         for sought in sought {
@@ -175,14 +221,12 @@ impl Library {
         // The user's folder may be named like a group.
         let files = Library::in_folder(Path::new(selected)).files();
         if !files.is_empty() {
-            let load = |path: PathBuf| load(&path.display().to_string(), &Text::File(path));
+            let load = |path: PathBuf| load_file(&path.display().to_string(), &path);
             return files.into_iter().map(load).collect();
         }
-        let group = format!("{}/", selected.trim_end_matches('/'));
         let named_in = |library: &Library| -> Result<Vec<Loaded>, Usage> {
-            let entries = library.entries.iter();
-            let found = entries.filter(|(name, _)| name == selected || name.starts_with(&group));
-            found.map(|(name, text)| load(name, text)).collect()
+            let found = library.entries.iter().filter(|entry| entry.is_selected_by(selected));
+            found.map(Entry::load).collect()
         };
         let found = named_in(self)?;
         if !found.is_empty() {
@@ -190,7 +234,7 @@ impl Library {
         }
         let path = Path::new(selected);
         if path.is_file() {
-            return Ok(vec![load(selected, &Text::File(path.to_owned()))?]);
+            return Ok(vec![load_file(selected, path)?]);
         }
         // A folder of the user's own scenarios does not hide the shipped ones.
         let shipped = named_in(&Library::embedded())?;
@@ -225,18 +269,16 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     }
 }
 
-fn load(name: &str, text: &Text) -> Result<Loaded, Usage> {
-    let (file, text) = match text {
-        Text::Embedded(text) => (format!("scenarios/{name}.scenario"), (*text).to_owned()),
-        Text::File(path) => {
-            let text = std::fs::read_to_string(path)
-                .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
-            (shown(path), planned(path, text)?)
-        }
-    };
-    let script = read(&file, &text)?;
-    refuse_idle(&file, &script, registry().vocabulary())
-        .map_err(|errors| syntax_errors(&file, &errors))?;
+fn load_file(name: &str, path: &Path) -> Result<Loaded, Usage> {
+    let text = std::fs::read_to_string(path)
+        .map_err(|error| Usage(format!("{}: {error}", path.display())))?;
+    load(name, &shown(path), &planned(path, text)?)
+}
+
+fn load(name: &str, file: &str, text: &str) -> Result<Loaded, Usage> {
+    let script = read(file, text)?;
+    refuse_idle(file, &script, registry().vocabulary())
+        .map_err(|errors| syntax_errors(file, &errors))?;
     Ok(Loaded::new(name, script))
 }
 
@@ -285,6 +327,28 @@ pub fn shown(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn folders_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
+        let paths = ["alone", "a/b", "a/x/c", "a/x/d", "a/y/d", "a/xx/e", "b/x/c"];
+        let entries = paths.map(|path| (path.to_owned(), Text::Embedded("cluster n1\nstart n1\n")));
+        let library = Library::named(entries.into());
+        let selected = |sought: &str| {
+            let found = library.entries.iter().filter(|entry| entry.is_selected_by(sought));
+            found.map(|entry| entry.name.as_str()).collect::<Vec<_>>()
+        };
+        assert_eq!(selected("a"), ["a/b", "a/c", "a/e", "a/x/d", "a/y/d"]);
+        assert_eq!(selected("a/x/"), ["a/c", "a/x/d"]);
+        assert_eq!((selected("a/c"), selected("a/x/c")), (vec!["a/c"], vec!["a/c"]));
+        assert!(selected("a/d").is_empty() && selected("").is_empty());
+    }
+
+    #[test]
+    fn every_shipped_scenario_is_named_by_its_group_and_its_stem() {
+        for name in Library::embedded().names() {
+            assert_eq!(name.matches('/').count(), 1, "{name}");
+        }
+    }
 
     #[test]
     fn the_number_of_reported_errors_is_capped() {

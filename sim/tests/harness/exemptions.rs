@@ -24,9 +24,11 @@ fn simulate(text: &str, seed: u64) -> RunRecord {
 }
 
 fn scenario(exemption: Exemption) -> String {
-    let file = format!("../scenarios/exemptions/{}.scenario", exemption.name());
-    let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(&file));
-    text.unwrap_or_else(|error| panic!("{file}: {error}"))
+    let group = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/exemptions");
+    let file = format!("{}.scenario", exemption.name());
+    let mut subjects = std::fs::read_dir(group).expect("the folder is there").flatten();
+    let text = subjects.find_map(|it| std::fs::read_to_string(it.path().join(&file)).ok());
+    text.unwrap_or_else(|| panic!("no folder of scenarios/exemptions has {file}"))
 }
 
 fn findings(record: &RunRecord, selection: &Selection) -> Vec<Finding> {

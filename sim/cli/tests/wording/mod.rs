@@ -48,13 +48,10 @@ fn read(workdir: &Workdir, arguments: &[&str]) -> String {
 /// The shipped scenarios that expect a finding, by name, without the lines that excuse findings.
 fn failing() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
-    let folders = std::fs::read_dir(root).unwrap().filter_map(|it| it.ok()?.path().read_dir().ok());
     let mut found = Vec::new();
-    for path in folders.flatten().map(|entry| entry.unwrap().path()) {
-        let script = std::fs::read_to_string(&path).unwrap_or_default();
-        if path.extension().is_some_and(|it| it == "scenario")
-            && script.contains("\nexpect finding")
-        {
+    for path in detsim_campaign::library::Library::in_folder(&root).files() {
+        let script = std::fs::read_to_string(&path).unwrap();
+        if script.contains("\nexpect finding") {
             let excuses = |it: &&str| it.starts_with("expect finding") || it.starts_with("allow ");
             let lines: Vec<&str> = script.lines().filter(|it| !excuses(it)).collect();
             found.push((path.file_name().unwrap().to_string_lossy().into(), lines.join("\n")));

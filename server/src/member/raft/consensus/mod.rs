@@ -279,7 +279,7 @@ impl Consensus {
 
     /// Whether a leader's messages must wait for its disk. A sole voter wins a term before it is
     /// durable, and would win it again after a crash: its learners could get two entries with the
-    /// same index and term (`findings/raft/raft-term-led-twice.sh`).
+    /// same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
         let oldest = self.outstanding.front().map_or(LogNumber(self.next_number), |it| it.number);
         let is_unsaved = oldest <= self.term_write && !self.defect.is(Defect::RaftUnsavedTerm);
@@ -452,7 +452,7 @@ impl Consensus {
     }
 
     /// With one voter left, raft-rs assumes that it is the leader and skips the quorum check, even
-    /// if the leader was removed and replaced (`findings/raft/raft-removed-leader-reads.sh`).
+    /// if the leader was removed and replaced (`findings/raft/rust/raft-removed-leader-reads.sh`).
     fn may_confirm_reads(&self) -> bool {
         !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
     }

@@ -2,7 +2,7 @@
 //!
 //! raft-rs identifies them by the sender's ID for the request, and counts acknowledgements of one
 //! request for a later one with the same ID, even if the leader was replaced in between
-//! (`findings/raft/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
+//! (`findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
 //! ID. So the leader appends a unique number to each request, and strips it from the response.
 
 use raft::eraftpb::{Message, MessageType};

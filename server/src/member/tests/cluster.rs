@@ -1,39 +1,25 @@
-//! A minimal in-memory cluster for tests: messages arrive at once, logs and databases are durable
-//! at once, and time advances only when a test says so.
+//! A minimal in-memory cluster of nodes for tests: messages arrive at once, logs and databases are
+//! durable at once, and time advances only when a test says so.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use raft::eraftpb::MessageType;
 
-use super::storage::database::{self, Database};
+use super::host::Host;
 use crate::api::{ApiError, Request, Response};
 use crate::config::{ClusterState, Config};
+use crate::driver::disk::DiskEvent;
 use crate::id::{CallId, MemberId, RequestId, StreamId};
-use crate::member::Member;
 use crate::member::io::{
-    CallOptions, Credentials, Input, Output, Outputs, PeerCall, PeerCallError, PeerChange,
-    StreamItem, StreamKind,
+    CallOptions, Credentials, Input, Output, PeerCall, PeerCallError, PeerChange, StreamItem,
+    StreamKind,
 };
 use crate::message::RaftMessage;
 use crate::proto::etcdserverpb as pb;
 use crate::report::Stop;
-use crate::storage::log::{LogImage, LogReceipt, LogWrite};
 use crate::storage::schema::DatabaseImage;
 use crate::time::{Monotonic, Now, Wall};
-
-pub(super) struct Host {
-    pub member: Member,
-    pub log: Option<LogImage>,
-    pub stop: Option<Stop>,
-    pub lines: Vec<String>,
-    pub is_ready: bool,
-    /// Writes are not confirmed while this is set.
-    pub is_hung: bool,
-    /// The driver's database, if it keeps one.
-    pub database: Option<Database>,
-    pub staged: VecDeque<crate::storage::log::Staged>,
-}
 
 pub(super) struct Cluster {
     pub configs: Vec<Config>,
@@ -148,35 +134,25 @@ impl Cluster {
     }
 
     pub(super) fn start(&mut self, index: usize) {
+        self.boot(index);
+        self.settle();
+    }
+
+    /// Starts a process, which takes its first step when the cluster next settles.
+    pub(super) fn boot(&mut self, index: usize) {
         let (log, database) = match self.hosts[index].take() {
             Some(host) => (host.log, host.database),
             None => (None, None),
         };
         let database = self.keeps_database.then(|| database.unwrap_or_default());
-        let image = database::disk_image(log.as_ref(), database.as_ref());
-        let mut out = Outputs::new();
-        let seed = [index as u8 + 1; 32];
-        let config = self.configs[index].clone();
-        let member = Member::start(config, seed, image, self.time(), &mut out);
-        self.hosts[index] = Some(Host {
-            member,
-            log,
-            stop: None,
-            lines: Vec::new(),
-            is_ready: false,
-            is_hung: false,
-            database,
-            staged: VecDeque::new(),
-        });
-        self.outputs(index, &mut out);
-        self.settle();
+        let (config, seed) = (self.configs[index].clone(), [index as u8 + 1; 32]);
+        self.hosts[index] = Some(Host::new(config, seed, (log, database), self.time()));
     }
 
     /// Kills a process, keeping its log.
     pub(super) fn kill(&mut self, index: usize) {
         if let Some(host) = &mut self.hosts[index] {
             host.stop = Some(Stop { exit_code: 137, reason: "killed".to_owned() });
-            host.staged.clear();
             if let Some(database) = &mut host.database {
                 database.crash();
             }
@@ -220,25 +196,27 @@ impl Cluster {
             self.now += Duration::from_millis(1);
             for index in 0..self.hosts.len() {
                 let now = self.time().monotonic;
-                let due = self.is_up(index)
-                    && self.host(index).member.next_deadline().is_some_and(|at| at <= now);
-                if due {
-                    self.inputs.push_back((index, Input::Deadline));
+                if self.is_up(index) && self.host(index).node.next_deadline() <= now {
+                    self.step(index, None);
                 }
             }
             self.settle();
         }
     }
 
+    /// Delivers inputs, one in each step, until no node has anything to do at once.
     pub(super) fn settle(&mut self) {
-        let mut out = Outputs::new();
-        while let Some((index, input)) = self.inputs.pop_front() {
-            if !self.is_up(index) {
-                continue;
+        loop {
+            let has_work = |index: &usize| self.is_up(*index) && self.host(*index).has_work();
+            if let Some(index) = (0..self.hosts.len()).find(has_work) {
+                self.step(index, None);
+            } else if let Some((index, input)) = self.inputs.pop_front() {
+                if self.is_up(index) {
+                    self.step(index, Some(input));
+                }
+            } else {
+                return;
             }
-            let now = self.time();
-            self.host_mut(index).member.step(now, input, &mut out);
-            self.outputs(index, &mut out);
         }
     }
 
@@ -247,12 +225,17 @@ impl Cluster {
         self.settle();
     }
 
-    fn outputs(&mut self, index: usize, out: &mut Outputs) {
-        let outputs: Vec<Output> = out.drain_items().collect();
-        for output in outputs {
+    fn step(&mut self, index: usize, input: Option<Input>) {
+        let now = self.time();
+        for output in self.host_mut(index).step(now, input) {
             self.output(index, output);
         }
-        self.commit(index);
+        for event in std::mem::take(&mut self.host_mut(index).outbox.disk_events) {
+            if let DiskEvent::Send { to, message, database } = event {
+                self.send_snapshot(index, to, message, database.pin);
+            }
+        }
+        self.host_mut(index).act();
     }
 
     fn output(&mut self, index: usize, output: Output) {
@@ -263,23 +246,15 @@ impl Cluster {
                 assert!(self.replies.insert(id, result).is_none(), "one reply a request");
             }
             Output::StreamItem { id, item, .. } => self.items.entry(id).or_default().push(*item),
-            Output::Broadcast(_) => unreachable!("these outputs expand broadcasts"),
             Output::StreamEnd { id, result } => {
                 let result = result.map_err(|error| error.api().expect("no disk refuses anything"));
                 assert!(self.ends.insert(id, result).is_none(), "a stream ends once");
             }
             Output::Send { to, message } => self.send(index, to, message),
-            Output::Log(staged) => {
-                if matches!(staged.write(), LogWrite::Snapshot(_)) {
-                    self.database_mut(index).replace();
-                }
-                self.host_mut(index).staged.push_back(staged);
-                self.flush(index);
-            }
             Output::Peers(PeerChange::Add { id, .. }) => {
                 self.inputs.push_back((index, Input::PeerActive(id)));
             }
-            Output::Peers(_) | Output::DialAnswer { .. } | Output::Note(_) => {}
+            Output::Peers(_) | Output::DialAnswer { .. } => {}
             Output::PeerCall { id, url, call, .. } => self.peer_call(index, id, &url, call),
             Output::PeerAnswer { id, result } => {
                 if let Some((asker, id)) = self.calls.remove(&id) {
@@ -287,48 +262,13 @@ impl Cluster {
                         .push_back((asker, Input::PeerCallDone { id, result: Box::new(result) }));
                 }
             }
-            Output::Work(work) => {
-                self.inputs.push_back((index, Input::WorkDone(Box::new(work.run()))));
-            }
-            Output::LogLine(line) => {
-                let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
-                let text = line.message.clone() + &fields.collect::<String>();
-                self.host_mut(index).lines.push(text);
-            }
-            Output::Database(write) => self.database_mut(index).queue(write),
-            Output::DatabaseTask { id, task } => self.database_task(index, id, task),
-            Output::Snapshot(task) => self.snapshot_task(index, task),
-            Output::Resolve(host) => unreachable!("all flags spell {host} alike"),
-            Output::Ready => self.host_mut(index).is_ready = true,
-            Output::Stop(stop) => self.host_mut(index).stop = Some(stop),
+            output => unreachable!("a transport is not given {output:?}"),
         }
-    }
-
-    /// Confirms what is staged, unless the disk hangs.
-    pub(super) fn flush(&mut self, index: usize) {
-        while !self.host(index).is_hung && self.flush_one(index) {}
-    }
-
-    /// Makes the oldest staged write durable.
-    pub(super) fn flush_one(&mut self, index: usize) -> bool {
-        let host = self.host_mut(index);
-        let Some(staged) = host.staged.pop_front() else { return false };
-        write(&mut host.log, staged.write());
-        if let LogWrite::Snapshot(mark) = staged.write() {
-            host.database.as_mut().expect("a snapshot has a database").install(mark);
-        }
-        if !staged.is_awaited() {
-            return true;
-        }
-        let receipt = LogReceipt::for_test(staged.number());
-        let confirmed = Input::LogDurable(staged.release(receipt));
-        self.inputs.push_back((index, confirmed));
-        true
     }
 
     pub(super) fn index_of(&self, id: MemberId) -> Option<usize> {
         (0..self.hosts.len()).find(|index| {
-            self.hosts[*index].as_ref().is_some_and(|host| host.member.id() == Some(id))
+            self.hosts[*index].as_ref().is_some_and(|host| host.member().id() == Some(id))
         })
     }
 
@@ -337,7 +277,7 @@ impl Cluster {
         else {
             return;
         };
-        let id = self.host(from).member.id().expect("running");
+        let id = self.host(from).member().id().expect("running");
         if !self.is_cut(from, target) && self.is_up(target) {
             self.inputs.push_back((target, Input::Raft { from: id, message }));
         }
@@ -439,7 +379,7 @@ impl Cluster {
 
     pub(super) fn leader(&self) -> Option<usize> {
         (0..self.hosts.len()).filter(|index| self.is_up(*index)).find(|index| {
-            let view = self.host(*index).member.raft_view();
+            let view = self.host(*index).member().raft_view();
             view.is_some_and(|view| view.role == crate::member::io::Role::Leader)
         })
     }
@@ -447,18 +387,4 @@ impl Cluster {
     pub(super) fn has_line(&self, index: usize, text: &str) -> bool {
         self.host(index).lines.iter().any(|line| line.contains(text))
     }
-}
-
-/// Applies a write to a log image.
-fn write(log: &mut Option<LogImage>, write: &LogWrite) {
-    if let LogWrite::Create { metadata, .. } = write {
-        *log = Some(LogImage { metadata: metadata.clone(), ..LogImage::default() });
-    }
-    let log = log.as_mut().expect("created first");
-    let (entries, hard_state) = write.content();
-    if let Some(first) = entries.first() {
-        log.entries.retain(|entry| entry.index < first.index);
-        log.entries.extend_from_slice(entries);
-    }
-    log.hard_state = hard_state.unwrap_or(log.hard_state);
 }

@@ -197,11 +197,11 @@ fn with_append() -> (Cluster, usize, Message) {
     let cluster = Cluster::ready(3);
     let leader = cluster.leader().expect("elected");
     let follower = (leader + 1) % 3;
-    let view = cluster.host(follower).member.raft_view().unwrap();
+    let view = cluster.host(follower).member().raft_view().unwrap();
     let append = Message {
         msg_type: MessageType::MsgAppend,
         from: view.leader.0,
-        to: cluster.host(follower).member.id().unwrap().0,
+        to: cluster.host(follower).member().id().unwrap().0,
         term: view.term,
         log_term: view.term,
         index: view.last_index,
@@ -225,7 +225,7 @@ fn malformed_raft_messages_are_dropped() {
         Message { entries: entries.iter().map(entry).collect(), ..append.clone() }
     };
     let to_leader = Message { from: append.to, to: append.from, ..Message::default() };
-    let before = cluster.host(follower).member.raft_view();
+    let before = cluster.host(follower).member().raft_view();
     for message in [
         with(&[(term, last + 2)]),
         with(&[(term, last + 1), (term, last + 3)]),
@@ -240,7 +240,7 @@ fn malformed_raft_messages_are_dropped() {
         Message { msg_type: MessageType::MsgReadIndex, ..to_leader },
     ] {
         deliver(&mut cluster, message);
-        assert_eq!(cluster.host(follower).member.raft_view(), before);
+        assert_eq!(cluster.host(follower).member().raft_view(), before);
     }
     cluster.ask(follower, put("k", "v")).expect("it serves");
 }

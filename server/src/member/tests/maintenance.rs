@@ -64,7 +64,7 @@ fn diverged(size: usize, configure: impl Fn(&mut Config)) -> (Cluster, usize) {
 }
 
 fn id(cluster: &Cluster, index: usize) -> MemberId {
-    cluster.host(index).member.id().expect("running")
+    cluster.host(index).member().id().expect("running")
 }
 
 #[test]
@@ -292,29 +292,22 @@ fn the_corrupt_alarm_refuses_changes_until_it_is_disarmed_and_outlives_restarts(
 #[test]
 fn hash_requests_from_other_clusters_are_refused() {
     use crate::id::{CallId, ClusterId};
-    use crate::member::io::{Input, Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
+    use crate::member::io::{Input, Output, PeerAnswer, PeerCall, PeerCallError};
     let mut cluster = Cluster::ready(1);
     let now = cluster.time();
-    let ask = |cluster: Option<ClusterId>, host: &mut super::cluster::Host| {
-        let (call, mut out) = (PeerCall::HashKv { cluster, revision: 0 }, Outputs::new());
-        host.member.step(now, Input::PeerCall { id: CallId(9), call }, &mut out);
-        for output in out.drain().collect::<Vec<_>>() {
-            match output {
-                Output::Work(work) => {
-                    host.member.step(now, Input::WorkDone(Box::new(work.run())), &mut out);
-                }
-                Output::PeerAnswer { result, .. } => return result,
-                _ => {}
-            }
-        }
-        let answer = out.drain().find_map(|output| match output {
+    let ask = |cluster: Option<ClusterId>, host: &mut super::host::Host| {
+        let call = PeerCall::HashKv { cluster, revision: 0 };
+        let mut outputs = host.step(now, [Input::PeerCall { id: CallId(9), call }]);
+        host.act();
+        outputs.extend(host.step(now, []));
+        let answer = outputs.into_iter().find_map(|output| match output {
             Output::PeerAnswer { result, .. } => Some(result),
             _ => None,
         });
         answer.expect("an answer")
     };
     let host = cluster.host_mut(0);
-    let own = host.member.cluster_id();
+    let own = host.member().cluster_id();
     let foreign = ask(Some(ClusterId(1)), host);
     let body = "cluster ID mismatch".to_owned();
     assert_eq!(foreign, Err(PeerCallError::Refused { status: 412, body }));

@@ -3,6 +3,7 @@
 mod auth;
 mod clients;
 mod cluster;
+mod host;
 mod hostile;
 mod maintenance;
 mod promotions;
@@ -48,7 +49,7 @@ fn value(response: Response) -> Option<String> {
 #[test]
 fn a_single_new_member_is_at_index_4_in_term_2() {
     let cluster = Cluster::ready(1);
-    let view = cluster.host(0).member.raft_view().expect("running");
+    let view = cluster.host(0).member().raft_view().expect("running");
     assert_eq!((view.term, view.commit, view.last_index), (2, 4, 4));
     assert!(cluster.has_line(0, "set initial cluster version"));
 }
@@ -61,7 +62,7 @@ fn a_member_is_ready_once_its_cluster_has_a_version() {
     let mut was_published = false;
     while !cluster.host(0).is_ready {
         was_published |= cluster.has_line(0, "published local member to cluster through raft");
-        cluster.flush_one(0);
+        cluster.host_mut(0).write_one();
         cluster.run(Duration::from_millis(10));
         assert!(cluster.now < Duration::from_secs(60), "it is never ready");
     }
@@ -78,7 +79,7 @@ fn three_members_elect_a_leader_and_replicate() {
     for index in 0..3 {
         let response = cluster.ask(index, get("k")).expect("linearizable read");
         assert_eq!(value(response).as_deref(), Some("v"));
-        assert_eq!(cluster.host(index).member.revision(), Some(4));
+        assert_eq!(cluster.host(index).member().revision(), Some(4));
     }
 }
 
@@ -153,13 +154,12 @@ fn a_leader_with_a_hung_disk_is_replaced() {
     let leaders: Vec<usize> = (0..3)
         .filter(|index| *index != old)
         .filter(|index| {
-            let view = cluster.host(*index).member.raft_view().expect("running");
+            let view = cluster.host(*index).member().raft_view().expect("running");
             view.role == super::io::Role::Leader
         })
         .collect();
     assert_eq!(leaders.len(), 1, "one of the others leads");
     cluster.host_mut(old).is_hung = false;
-    cluster.flush(old);
     cluster.run(6 * SECOND);
     assert!(cluster.replies.contains_key(&put_id));
     cluster.ask(old, put("k", "w")).expect("the old leader follows and forwards");
@@ -225,7 +225,7 @@ fn leadership_moves_on_request() {
     let mut cluster = Cluster::ready(3);
     let old = cluster.leader().expect("elected");
     let new = (old + 1) % 3;
-    let target_id = cluster.host(new).member.id().expect("running").0;
+    let target_id = cluster.host(new).member().id().expect("running").0;
     let request = Request::MoveLeader(pb::MoveLeaderRequest { target_id });
     assert_eq!(cluster.ask(new, request.clone()), Err(ApiError::NotLeader));
     cluster.ask(old, request).expect("moved");
@@ -250,7 +250,7 @@ fn an_added_learner_joins_and_is_promoted() {
 #[test]
 fn a_removed_member_stops_by_itself() {
     let mut cluster = Cluster::ready(3);
-    let id = cluster.host(2).member.id().expect("running").0;
+    let id = cluster.host(2).member().id().expect("running").0;
     let remove = Request::MemberRemove(pb::MemberRemoveRequest { id });
     cluster.ask(0, remove).expect("removed");
     cluster.run(2 * SECOND);

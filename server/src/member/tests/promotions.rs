@@ -17,7 +17,7 @@ fn with_learner() -> (Cluster, usize, Request) {
 }
 
 fn has_learner(cluster: &Cluster, index: usize) -> bool {
-    cluster.host(index).member.members().iter().any(|member| member.is_learner)
+    cluster.host(index).member().members().iter().any(|member| member.is_learner)
 }
 
 #[test]

@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn a_restarted_removed_member_exits_with_listener_failed() {
     let mut cluster = Cluster::ready(3);
-    let peer = cluster.host(0).member.id().expect("running");
+    let peer = cluster.host(0).member().id().expect("running");
     cluster.kill(2);
     cluster.isolate(2);
     cluster.start(2);
@@ -64,7 +64,7 @@ fn a_leader_without_an_active_peer_stops_without_handing_over() {
     let mut cluster = Cluster::ready(3);
     let leader = cluster.leader().expect("elected");
     for other in [(leader + 1) % 3, (leader + 2) % 3] {
-        let peer = cluster.host(other).member.id().expect("running");
+        let peer = cluster.host(other).member().id().expect("running");
         cluster.input(leader, Input::PeerUnreachable(peer));
     }
     cluster.input(leader, Input::Shutdown);
@@ -77,7 +77,7 @@ fn a_leader_without_an_active_peer_stops_without_handing_over() {
 #[test]
 fn a_single_member_logs_that_it_fast_forwards_the_election() {
     let cluster = Cluster::ready(1);
-    let id = cluster.host(0).member.id().expect("running");
+    let id = cluster.host(0).member().id().expect("running");
     let line = format!(
         "started as single-node; fast-forwarding election ticks local-member-id={id} \
          forward-ticks=9 forward-duration=900ms election-ticks=10 election-timeout=1s"
@@ -94,7 +94,6 @@ fn a_slow_sync_is_logged() {
     cluster.request(0, put("k", "1"));
     cluster.run(SECOND);
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.settle();
     assert!(!cluster.has_line(0, text));
     cluster.host_mut(0).is_hung = true;
@@ -103,7 +102,6 @@ fn a_slow_sync_is_logged() {
     cluster.request(0, put("k", "3"));
     cluster.run(SECOND);
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.settle();
     let lines = cluster.host(0).lines.iter().filter(|line| line.contains(text));
     assert_eq!(lines.collect::<Vec<_>>(), ["slow fdatasync took=1.5s expected-duration=1s"]);

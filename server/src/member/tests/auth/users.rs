@@ -265,7 +265,7 @@ fn users_and_roles_survive_a_restart_and_arrive_with_a_snapshot() {
         cluster.ask_as(index, put("a1", "after"), &anna).expect("hers");
     }
     cluster.run(SECOND);
-    let digest = |index| cluster.host(index).member.running().expect("running").state.digest();
+    let digest = |index| cluster.host(index).member().running().expect("running").state.digest();
     assert_eq!([digest(1), digest(2)], [digest(0); 2]);
 }
 

@@ -58,7 +58,7 @@ fn wrap(data: &mut VecDeque<u8>, others: &[u8], field: u8) {
 /// Commits an entry as a peer's proposal.
 fn commit(cluster: &mut Cluster, data: Bytes) {
     let leader = cluster.leader().expect("elected");
-    let id = |index| cluster.host(index).member.id().expect("running");
+    let id = |index| cluster.host(index).member().id().expect("running");
     let (from, to) = (id((leader + 1) % 3), id(leader));
     let message = RaftMessage(
         Message {
@@ -85,7 +85,7 @@ fn a_transaction_of_any_depth_is_applied_in_one_revision() {
         commit(&mut cluster, entry(levels, put("k", 0)));
         assert_eq!(cluster.host(0).stop, None);
         assert_eq!(written(&mut cluster), ["before", "k", "after"]);
-        assert_eq!(cluster.host(0).member.revision(), Some(2));
+        assert_eq!(cluster.host(0).member().revision(), Some(2));
     }
 }
 
@@ -104,7 +104,7 @@ fn alarms_refuse_a_deep_transaction() {
         let raise = pb::AlarmRequest { action, member_id: 1, alarm: alarm.into() };
         cluster.ask(0, Request::Alarm(raise)).expect("raised");
         commit(&mut cluster, entry(600, put("k", 0)));
-        assert_eq!(cluster.host(0).member.revision(), Some(1));
+        assert_eq!(cluster.host(0).member().revision(), Some(1));
     }
 }
 
@@ -126,9 +126,9 @@ fn a_deep_transaction_needs_permission_for_its_innermost_operation() {
             txn = pb::TxnRequest { success, ..Default::default() };
         }
         let caller = Caller { user: "anna".to_owned(), revision: u64::MAX };
-        let before = cluster.host(0).member.revision().expect("running");
+        let before = cluster.host(0).member().revision().expect("running");
         let proposal = Proposal { id: 1, caller, command: Command::Txn(txn) };
         commit(&mut cluster, proposal.encode().into());
-        assert_eq!(cluster.host(0).member.revision(), Some(before + revisions), "{key}");
+        assert_eq!(cluster.host(0).member().revision(), Some(before + revisions), "{key}");
     }
 }

@@ -6,16 +6,16 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use crate::api::Request;
 use crate::id::MemberId;
-use crate::member::io::{Input, Output, Outputs};
+use crate::member::io::{Input, Output};
 use crate::member::tests::cluster::Cluster;
 use crate::message::RaftMessage;
 use crate::proto::etcdserverpb as pb;
 
 fn step(cluster: &mut Cluster, leader: usize, message: &Message) -> Vec<Message> {
-    let (now, mut out) = (cluster.time(), Outputs::new());
+    let now = cluster.time();
     let (from, message) = (MemberId(message.from), RaftMessage(Box::new(message.clone())));
-    cluster.host_mut(leader).member.step(now, Input::Raft { from, message }, &mut out);
-    let sent = out.drain().filter_map(|output| match output {
+    let outputs = cluster.host_mut(leader).step(now, [Input::Raft { from, message }]);
+    let sent = outputs.into_iter().filter_map(|output| match output {
         Output::Send { message, .. } => Some(*message.0),
         _ => None,
     });
@@ -30,7 +30,7 @@ fn to_leader(
     msg_type: MessageType,
 ) -> (usize, Message) {
     let leader = cluster.leader().expect("elected");
-    let id = |index: usize| cluster.host(index % size).member.id().unwrap().0;
+    let id = |index: usize| cluster.host(index % size).member().id().unwrap().0;
     let entries = vec![Entry { data: b"question".to_vec().into(), ..Entry::default() }].into();
     let (from, to) = (id(leader + further), id(leader));
     (leader, Message { msg_type, from, to, entries, ..Message::default() })
@@ -40,7 +40,7 @@ fn to_leader(
 fn a_request_repeated_with_the_same_id_is_confirmed_separately() {
     let mut cluster = Cluster::ready(5);
     let (leader, question) = to_leader(&cluster, 1, 5, MessageType::MsgReadIndex);
-    let term = cluster.host(leader).member.raft_view().unwrap().term;
+    let term = cluster.host(leader).member().raft_view().unwrap().term;
     let mut ask = || step(&mut cluster, leader, &question).swap_remove(0).context;
     let (first, second) = (ask(), ask());
     assert_ne!(first, second);
@@ -59,7 +59,7 @@ fn a_request_repeated_with_the_same_id_is_confirmed_separately() {
 fn with_three_voters_only_followers_are_answered_directly() {
     let mut cluster = Cluster::ready(3);
     let (leader, question) = to_leader(&cluster, 1, 3, MessageType::MsgReadIndex);
-    let view = cluster.host(leader).member.raft_view().unwrap();
+    let view = cluster.host(leader).member().raft_view().unwrap();
     let answer = Message {
         msg_type: MessageType::MsgReadIndexResp,
         from: question.to,

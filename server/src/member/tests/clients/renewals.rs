@@ -25,7 +25,6 @@ fn many_renewals_behind_one_that_waits_are_answered_in_order() {
     renew(&mut cluster, id, 100_000);
     assert!(!cluster.items.contains_key(&id), "the first waits for the end of its lease");
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.run(SECOND);
     let answered = cluster.items[&id].iter().map(|item| match item {
         StreamItem::KeepAlive(response) => response.id,
@@ -51,7 +50,7 @@ fn a_client_that_does_not_read_is_throttled_and_then_loses_its_stream() {
 /// Three members with lease 1 and the given leader.
 fn led_by(leader: usize) -> Cluster {
     let mut cluster = Cluster::ready(3);
-    let target_id = cluster.host(leader).member.id().expect("running").0;
+    let target_id = cluster.host(leader).member().id().expect("running").0;
     let old = cluster.leader().expect("elected");
     cluster.ask(old, Request::MoveLeader(pb::MoveLeaderRequest { target_id })).expect("moved");
     cluster.ask(0, Request::LeaseGrant(pb::LeaseGrantRequest { id: 1, ttl: 60 })).expect("a lease");
@@ -63,7 +62,7 @@ fn a_removed_leader_renews_no_lease() {
     let mut cluster = led_by(0);
     let stream = cluster.open(0, StreamKind::KeepAlive);
     renew(&mut cluster, stream, 1);
-    let id = cluster.host(0).member.id().expect("running").0;
+    let id = cluster.host(0).member().id().expect("running").0;
     cluster.ask(0, Request::MemberRemove(pb::MemberRemoveRequest { id })).expect("removed");
     renew(&mut cluster, stream, 1);
     cluster.run(2 * SECOND);

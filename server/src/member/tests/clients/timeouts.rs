@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(100);
 
 fn id(cluster: &Cluster, index: usize) -> MemberId {
-    cluster.host(index).member.id().expect("running")
+    cluster.host(index).member().id().expect("running")
 }
 
 fn leader(cluster: &Cluster) -> usize {
@@ -100,8 +100,8 @@ fn a_lease_request_waits_a_second_for_committed_entries() {
     // The others commit what the leader itself cannot apply.
     cluster.host_mut(old).is_hung = true;
     cluster.request(old, put("k", "v"));
-    let view = cluster.host(old).member.raft_view().expect("running");
-    assert!(view.commit > cluster.host(old).member.applied());
+    let view = cluster.host(old).member().raft_view().expect("running");
+    assert!(view.commit > cluster.host(old).member().applied());
     let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: false };
     let request = cluster.request(old, Request::LeaseTimeToLive(ask));
     cluster.run(SECOND - Duration::from_millis(1));
@@ -123,9 +123,8 @@ fn a_lease_request_to_a_deposed_leader_fails_with_leader_changed() {
     let request = cluster.request(old, Request::LeaseTimeToLive(ask));
     cluster.run(4 * SECOND);
     cluster.host_mut(old).is_hung = false;
-    cluster.flush(old);
     cluster.run(SECOND);
-    let view = cluster.host(old).member.raft_view().expect("running");
+    let view = cluster.host(old).member().raft_view().expect("running");
     assert_ne!(view.role, Role::Leader);
     assert_eq!(cluster.replies.remove(&request), Some(Err(ApiError::LeaderChanged)));
 }
@@ -135,11 +134,11 @@ fn a_member_with_a_large_apply_gap_refuses_writes() {
     let mut cluster = Cluster::ready(3);
     let old = leader(&cluster);
     cluster.host_mut(old).is_hung = true;
-    let applied = cluster.host(old).member.applied();
+    let applied = cluster.host(old).member().applied();
     for _ in 0..5_001 {
         cluster.request(old, put("k", "v"));
     }
-    let view = cluster.host(old).member.raft_view().expect("running");
+    let view = cluster.host(old).member().raft_view().expect("running");
     assert_eq!(view.commit, applied + 5_001, "one more than may be");
     assert_eq!(cluster.replies.len(), 0);
     assert_eq!(cluster.ask(old, put("k", "v")), Err(ApiError::TooManyRequests));
@@ -178,9 +177,8 @@ fn a_renewal_reports_the_revision_at_its_start() {
     cluster.input(0, Input::StreamMessage { id: stream, message: Box::new(message) });
     assert_eq!(cluster.items.get(&stream), None);
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.run(SECOND);
-    assert_eq!(cluster.host(0).member.revision(), Some(3), "its key is gone");
+    assert_eq!(cluster.host(0).member().revision(), Some(3), "its key is gone");
     let items = &cluster.items[&stream];
     let [StreamItem::KeepAlive(answer)] = &items[..] else { panic!("{items:?}") };
     let revision = answer.header.as_ref().map(|header| header.revision);

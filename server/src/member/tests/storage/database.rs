@@ -1,21 +1,26 @@
 //! A fake database for member tests: rows in memory, snapshots delivered directly, and etcd's
 //! choice of snapshot at startup.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use raft::eraftpb::MessageType;
 
-use crate::id::MemberId;
+use crate::config::Config;
+use crate::driver::disk::{DatabaseDone, DatabaseJob, Incoming, LogDone};
+use crate::id::{CallId, MemberId};
 use crate::member::DiskImage;
 use crate::member::io::Input;
 use crate::member::tests::cluster::Cluster;
 use crate::message::{RaftMessage, SnapshotMark};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::state::Recovered;
+use crate::storage::backend::Chunk;
 use crate::storage::database::{
-    DatabaseAnswer, DatabaseSize, DatabaseTask, DatabaseTaskId, DatabaseWrite, PinId, SnapshotTask,
+    DatabaseAnswer, DatabaseReceipt, DatabaseSize, DatabaseTask, DatabaseTaskId, DatabaseWrite,
+    PinId,
 };
-use crate::storage::log::{LogImage, LogWrite};
+use crate::storage::log::LogImage;
 use crate::storage::schema::{DatabaseImage, HashScope};
 
 /// One host's database.
@@ -25,21 +30,23 @@ pub(in crate::member::tests) struct Database {
     pub image: DatabaseImage,
     /// Marks of snapshots in the log.
     pub marks: Vec<SnapshotMark>,
-    /// Nothing becomes durable while this is set.
+    /// No job is performed while this is set.
     pub is_hung: bool,
     /// Snapshots are asked for, but not saved, while this is set.
     pub holds_saves: bool,
-    /// Tasks are begun, but not finished, while this is set.
+    /// Tasks are performed, but their answers held back, while this is set.
     pub holds_tasks: bool,
     /// Pins are taken, but not reported to the member.
     pub holds_pins: bool,
-    pub queued: VecDeque<DatabaseWrite>,
-    tasks: VecDeque<(DatabaseTaskId, DatabaseTask)>,
+    answers: Vec<(DatabaseTaskId, DatabaseAnswer)>,
     pub pins: BTreeMap<PinId, DatabaseImage>,
     /// The number of chunks read from each pin.
     reads: BTreeMap<PinId, u64>,
     /// The number of purges requested.
     pub purges: usize,
+    /// Databases that peers have sent, by transfer.
+    sent: BTreeMap<CallId, DatabaseImage>,
+    transfers: u64,
     /// Received databases, by snapshot index.
     received: BTreeMap<u64, DatabaseImage>,
     total_bytes: u64,
@@ -48,27 +55,100 @@ pub(in crate::member::tests) struct Database {
 impl Database {
     /// Discards everything that is not durable, as a crash does.
     pub(in crate::member::tests) fn crash(&mut self) {
-        self.queued.clear();
         self.pins.clear();
         self.reads.clear();
-        self.tasks.clear();
+        self.answers.clear();
+        self.sent.clear();
         self.received.clear();
     }
 
-    pub(in crate::member::tests) fn queue(&mut self, write: DatabaseWrite) {
-        let last = self.queued.back().map(|last| last.number.0 + 1);
-        assert_eq!(last.unwrap_or(write.number.0), write.number.0, "no write is left out");
-        self.queued.push_back(write);
-    }
-
-    /// Discards the queued writes before the database is replaced.
-    pub(in crate::member::tests) fn replace(&mut self) {
-        self.queued.clear();
-    }
-
-    pub(in crate::member::tests) fn install(&mut self, mark: &SnapshotMark) {
+    /// Notes a snapshot's record in the log. Its database is installed then or at the next start.
+    pub(in crate::member::tests) fn record(&mut self, mark: &SnapshotMark) {
         self.image = self.received.remove(&mark.index).expect("it was received");
         self.marks.push(mark.clone());
+    }
+
+    /// Saves a snapshot, unless `holds_saves` is set.
+    pub(in crate::member::tests) fn save(&mut self, mark: SnapshotMark) -> LogDone {
+        assert!(self.mark().index >= mark.index, "the database covers a snapshot");
+        if self.holds_saves {
+            return LogDone::Written { durable: Vec::new(), installs: false };
+        }
+        self.marks.push(mark.clone());
+        LogDone::Saved(mark)
+    }
+
+    /// Performs a job. One whose result is held back ends as `DatabaseDone::CleanedUp`, which tells
+    /// the member nothing and frees the lane.
+    pub(in crate::member::tests) fn perform(
+        &mut self,
+        job: DatabaseJob,
+        config: &Config,
+    ) -> DatabaseDone {
+        match job {
+            DatabaseJob::Commit(writes) => return DatabaseDone::Committed(self.commit(&writes)),
+            DatabaseJob::Pin(pin) => {
+                self.pins.insert(pin, self.image.clone());
+                if !self.holds_pins {
+                    return DatabaseDone::Pinned(pin, self.mark());
+                }
+            }
+            DatabaseJob::Read(pin) => return DatabaseDone::Chunk(pin, Ok(self.read(pin))),
+            DatabaseJob::Send { to, message, pin } => {
+                let size_bytes = self.pins.get(&pin).map(|_| 0);
+                return DatabaseDone::Sendable { to, message, pin, size_bytes };
+            }
+            DatabaseJob::Unpin(pin) => drop(self.pins.remove(&pin)),
+            DatabaseJob::Whole(id, task) => {
+                let answer = self.answer(task, config);
+                if !self.holds_tasks {
+                    return DatabaseDone::Answered(id, answer);
+                }
+                self.answers.push((id, answer));
+            }
+            DatabaseJob::Receive { id, message, .. } => {
+                let image = self.sent.remove(&id).expect("it was sent");
+                let state = Recovered::load(&image, config).expect("rows of our own");
+                self.received.insert(message.snapshot_index(), image);
+                return DatabaseDone::Received(id, Ok(Box::new(state)));
+            }
+            DatabaseJob::Install(_) => return DatabaseDone::Installed,
+            DatabaseJob::Purge => return DatabaseDone::Purged,
+            DatabaseJob::Release(_) => {}
+            DatabaseJob::ReadForPeer(_) | DatabaseJob::Abandon(_) => {
+                unreachable!("snapshots are delivered whole")
+            }
+        }
+        DatabaseDone::CleanedUp
+    }
+
+    fn commit(&mut self, writes: &[DatabaseWrite]) -> DatabaseReceipt {
+        for write in writes {
+            self.image.apply(&write.changes);
+            assert_eq!(self.mark().index, write.consistent.0);
+        }
+        writes.last().expect("a job has a write").committed(self.size())
+    }
+
+    /// Three chunks, then the hash.
+    fn read(&mut self, pin: PinId) -> SnapshotResponse {
+        let sent = self.reads.entry(pin).or_insert(0);
+        *sent += 1;
+        let blob = vec![*sent as u8; if *sent > 3 { 32 } else { 32_768 }].into();
+        let remaining_bytes = 32_768 * 3_u64.saturating_sub(*sent);
+        SnapshotResponse { blob, remaining_bytes, ..Default::default() }
+    }
+
+    fn answer(&mut self, task: DatabaseTask, config: &Config) -> DatabaseAnswer {
+        match task {
+            DatabaseTask::Hash => {
+                DatabaseAnswer::Hash(self.image.hash(HashScope::Replicated(config.compat)))
+            }
+            DatabaseTask::Defragment => {
+                self.total_bytes = 0;
+                DatabaseAnswer::Defragmented(self.size())
+            }
+        }
     }
 
     pub(in crate::member::tests) fn mark(&self) -> SnapshotMark {
@@ -110,109 +190,33 @@ pub(in crate::member::tests) fn disk_image(
 
 impl Cluster {
     pub(in crate::member::tests) fn database_mut(&mut self, index: usize) -> &mut Database {
-        self.host_mut(index).database.as_mut().expect("nobody asked for a database")
+        self.host_mut(index).database_mut()
     }
 
-    /// Commits what is queued, unless the database hangs or is about to be replaced.
-    pub(in crate::member::tests) fn commit(&mut self, index: usize) {
-        let host = self.host_mut(index);
-        let is_replaced =
-            host.staged.iter().any(|staged| matches!(staged.write(), LogWrite::Snapshot(_)));
-        let Some(database) = &mut host.database else { return };
-        if database.is_hung || is_replaced {
-            return;
-        }
-        let mut receipt = None;
-        while let Some(write) = database.queued.pop_front() {
-            database.image.apply(&write.changes);
-            assert_eq!(database.mark().index, write.consistent.0);
-            let size = database.size();
-            receipt = Some(write.committed(size));
-        }
-        self.inputs.extend(receipt.map(|receipt| (index, Input::DatabaseDurable(receipt))));
-    }
-
-    pub(in crate::member::tests) fn database_task(
-        &mut self,
-        index: usize,
-        id: DatabaseTaskId,
-        task: DatabaseTask,
-    ) {
-        self.commit(index);
-        self.database_mut(index).tasks.push_back((id, task));
-        self.finish_tasks(index);
-    }
-
-    /// Finishes the started tasks, unless `holds_tasks` is set.
+    /// Ends `holds_tasks`, and queues the answers that it has held back.
     pub(super) fn finish_tasks(&mut self, index: usize) {
-        let compat = self.configs[index].compat;
-        while !self.database_mut(index).holds_tasks {
-            let database = self.database_mut(index);
-            let Some((id, task)) = database.tasks.pop_front() else { return };
-            let answer = match task {
-                DatabaseTask::Hash => {
-                    DatabaseAnswer::Hash(database.image.hash(HashScope::Replicated(compat)))
-                }
-                DatabaseTask::Defragment => {
-                    database.total_bytes = 0;
-                    DatabaseAnswer::Defragmented(database.size())
-                }
-            };
+        let database = self.database_mut(index);
+        database.holds_tasks = false;
+        for (id, answer) in std::mem::take(&mut database.answers) {
             self.inputs.push_back((index, Input::DatabaseTaskDone { id, answer }));
         }
     }
 
-    pub(in crate::member::tests) fn snapshot_task(&mut self, index: usize, task: SnapshotTask) {
-        if task == SnapshotTask::Purge {
-            self.database_mut(index).purges += 1;
-            return;
-        }
-        self.commit(index);
-        let database = self.database_mut(index);
-        match task {
-            SnapshotTask::Save { mark, .. } => {
-                assert!(database.mark().index >= mark.index, "the database covers a snapshot");
-                if !database.holds_saves {
-                    database.marks.push((*mark).clone());
-                    self.inputs.push_back((index, Input::SnapshotDone(mark)));
-                }
-            }
-            SnapshotTask::Pin(pin) => {
-                database.pins.insert(pin, database.image.clone());
-                let mark = Box::new(database.mark());
-                if !database.holds_pins {
-                    self.inputs.push_back((index, Input::SnapshotPinned { pin, mark }));
-                }
-            }
-            SnapshotTask::Send { to, message, pin } => {
-                let image = database.pins[&pin].clone();
-                self.deliver(index, to, message, image);
-            }
-            SnapshotTask::Read(pin) => {
-                let sent = database.reads.entry(pin).or_insert(0);
-                *sent += 1;
-                // Three chunks, then the hash.
-                let blob = vec![*sent as u8; if *sent > 3 { 32 } else { 32_768 }].into();
-                let remaining_bytes = 32_768 * 3_u64.saturating_sub(*sent);
-                let chunk = SnapshotResponse { blob, remaining_bytes, ..Default::default() };
-                self.inputs
-                    .push_back((index, Input::SnapshotRead { pin, chunk: Box::new(Ok(chunk)) }));
-            }
-            SnapshotTask::Unpin(pin) => {
-                assert!(database.pins.remove(&pin).is_some(), "it was held");
-            }
-            SnapshotTask::Purge => unreachable!("it was done above"),
-        }
-    }
-
-    fn deliver(&mut self, from: usize, peer: MemberId, message: RaftMessage, image: DatabaseImage) {
+    pub(in crate::member::tests) fn send_snapshot(
+        &mut self,
+        from: usize,
+        peer: MemberId,
+        message: RaftMessage,
+        pin: PinId,
+    ) {
+        let image = self.database_mut(from).pins[&pin].clone();
         let target = self.index_of(peer).filter(|target| {
             self.is_up(*target)
                 && !self.is_cut(from, *target)
                 && self.lost != Some(MessageType::MsgSnapshot)
         });
         if let Some(target) = target {
-            let sender = self.host(from).member.id().expect("running");
+            let sender = self.host(from).member().id().expect("running");
             self.arrived.push((target, sender, message.clone(), image.clone()));
             self.arrive(target, sender, message, image);
         }
@@ -228,10 +232,13 @@ impl Cluster {
         message: RaftMessage,
         image: DatabaseImage,
     ) {
-        let index = message.snapshot().expect("a snapshot").index;
-        self.database_mut(member_index).received.insert(index, image.clone());
-        let state = Recovered::load(&image, &self.configs[member_index]).expect("rows of our own");
-        let arrived = Input::SnapshotArrived { from, message, state: Box::new(state) };
-        self.inputs.push_back((member_index, arrived));
+        let host = self.host_mut(member_index);
+        let database = host.database_mut();
+        database.transfers += 1;
+        let id = CallId(database.transfers);
+        database.sent.insert(id, image);
+        let disk = &mut host.node.queues.disk;
+        disk.receive(Incoming { id, from, message });
+        disk.receive_chunk(id, Chunk { bytes: Bytes::new(), is_last: true });
     }
 }

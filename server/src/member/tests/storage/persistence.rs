@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::api::{ApiError, Request, Response};
-use crate::member::Member;
-use crate::member::io::{Input, Output, Outputs};
+use crate::driver::disk::DatabaseJob;
 use crate::member::tests::cluster::Cluster;
 use crate::member::tests::{get, put, value};
 use crate::proto::etcdserverpb as pb;
@@ -35,7 +34,7 @@ pub(in crate::member::tests) fn state(
 ) -> (Option<i64>, Vec<(i64, i64)>, u32) {
     let hash = cluster.ask(index, Request::Hash(pb::HashRequest::default())).expect("hashed");
     let Response::Hash(hash) = hash else { panic!("{hash:?}") };
-    let member = &cluster.host(index).member;
+    let member = cluster.host(index).member();
     (member.revision(), member.leases(), hash.hash)
 }
 
@@ -51,6 +50,15 @@ pub(super) fn assert_alike(cluster: &mut Cluster) {
     let first = state(cluster, 0);
     for index in 1..cluster.hosts.len() {
         assert_eq!(state(cluster, index), first, "n{}", index + 1);
+    }
+}
+
+/// The consistent indexes of the writes that the first member's hung database is to commit.
+fn committing(cluster: &Cluster) -> Vec<u64> {
+    match &cluster.host(0).database_job {
+        Some(DatabaseJob::Commit(writes)) => writes.iter().map(|it| it.consistent.0).collect(),
+        None => Vec::new(),
+        Some(job) => panic!("it hangs in {}", job.name()),
     }
 }
 
@@ -75,14 +83,14 @@ fn applied_changes_are_stored_with_the_consistent_index() {
     cluster.run(SECOND);
     let image = image(&mut cluster, 0);
     let mark = image.mark().expect("readable");
-    assert_eq!(mark.index, cluster.host(0).member.applied());
+    assert_eq!(mark.index, cluster.host(0).member().applied());
     assert_eq!(mark.term, 2);
-    let id = cluster.host(0).member.id().expect("running").0;
+    let id = cluster.host(0).member().id().expect("running").0;
     assert_eq!(mark.conf_state.map(|state| state.voters), Some(vec![id]));
     assert_eq!(image.rows(bucket::KEY).count(), 1);
     assert_eq!(image.leases().count(), 1);
     let members: Vec<_> = image.members().map(Result::unwrap).collect();
-    assert_eq!(members, cluster.host(0).member.members());
+    assert_eq!(members, cluster.host(0).member().members());
     assert_eq!(
         image.cluster_version().expect("readable").map(|v| v.to_string()).as_deref(),
         Some("3.6.0")
@@ -94,14 +102,13 @@ fn changes_are_written_in_batches_of_100_ms() {
     let mut cluster = ready(1);
     cluster.run(SECOND);
     cluster.database_mut(0).is_hung = true;
-    let first = cluster.host(0).member.applied();
+    let first = cluster.host(0).member().applied();
     puts(&mut cluster, 0, 10);
-    assert_eq!(cluster.host(0).member.applied(), first + 10);
-    assert_eq!(cluster.database_mut(0).queued.len(), 0);
+    assert_eq!(cluster.host(0).member().applied(), first + 10);
+    assert!(committing(&cluster).is_empty());
     cluster.run(Duration::from_millis(200));
-    let queued = &cluster.database_mut(0).queued;
-    assert_eq!(queued.len(), 1);
-    assert_eq!(queued[0].consistent.0, first + 10);
+    assert_eq!(committing(&cluster), [first + 10]);
+    assert_eq!(cluster.host(0).node.queues.disk.awaited(), 0);
 }
 
 #[test]
@@ -117,17 +124,20 @@ fn a_restart_recovers_the_same_state_however_far_the_database_lags() {
         cluster.ask(0, compact(3)).expect("compacted");
         puts(&mut cluster, 0, 40);
         cluster.run(SECOND);
-        let before = (cluster.host(0).member.revision(), cluster.host(0).member.leases());
-        let digest = cluster.host(0).member.view().map(|view| view.hash_kv(0));
+        let before = (cluster.host(0).member().revision(), cluster.host(0).member().leases());
+        let digest = cluster.host(0).member().view().map(|view| view.hash_kv(0));
         cluster.database_mut(0).is_hung = false;
         cluster.kill(0);
         let mark = cluster.database_mut(0).mark().index;
         cluster.database_mut(0).holds_saves = false;
         cluster.start(0);
         cluster.run(6 * SECOND);
-        assert_eq!((cluster.host(0).member.revision(), cluster.host(0).member.leases()), before);
-        assert_eq!(cluster.host(0).member.view().map(|view| view.hash_kv(0)), digest);
-        assert!(mark > 0 && cluster.host(0).member.applied() > mark);
+        assert_eq!(
+            (cluster.host(0).member().revision(), cluster.host(0).member().leases()),
+            before
+        );
+        assert_eq!(cluster.host(0).member().view().map(|view| view.hash_kv(0)), digest);
+        assert!(mark > 0 && cluster.host(0).member().applied() > mark);
         let after = state(&mut cluster, 0);
         cluster.restart(0);
         assert_eq!(state(&mut cluster, 0), after, "hangs: {hangs}, holds: {holds_saves}");
@@ -151,10 +161,10 @@ fn a_lease_survives_a_restart_and_deletes_its_keys_when_it_expires() {
     cluster.kill(0);
     cluster.start(0);
     cluster.run(3 * SECOND);
-    assert_eq!(cluster.host(0).member.leases(), [(7, 10)]);
+    assert_eq!(cluster.host(0).member().leases(), [(7, 10)]);
     assert!(value(cluster.ask(0, get("leased")).expect("read")).is_some());
     cluster.run(15 * SECOND);
-    assert_eq!(cluster.host(0).member.leases(), []);
+    assert_eq!(cluster.host(0).member().leases(), []);
     assert!(value(cluster.ask(0, get("leased")).expect("read")).is_none());
     cluster.run(SECOND);
     assert_eq!(image(&mut cluster, 0).leases().count(), 0);
@@ -182,7 +192,7 @@ fn a_compaction_that_was_cut_short_is_resumed() {
     let mut cluster = ready(1);
     many_changes(&mut cluster, 60);
     cluster.run(SECOND);
-    let revision = cluster.host(0).member.revision().expect("running");
+    let revision = cluster.host(0).member().revision().expect("running");
     cluster.ask(0, compact(revision)).expect("compacted");
     cluster.kill(0);
     let before = image(&mut cluster, 0);
@@ -211,17 +221,16 @@ fn a_full_backlog_pauses_applying_and_refuses_clients() {
         cluster.request(0, large.clone());
     }
     cluster.run(SECOND);
-    let stuck = cluster.host(0).member.applied();
+    let stuck = cluster.host(0).member().applied();
     for _ in 0..6_000 {
         cluster.request(0, put("k", "v"));
     }
-    assert_eq!(cluster.host(0).member.applied(), stuck);
+    assert_eq!(cluster.host(0).member().applied(), stuck);
     assert_eq!(cluster.ask(0, put("k", "v")), Err(ApiError::TooManyRequests));
     cluster.database_mut(0).is_hung = false;
-    cluster.commit(0);
     cluster.run(SECOND);
-    let view = cluster.host(0).member.raft_view().expect("running");
-    assert_eq!(cluster.host(0).member.applied(), view.commit);
+    let view = cluster.host(0).member().raft_view().expect("running");
+    assert_eq!(cluster.host(0).member().applied(), view.commit);
     cluster.ask(0, put("k", "w")).expect("put");
 }
 
@@ -255,18 +264,18 @@ fn force_new_cluster_keeps_the_contents_of_the_database() {
     let mut cluster = ready(3);
     puts(&mut cluster, 0, 30);
     cluster.run(SECOND);
-    let revision = cluster.host(0).member.revision();
+    let revision = cluster.host(0).member().revision();
     (0..3).for_each(|index| cluster.kill(index));
     cluster.configs[0].force_new_cluster = true;
     cluster.start(0);
     cluster.run(6 * SECOND);
     assert!(cluster.host(0).is_ready);
-    assert_eq!(cluster.host(0).member.members().len(), 1);
-    assert_eq!(cluster.host(0).member.revision(), revision);
+    assert_eq!(cluster.host(0).member().members().len(), 1);
+    assert_eq!(cluster.host(0).member().revision(), revision);
     cluster.ask(0, put("k", "w")).expect("put");
     cluster.configs[0].force_new_cluster = false;
     cluster.restart(0);
-    assert_eq!(cluster.host(0).member.members().len(), 1);
+    assert_eq!(cluster.host(0).member().members().len(), 1);
     assert_eq!(value(cluster.ask(0, get("k")).expect("read")).as_deref(), Some("w"));
 }
 
@@ -332,7 +341,7 @@ fn a_lost_commit_index_is_recovered() {
         cluster.start(0);
         cluster.run(6 * SECOND);
         assert_eq!(state(&mut cluster, 0).0, before.0);
-        assert!(cluster.host(0).member.applied() > index);
+        assert!(cluster.host(0).member().applied() > index);
         cluster.kill(0);
     }
 }
@@ -342,15 +351,15 @@ fn force_new_cluster_writes_the_log_before_the_database() {
     let mut cluster = ready(3);
     cluster.kill(0);
     cluster.configs[0].force_new_cluster = true;
-    let host = cluster.host(0);
-    let disk = super::database::disk_image(host.log.as_ref(), host.database.as_ref());
-    let (config, mut out) = (cluster.configs[0].clone(), Outputs::new());
-    let mut member = Member::start(config, [1; 32], disk, cluster.time(), &mut out);
+    cluster.boot(0);
+    cluster.host_mut(0).is_hung = true;
+    cluster.database_mut(0).is_hung = true;
     cluster.run(SECOND);
-    member.step(cluster.time(), Input::Deadline, &mut out);
-    let outputs: Vec<Output> = out.drain().collect();
-    assert!(outputs.iter().any(|output| matches!(output, Output::Log(_))));
-    assert!(!outputs.iter().any(|output| matches!(output, Output::Database(_))));
+    assert!(committing(&cluster).is_empty());
+    assert!(cluster.host_mut(0).write_one().is_some());
+    cluster.host_mut(0).is_hung = false;
+    cluster.run(SECOND);
+    assert!(!committing(&cluster).is_empty());
 }
 
 #[test]

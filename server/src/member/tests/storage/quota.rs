@@ -28,7 +28,7 @@ fn compact(revision: i64) -> Request {
 fn alarm(cluster: &Cluster, action: pb::alarm_request::AlarmAction) -> Request {
     Request::Alarm(pb::AlarmRequest {
         action: action as i32,
-        member_id: cluster.host(0).member.id().expect("running").0,
+        member_id: cluster.host(0).member().id().expect("running").0,
         alarm: pb::AlarmType::Nospace as i32,
     })
 }
@@ -96,7 +96,6 @@ fn an_entry_that_exceeds_the_quota_when_applied_takes_effect_but_returns_an_erro
     let fits = cluster.request(0, put("b"));
     let exceeds = cluster.request(0, put("c"));
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.run(SECOND);
     assert!(cluster.replies.remove(&fits).expect("answered").is_ok());
     assert_eq!(cluster.replies.remove(&exceeds), Some(Err(ApiError::NoSpace)));
@@ -118,7 +117,6 @@ fn an_alarm_that_was_disarmed_is_not_raised_again_by_a_restart() {
         cluster.request(0, put(key));
     }
     cluster.host_mut(0).is_hung = false;
-    cluster.flush(0);
     cluster.run(SECOND);
     assert_eq!(alarms(&mut cluster), 1);
     cluster.restart(0);
@@ -150,7 +148,7 @@ fn one_members_alarm_refuses_writes_on_the_others() {
     }
     cluster.run(SECOND);
     assert_eq!(cluster.ask(0, put("d")), Err(ApiError::NoSpace));
-    let second = cluster.host(1).member.id().expect("running");
+    let second = cluster.host(1).member().id().expect("running");
     let alarm = format!("memberID:{} alarm:NOSPACE ", second.0);
     assert_eq!(status(&mut cluster, 2).errors, [alarm]);
 }
@@ -167,7 +165,7 @@ fn each_version_reports_the_alarm_in_its_own_format() {
             cluster.ask(0, put(key)).expect("there is space");
         }
         assert_eq!(cluster.ask(0, put("c")), Err(ApiError::NoSpace));
-        let id = cluster.host(0).member.id().expect("running");
+        let id = cluster.host(0).member().id().expect("running");
         let alarm = format!("memberID:{} alarm:NOSPACE{space}", id.0);
         assert_eq!(status(&mut cluster, 0).errors, [alarm]);
         disarm(&mut cluster);

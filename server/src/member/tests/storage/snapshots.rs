@@ -42,8 +42,8 @@ fn the_log_is_compacted_after_a_snapshot_and_a_restart_needs_no_older_entries() 
     }
     let mark = cluster.database_mut(0).marks.last().cloned().expect("saved");
     assert!(mark.index > 20);
-    assert_eq!(cluster.host(0).member.log_entry(mark.index - 5), None);
-    assert!(cluster.host(0).member.log_entry(mark.index - 4).is_some());
+    assert_eq!(cluster.host(0).member().log_entry(mark.index - 5), None);
+    assert!(cluster.host(0).member().log_entry(mark.index - 4).is_some());
     let before = state(&mut cluster, 0);
     cluster.kill(0);
     cluster.host_mut(0).log.as_mut().expect("kept").entries.retain(|at| at.index > mark.index);
@@ -58,17 +58,16 @@ fn log_compaction_waits_for_the_database() {
     let mut cluster = ready(1);
     cluster.run(SECOND);
     cluster.database_mut(0).is_hung = true;
-    let before = cluster.host(0).member.applied();
+    let before = cluster.host(0).member().applied();
     // Enough entries to trigger in-memory log compaction, even without a saved snapshot.
     puts(&mut cluster, 0, 260);
     cluster.run(SECOND);
     assert!(cluster.database_mut(0).marks.is_empty());
-    assert!(cluster.host(0).member.log_entry(before + 1).is_some());
+    assert!(cluster.host(0).member().log_entry(before + 1).is_some());
     cluster.database_mut(0).is_hung = false;
-    cluster.commit(0);
     cluster.run(SECOND);
     assert!(!cluster.database_mut(0).marks.is_empty());
-    assert!(cluster.host(0).member.log_entry(1).is_none());
+    assert!(cluster.host(0).member().log_entry(1).is_none());
 }
 
 #[test]
@@ -108,7 +107,7 @@ fn without_a_database_the_log_is_not_compacted_and_no_snapshot_is_sent() {
     puts(&mut cluster, index, 150);
     heal(&mut cluster);
     assert!(cluster.arrived.is_empty());
-    assert!(cluster.host(index).member.log_entry(1).is_some());
+    assert!(cluster.host(index).member().log_entry(1).is_some());
     let read = cluster.ask(behind, get("k")).expect("read");
     assert_eq!(value(read).as_deref(), Some("v"));
 }
@@ -121,7 +120,7 @@ fn joins_late(is_learner: bool) {
     cluster.run(6 * SECOND);
     assert!(cluster.has_line(index, "applied snapshot"));
     assert!(cluster.host(index).is_ready);
-    assert_eq!(cluster.host(index).member.id(), Some(id));
+    assert_eq!(cluster.host(index).member().id(), Some(id));
     if is_learner {
         let promote = Request::MemberPromote(pb::MemberPromoteRequest { id: id.0 });
         cluster.ask(0, promote).expect("promoted");
@@ -152,7 +151,7 @@ fn an_invalid_database_is_not_installed() {
     cluster.run(2 * SECOND);
     let (index, from, message, sound) = cluster.arrived[0].clone();
     // Redeliver the snapshot with a higher index, so that only its database is invalid.
-    let before = cluster.host(behind).member.raft_view();
+    let before = cluster.host(behind).member().raft_view();
     let mut torn = sound.clone();
     let bucket = Bytes::from_static(b"key");
     torn.insert(bucket, Bytes::from_static(b"no revision"), Bytes::from_static(b"no row"));
@@ -162,7 +161,7 @@ fn an_invalid_database_is_not_installed() {
     ahead.0.mut_snapshot().mut_metadata().index += 1_000;
     cluster.arrive(index, from, ahead, sound);
     cluster.settle();
-    assert_eq!(cluster.host(behind).member.raft_view(), before);
+    assert_eq!(cluster.host(behind).member().raft_view(), before);
     assert!(cluster.has_line(behind, "database snapshot is older than its message"));
     assert_alike(&mut cluster);
 }
@@ -173,8 +172,7 @@ fn a_crash_before_a_snapshot_is_durable_keeps_the_old_state() {
     let before = image(&mut cluster, behind);
     cluster.host_mut(behind).is_hung = true;
     heal(&mut cluster);
-    let stages_install = |staged: &LogWrite| matches!(staged, LogWrite::Snapshot(_));
-    assert!(cluster.host(behind).staged.iter().any(|staged| stages_install(staged.write())));
+    assert_eq!(cluster.host(behind).outbox.installs, 1);
     assert_eq!(image(&mut cluster, behind), before);
     cluster.restart(behind);
     assert!(cluster.has_line(behind, "applied snapshot"));
@@ -186,13 +184,8 @@ fn a_crash_between_a_snapshots_record_and_its_hard_state_leaves_the_database_ahe
     let (mut cluster, behind) = lagging(3);
     cluster.host_mut(behind).is_hung = true;
     heal(&mut cluster);
-    loop {
-        let next = cluster.host(behind).staged.front().expect("an install is staged");
-        let is_install = matches!(next.write(), LogWrite::Snapshot(_));
-        cluster.flush_one(behind);
-        if is_install {
-            break;
-        }
+    while !matches!(cluster.host_mut(behind).write_one().expect("staged"), LogWrite::Snapshot(_)) {
+        cluster.settle();
     }
     cluster.kill(behind);
     let commit = cluster.host(behind).log.as_ref().expect("kept").hard_state.commit;
@@ -211,12 +204,13 @@ fn an_old_snapshot_is_ignored() {
     puts(&mut cluster, behind, 5);
     let (index, from, message, old) = cluster.arrived[0].clone();
     assert_eq!(index, behind);
-    let applied = cluster.host(behind).member.applied();
+    let applied = cluster.host(behind).member().applied();
     let lines = cluster.host(behind).lines.len();
     cluster.arrive(index, from, message, old);
     cluster.settle();
-    assert_eq!(cluster.host(behind).member.applied(), applied);
-    assert_eq!(cluster.host(behind).lines.len(), lines);
+    assert_eq!(cluster.host(behind).member().applied(), applied);
+    let [line] = &cluster.host(behind).lines[lines..] else { panic!("the member logs nothing") };
+    assert!(line.starts_with("received and saved database snapshot"), "{line}");
     assert_alike(&mut cluster);
 }
 
@@ -225,10 +219,7 @@ fn a_second_snapshot_waits_until_the_first_is_installed() {
     let (mut cluster, behind) = lagging(3);
     cluster.host_mut(behind).is_hung = true;
     heal(&mut cluster);
-    let installs = |cluster: &Cluster| {
-        let staged = cluster.host(behind).staged.iter();
-        staged.filter(|staged| matches!(staged.write(), LogWrite::Snapshot(_))).count()
-    };
+    let installs = |cluster: &Cluster| cluster.host(behind).outbox.installs;
     assert_eq!(installs(&cluster), 1);
     let leader = cluster.leader().expect("elected");
     puts(&mut cluster, leader, 150);
@@ -238,7 +229,6 @@ fn a_second_snapshot_waits_until_the_first_is_installed() {
     cluster.settle();
     assert_eq!(installs(&cluster), 1);
     cluster.host_mut(behind).is_hung = false;
-    cluster.flush(behind);
     cluster.run(4 * SECOND);
     assert_alike(&mut cluster);
 }
@@ -260,13 +250,13 @@ fn the_log_is_kept_for_a_peer_that_is_being_sent_a_snapshot() {
     let (mut cluster, _) = lagging(3);
     let leader = cluster.leader().expect("elected");
     heal(&mut cluster);
-    let kept = cluster.host(leader).member.applied();
+    let kept = cluster.host(leader).member().applied();
     puts(&mut cluster, leader, 150);
     assert!(cluster.has_line(leader, "skip compaction since there is an inflight snapshot"));
-    assert!(cluster.host(leader).member.log_entry(kept).is_some());
+    assert!(cluster.host(leader).member().log_entry(kept).is_some());
     cluster.run(31 * SECOND);
     puts(&mut cluster, leader, 150);
-    assert!(cluster.host(leader).member.log_entry(kept).is_none());
+    assert!(cluster.host(leader).member().log_entry(kept).is_none());
 }
 
 fn watch(cluster: &mut Cluster, index: usize, start_revision: i64) -> crate::id::StreamId {
@@ -293,7 +283,7 @@ fn watchers_of_a_member_that_was_behind_get_every_event_once() {
     let behind = (leader + 1) % 3;
     puts(&mut cluster, leader, 5);
     cluster.run(SECOND);
-    let revision = cluster.host(behind).member.revision().expect("running");
+    let revision = cluster.host(behind).member().revision().expect("running");
     let streams = [0, revision - 2, revision + 50].map(|start| watch(&mut cluster, behind, start));
     cluster.run(SECOND);
     cluster.isolate(behind);
@@ -314,9 +304,9 @@ fn a_snapshot_without_its_database_changes_nothing() {
     let (mut cluster, behind) = lagging(3);
     heal(&mut cluster);
     let (index, from, message, _) = cluster.arrived[0].clone();
-    let before = cluster.host(index).member.raft_view();
+    let before = cluster.host(index).member().raft_view();
     cluster.input(index, Input::Raft { from, message });
-    assert_eq!(cluster.host(behind).member.raft_view(), before);
+    assert_eq!(cluster.host(behind).member().raft_view(), before);
 }
 
 #[test]
@@ -342,11 +332,11 @@ fn snapshot_log_lines_and_log_compaction_depend_on_the_version() {
     (config.snapshot_count, config.snapshot_catchup_entries) = (120, 5);
     cluster.start_all();
     puts(&mut cluster, 0, 110);
-    assert!(cluster.host(0).member.log_entry(1).is_some(), "3.5 cuts with a snapshot alone");
+    assert!(cluster.host(0).member().log_entry(1).is_some(), "3.5 cuts with a snapshot alone");
     puts(&mut cluster, 0, 20);
     cluster.run(SECOND);
     let index = cluster.database_mut(0).marks[0].index;
-    let id = cluster.host(0).member.id().expect("running");
+    let id = cluster.host(0).member().id().expect("running");
     let tells = |cluster: &Cluster, line: String| assert!(cluster.has_line(0, &line), "{line}");
     tells(
         &cluster,
@@ -386,7 +376,6 @@ fn nothing_is_installed_or_applied_during_defragmentation() {
     let request = cluster.request(behind, defragment);
     heal(&mut cluster);
     assert!(!cluster.arrived.is_empty() && !cluster.has_line(behind, "applying snapshot"));
-    cluster.database_mut(behind).holds_tasks = false;
     cluster.finish_tasks(behind);
     cluster.run(4 * SECOND);
     assert!(cluster.replies.remove(&request).is_some_and(|reply| reply.is_ok()));

@@ -313,7 +313,7 @@ impl<'a> Run<'a> {
             return;
         };
         self.cluster.cut.clear();
-        let applied = |run: &Run<'_>, index| run.cluster.host(index).member.applied();
+        let applied = |run: &Run<'_>, index| run.cluster.host(index).member().applied();
         let has_caught_up = (0..100).any(|_| {
             self.wait(Duration::from_millis(100));
             applied(self, index) == applied(self, leader)
@@ -329,7 +329,7 @@ impl<'a> Run<'a> {
     /// Judges the effects of a step: of a client's input, or of time if there is no `cause`.
     fn judge(&mut self, cause: Option<&Call>) {
         let leader = self.cluster.leader().expect("a quorum is always connected");
-        let store = &self.cluster.host(leader).member.running().expect("it runs").state.store;
+        let store = &self.cluster.host(leader).member().running().expect("it runs").state.store;
         let mut changed = Vec::new();
         if std::mem::replace(&mut self.revision, store.revision()) != store.revision() {
             let all =

@@ -1,0 +1,192 @@
+//! The host of one node in a test cluster. It performs the node's actions at once, on a log and a
+//! database in memory, unless a test holds them back.
+
+use std::collections::VecDeque;
+
+use super::storage::database::{self, Database};
+use crate::config::Config;
+use crate::driver::disk::{DatabaseJob, DiskEvent, LogDone, LogJob};
+use crate::driver::node::{Context, Node, NodeAction, Transport};
+use crate::member::Member;
+use crate::member::io::{Input, Output};
+use crate::report::Stop;
+use crate::storage::log::{LogDurable, LogImage, LogReceipt, LogWrite, Staged};
+use crate::time::Now;
+
+/// A transport that keeps what it is given, for the cluster to deliver or a test to look at.
+#[derive(Default)]
+pub(super) struct Outbox {
+    pub outputs: Vec<Output>,
+    pub disk_events: Vec<DiskEvent>,
+    /// How many snapshots the member has begun to install.
+    pub installs: usize,
+}
+
+impl Transport for Outbox {
+    fn send(&mut self, output: Output, _: &mut Context<'_>) {
+        match output {
+            Output::Broadcast(all) => self.outputs.extend(all.into_items()),
+            output => self.outputs.push(output),
+        }
+    }
+
+    fn on_disk_event(&mut self, event: DiskEvent, _: &mut Context<'_>) {
+        self.disk_events.push(event);
+    }
+
+    fn on_output(&mut self, output: &Output, _: &mut Context<'_>) {
+        if let Output::Log(staged) = output {
+            self.installs += usize::from(matches!(staged.write(), LogWrite::Snapshot(_)));
+        }
+    }
+}
+
+/// A log job of writes that is under way.
+struct Writing {
+    left: VecDeque<Staged>,
+    durable: Vec<LogDurable>,
+    installs: bool,
+}
+
+pub(super) struct Host {
+    pub node: Node,
+    pub outbox: Outbox,
+    pub log: Option<LogImage>,
+    pub stop: Option<Stop>,
+    pub lines: Vec<String>,
+    pub is_ready: bool,
+    /// Only `write_one` writes to the log while this is set.
+    pub is_hung: bool,
+    /// The driver's database, if it keeps one.
+    pub database: Option<Database>,
+    writing: Option<Writing>,
+    pub database_job: Option<DatabaseJob>,
+}
+
+impl Host {
+    /// A host whose node has opened this log and database, and is yet to be stepped.
+    pub fn new(
+        config: Config,
+        seed: [u8; 32],
+        (log, database): (Option<LogImage>, Option<Database>),
+        now: Now,
+    ) -> Host {
+        let mut node = Node::new(config);
+        node.opened(Ok(database::disk_image(log.as_ref(), database.as_ref())), seed, now);
+        Host {
+            node,
+            outbox: Outbox::default(),
+            log,
+            stop: None,
+            lines: Vec::new(),
+            is_ready: false,
+            is_hung: false,
+            database,
+            writing: None,
+            database_job: None,
+        }
+    }
+
+    pub fn member(&self) -> &Member {
+        self.node.member().expect("it has opened its data directory")
+    }
+
+    pub fn database_mut(&mut self) -> &mut Database {
+        self.database.as_mut().expect("nobody asked for a database")
+    }
+
+    /// Steps the node with these inputs at once. Returns what it sends, which is not delivered.
+    pub fn step(&mut self, now: Now, inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
+        self.node.queues.inputs.extend(inputs);
+        self.node.step(now, &mut self.outbox);
+        std::mem::take(&mut self.outbox.outputs)
+    }
+
+    /// Performs the node's actions, and the disk jobs that nothing holds back.
+    pub fn act(&mut self) {
+        for action in std::mem::take(&mut self.node.queues.actions) {
+            match action {
+                NodeAction::Log(job) => self.begin(job),
+                NodeAction::Database(job) => self.database_job = Some(job),
+                NodeAction::CloseLog => self.node.log_closed(Ok(())),
+                NodeAction::Work(work) => self.node.submit(Input::WorkDone(Box::new(work.run()))),
+                NodeAction::LogLine(line) => {
+                    let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
+                    self.lines.push(line.message.clone() + &fields.collect::<String>());
+                }
+                NodeAction::Ready => self.is_ready = true,
+                NodeAction::Resolve(host) => unreachable!("all flags spell {host} alike"),
+                NodeAction::Connect { .. } | NodeAction::Close(_) | NodeAction::Trace(_) => {
+                    unreachable!("an outbox has no connections")
+                }
+            }
+        }
+        self.stop = self.node.exit().cloned();
+        while !self.is_hung && self.write_one().is_some() {}
+        if let Some(database) = self.database.as_mut().filter(|it| !it.is_hung)
+            && let Some(job) = self.database_job.take()
+        {
+            let done = database.perform(job, self.node.config());
+            self.node.database_done(Ok(done));
+        }
+    }
+
+    /// Whether `act` or a step would do anything.
+    pub fn has_work(&self) -> bool {
+        let has_job = |database: &Database| !database.is_hung && self.database_job.is_some();
+        self.node.has_work(0)
+            || !self.is_hung && self.writing.is_some()
+            || self.database.as_ref().is_some_and(has_job)
+    }
+
+    fn begin(&mut self, job: LogJob) {
+        let done = match job {
+            LogJob::Write { staged, arrived } => {
+                let (left, installs) = (staged.into(), arrived.is_some());
+                self.writing = Some(Writing { left, durable: Vec::new(), installs });
+                return;
+            }
+            LogJob::Save { mark, .. } => self.database_mut().save(mark),
+            LogJob::Purge => {
+                self.database_mut().purges += 1;
+                LogDone::Purged
+            }
+        };
+        self.node.log_done(Ok(done));
+    }
+
+    /// Makes the next write of the log's job durable, and ends the job with its last. Returns the
+    /// write, if there was one.
+    pub fn write_one(&mut self) -> Option<LogWrite> {
+        let writing = self.writing.as_mut()?;
+        let staged = writing.left.pop_front().expect("a job ends with its last write");
+        let written = staged.write().clone();
+        write(&mut self.log, &written);
+        if let LogWrite::Snapshot(mark) = &written {
+            self.database.as_mut().expect("a snapshot has a database").record(mark);
+        }
+        if staged.is_awaited() {
+            let receipt = LogReceipt::for_test(staged.number());
+            writing.durable.push(staged.release(receipt));
+        }
+        if let Some(done) = self.writing.take_if(|it| it.left.is_empty()) {
+            let Writing { durable, installs, .. } = done;
+            self.node.log_done(Ok(LogDone::Written { durable, installs }));
+        }
+        Some(written)
+    }
+}
+
+/// Applies a write to a log image.
+fn write(log: &mut Option<LogImage>, write: &LogWrite) {
+    if let LogWrite::Create { metadata, .. } = write {
+        *log = Some(LogImage { metadata: metadata.clone(), ..LogImage::default() });
+    }
+    let log = log.as_mut().expect("created first");
+    let (entries, hard_state) = write.content();
+    if let Some(first) = entries.first() {
+        log.entries.retain(|entry| entry.index < first.index);
+        log.entries.extend_from_slice(entries);
+    }
+    log.hard_state = hard_state.unwrap_or(log.hard_state);
+}

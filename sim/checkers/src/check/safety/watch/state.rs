@@ -38,6 +38,8 @@ pub(super) struct WatchState<'a, 'r> {
     timeline: Option<&'a Timeline>,
     report: &'r mut Report,
     stage: WatchPhase,
+    /// The revision in the header of `created`.
+    created: i64,
     /// The first revision to deliver, once it is known.
     first: i64,
     /// All required events before this revision have been delivered.
@@ -107,6 +109,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
             timeline,
             report,
             stage: WatchPhase::Requested,
+            created: 0,
             first: watch.start_revision,
             next: watch.start_revision,
             delivered_of_next: 0,
@@ -179,6 +182,7 @@ impl<'a, 'r> WatchState<'a, 'r> {
 
     fn create(&mut self, watched: &Watched) {
         self.stage = WatchPhase::Open;
+        self.created = watched.message.revision;
         if self.watch.start_revision < 0 && !watched.message.canceled {
             self.violate("not-refused", watched.at, "it begins with a negative revision");
         }
@@ -454,7 +458,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
             let text = format!("progress up to {reported} is reported after a later event");
             self.violate("bookmarkable", watched.at, &text);
         }
-        if reported + 1 < self.first {
+        // It may have been meant for the stream's older watches (contract-api.md, section 3.8).
+        let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
+        if reported + 1 < self.first && !may_be_overtaken {
             let text = format!(
                 "progress up to {reported} is reported on a watch from revision {}",
                 self.first

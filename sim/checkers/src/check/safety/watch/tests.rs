@@ -186,6 +186,18 @@ fn progress_promises_that_all_before_it_was_delivered() {
 }
 
 #[test]
+fn a_creation_may_overtake_the_progress_of_a_shared_stream_if_no_event_is_skipped() {
+    let found = |stream, start_revision, progress| {
+        let asked = Watch { stream, start_revision, ..all() };
+        rules(watch(store(), asked, vec![created(3), reported(progress)]))
+    };
+    assert!(found(1, 6, 3).is_empty() && found(1, 0, 2).is_empty());
+    for (stream, start_revision, progress) in [(0, 6, 3), (1, 6, 4), (1, 2, 3)] {
+        assert_eq!(found(stream, start_revision, progress), ["bookmarkable"]);
+    }
+}
+
+#[test]
 fn events_must_match_the_timeline() {
     let mut wrong = batches();
     wrong[2].events[0].kv.value = Blob::text("x");

@@ -351,15 +351,14 @@ fn force_new_cluster_writes_the_log_before_the_database() {
     let mut cluster = ready(3);
     cluster.kill(0);
     cluster.configs[0].force_new_cluster = true;
+    let before = image(&mut cluster, 0);
     cluster.boot(0);
     cluster.host_mut(0).is_hung = true;
-    cluster.database_mut(0).is_hung = true;
     cluster.run(SECOND);
-    assert!(committing(&cluster).is_empty());
-    assert!(cluster.host_mut(0).write_one().is_some());
+    assert_eq!(image(&mut cluster, 0), before);
     cluster.host_mut(0).is_hung = false;
-    cluster.run(SECOND);
-    assert!(!committing(&cluster).is_empty());
+    cluster.run(6 * SECOND);
+    assert_eq!(image(&mut cluster, 0).members().count(), 1);
 }
 
 #[test]

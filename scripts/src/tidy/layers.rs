@@ -43,7 +43,11 @@ const LAYERS: &[(&str, &[&str])] = &[
             "certainty",
         ],
     ),
-    ("sim/src/", &["allocator", "disk", "convert", "backup", "client", "loop_world", "bench"]),
+    (
+        "sim/src/",
+        &["allocator", "disk", "convert", "backup", "client", "hosts", "loop_world", "bench"],
+    ),
+    ("sim/sandbox/src/", &["child", "symbols", "process", "world"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

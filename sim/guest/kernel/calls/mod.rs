@@ -143,7 +143,7 @@ impl Kernel {
             OPEN => self.open(AT_FDCWD, a, b),
             OPENAT => self.open(a, b, c),
             STAT | LSTAT => self.stat(AT_FDCWD, a, b),
-            NEWFSTATAT if user::read::<u8>(b) == 0 => self.fstat(a, c),
+            NEWFSTATAT if b == 0 || user::read::<u8>(b) == 0 => self.fstat(a, c),
             NEWFSTATAT => self.stat(a, b, c),
             FSTAT => self.fstat(a, b),
             ACCESS | CHMOD => self.stat(AT_FDCWD, a, 0),

@@ -14,8 +14,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::{host, user};
 use crate::Kernel;
 use crate::abi::{
-    SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV, SIGSYS, SIGTRAP,
-    SIGVTALRM, sys,
+    SA_NODEFER, SA_ONSTACK, SA_RESTORER, SA_SIGINFO, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV,
+    SIGSYS, SIGTRAP, SIGVTALRM, sys,
 };
 use crate::layout::KERNEL;
 use crate::world::give_up;
@@ -170,7 +170,14 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
         // Past its one load, which is three bytes long.
         (registers[register::RAX], registers[register::RIP]) = (0, at + 3);
     } else if KERNEL.contains(&at) {
-        give_up(format!("serve a system call with the bad pointer {:#x}", info[2]), Vec::new());
+        let frame = GATE.frame.load(Relaxed);
+        let caller: [u64; 18] = if frame == 0 { [0; 18] } else { user::read(frame - 18 * 8) };
+        let what = format!(
+            "serve system call {} with the bad pointer {:#x}",
+            caller[register::RAX],
+            info[2]
+        );
+        give_up(what, crate::stall::stack(&caller).collect());
     } else {
         GATE.rip.store(at, Relaxed);
         GATE.cause.store(signal.into(), Relaxed);
@@ -212,10 +219,13 @@ pub fn take_control() {
         }
     }
     must("tie a guest to its parent", sys::PRCTL, [1, SIGKILL]);
+    must("name a process", sys::PRCTL, [15, c"detsim-guest".as_ptr() as u64]);
     let stack = [&raw mut SIGNAL_STACK as u64, 0, STACK_BYTES as u64];
     must("handle signals", sys::SIGALTSTACK, [stack.as_ptr() as u64]);
     let (handler, restorer) = (on_signal as *const (), return_from_signal as *const ());
-    let action = [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER, restorer as u64, u64::MAX];
+    // It may be interrupted: its own `load_or_zero` can fault.
+    let action =
+        [handler as u64, SA_SIGINFO | SA_ONSTACK | SA_RESTORER | SA_NODEFER, restorer as u64, 0];
     for signal in [SIGSYS, SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGVTALRM] {
         must("handle signals", sys::RT_SIGACTION, [signal, action.as_ptr() as u64, 0, 8]);
     }

@@ -4,7 +4,7 @@ use super::ast::{Action, Flag, Named, Request, Statement};
 use super::value::{Entry, Value};
 use super::{Script, Vocabulary, flags};
 use crate::capability::Capability;
-use crate::fault::{DiskFault, MessageClass};
+use crate::fault::{CrashPoint, CrashTrigger, DiskFault, MessageClass};
 
 /// A capability, and the statement that needs it.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -72,6 +72,9 @@ fn of_action(action: &Action) -> Option<Capability> {
     match action {
         Action::Start(start) | Action::Restart(start) => of_flags(&start.flags),
         Action::PowerLoss(_) => Some(Capability::PowerLoss),
+        Action::KillAt(_, Some(CrashPoint { occasion: CrashTrigger::Send(_), .. })) => {
+            Some(Capability::MessageClasses)
+        }
         Action::KillAt(_, crash_point) => crash_point.map(|_| Capability::CrashPoints),
         Action::Cut(_, MessageClass::All)
         | Action::Reset(_)
@@ -134,6 +137,7 @@ mod tests {
         for (statement, names) in [
             ("power-loss n1", "power-loss"),
             ("kill-at n1 after=sync", "crash-points"),
+            ("kill-at n1 after=votes", "message-classes"),
             ("cut n1 | n2 class=votes", "message-classes"),
             ("half-open clients -> n1", "link-faults"),
             ("at 1s disk n2 read-only", "disk-faults"),

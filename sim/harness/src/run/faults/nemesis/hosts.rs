@@ -12,7 +12,9 @@ use super::kinds::{FILE_DAMAGES, MISSING, OTHER_FLAGS};
 use super::view::View;
 use super::{Parts, drawn, to_and_fro};
 use crate::fault::OperationTime;
-use crate::fault::{ClockFault, CrashPoint, DiskFault, MessageClass, Side, Stall, StallSites};
+use crate::fault::{
+    ClockFault, CrashPoint, CrashTrigger, DiskFault, MessageClass, Side, Stall, StallSites,
+};
 use crate::language::CRASH_TRIGGERS;
 use crate::language::ast::{Action, Direction, Flag, StartAction, Targets};
 use crate::language::value::Settings;
@@ -62,7 +64,7 @@ pub fn draw(
     }
     match kind {
         "kill" | "kill-at" | "power-loss" | "pause" | "slow-processor" | "restart" => {
-            on_process(kind, settings, targets, stream, lasts)
+            on_process(kind, settings, view, targets, stream, lasts)
         }
         "stall" => vec![
             (Duration::ZERO, Action::Stall(targets.clone(), Some(stall(settings, stream)))),
@@ -111,6 +113,7 @@ fn start(targets: &Targets) -> Action {
 fn on_process(
     kind: &str,
     settings: &Settings,
+    view: &View,
     targets: Targets,
     stream: &mut Stream,
     lasts: Duration,
@@ -119,7 +122,7 @@ fn on_process(
     match kind {
         "kill" => vec![(now, Action::Kill(targets.clone())), (lasts, start(&targets))],
         "kill-at" => {
-            let crash_point = crash_point(settings, stream);
+            let crash_point = crash_point(settings, view, stream);
             vec![
                 (now, Action::KillAt(targets.clone(), Some(crash_point))),
                 (lasts, Action::KillAt(targets.clone(), None)),
@@ -166,7 +169,7 @@ pub fn left_behind(
         return Vec::new();
     }
     let sides = view.sides(&others, &targets, Direction::Both);
-    let (targets, crash_point) = (view.named(&targets), crash_point(settings, stream));
+    let (targets, crash_point) = (view.named(&targets), crash_point(settings, view, stream));
     let over = lasts + CATCHES_UP;
     vec![
         (Duration::ZERO, Action::Cut(sides.clone(), MessageClass::All)),
@@ -177,8 +180,11 @@ pub fn left_behind(
     ]
 }
 
-fn crash_point(settings: &Settings, stream: &mut Stream) -> CrashPoint {
-    let occasion = drawn(&CRASH_TRIGGERS, settings, "at", stream);
+fn crash_point(settings: &Settings, view: &View, stream: &mut Stream) -> CrashPoint {
+    let occasion = match drawn(&CRASH_TRIGGERS, settings, "at", stream) {
+        CrashTrigger::Send(_) if !view.sees_messages => CrashTrigger::Disk,
+        occasion => occasion,
+    };
     let side = *stream.pick(&[Side::Before, Side::After]);
     let most = settings.number("count").expect("it has a default").clamp(1, u64::from(u32::MAX));
     let count = stream.within(1..=most) as u32;

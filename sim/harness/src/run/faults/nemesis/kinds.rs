@@ -293,7 +293,7 @@ pub const KINDS: &[Entry] = &[
                 "at",
                 CRASH_TRIGGERS,
                 "write,sync,name,appends,votes",
-                "the trigger; one is drawn",
+                "the trigger; one is drawn. Without message classes, `disk` stands in for those",
             ),
             parameter(
                 "count",

@@ -19,6 +19,7 @@ use std::time::Duration;
 use detsim_record::{MemberIndex, PerMember, Time};
 
 use super::actions::Source;
+use crate::capability::Capability;
 use crate::fault::End;
 use crate::language::ast::{Action, Named, Statement};
 use crate::language::value::{Entry, Settings, Value, meant};
@@ -230,6 +231,7 @@ impl Runner<'_> {
             spare: indices(&|member| !member.is_in_configuration() && !member.is_up),
             is_config_uncertain: self.is_config_doubtful || !self.is_config_known,
             is_changing: self.is_changing(),
+            sees_messages: self.world.capabilities().has(Capability::MessageClasses),
             timing: self.members.iter().map(timing).collect(),
             flags: self.members.iter().map(flags).collect(),
         }

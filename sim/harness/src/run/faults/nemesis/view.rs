@@ -32,6 +32,8 @@ pub struct View {
     pub is_config_uncertain: bool,
     /// A membership change is in flight.
     pub is_changing: bool,
+    /// The world can tell raft messages apart.
+    pub sees_messages: bool,
     /// Each member's heartbeat interval and election timeout, in milliseconds.
     pub timing: Vec<(u64, u64)>,
     /// The flags that each member was started with.

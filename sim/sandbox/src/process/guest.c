@@ -1,0 +1,162 @@
+// Small programs for the tests of the guest kernel. The first argument selects one.
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <cpuid.h>
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <netdb.h>
+#include <poll.h>
+#include <pthread.h>
+#include <setjmp.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/file.h>
+#include <sys/mman.h>
+#include <sys/random.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+#include <x86intrin.h>
+
+static const char *outcome(long result) { return result < 0 ? strerror(errno) : "ok"; }
+
+static long millis(clockid_t clock) {
+    struct timespec now;
+    clock_gettime(clock, &now);
+    return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static void *racer(void *name) {
+    for (int i = 0; i < 200; i++) write(1, name, 1);
+    return 0;
+}
+
+static void race(void) {
+    pthread_t threads[3];
+    for (int i = 0; i < 3; i++) pthread_create(&threads[i], 0, racer, &"abc"[i]);
+    for (int i = 0; i < 3; i++) pthread_join(threads[i], 0);
+    unsigned long random;
+    getrandom(&random, sizeof random, 0);
+    printf(" %lx %llx %p %p %d\n", random, __rdtsc(), malloc(1), (void *)&random, getpid());
+}
+
+static void sleeper(void) {
+    long monotonic = millis(CLOCK_MONOTONIC), wall = millis(CLOCK_REALTIME);
+    sleep(3600);
+    printf("%ld %ld\n", (millis(CLOCK_MONOTONIC) - monotonic) / 1000, (millis(CLOCK_REALTIME) - wall) / 1000);
+}
+
+static sigjmp_buf recovery;
+static void on_term(int signal) { printf("signal %d\n", signal); }
+static void on_fault(int signal, siginfo_t *info, void *context) {
+    printf("fault at %p\n", info->si_addr);
+    siglongjmp(recovery, 1);
+}
+
+static void signals(void) {
+    sigaction(SIGSEGV, &(struct sigaction){.sa_sigaction = on_fault, .sa_flags = SA_SIGINFO}, 0);
+    if (!sigsetjmp(recovery, 1)) *(volatile int *)16 = 1;
+    signal(SIGTERM, on_term);
+    printf("%u s left\n", sleep(10));
+    signal(SIGTERM, SIG_DFL);
+    sleep(10);
+}
+
+static void files(void) {
+    mkdir("dir", 0700);
+    int file = open("dir/../dir/a", O_RDWR | O_CREAT, 0600), again = open("/dir/a", O_RDWR);
+    write(file, "one", 3);
+    char *mapped = mmap(0, 1 << 30, PROT_READ, MAP_SHARED, file, 0);
+    pwrite(again, "two", 3, 8192);
+    printf("%s %s %ld\n", mapped, mapped + 8192, lseek(file, 0, SEEK_END));
+    flock(file, LOCK_EX);
+    puts(outcome(flock(again, LOCK_EX | LOCK_NB)));
+    close(file);
+    puts(outcome(flock(again, LOCK_EX | LOCK_NB)));
+    puts(outcome(open("dir/a", O_CREAT | O_EXCL, 0600)));
+    puts(outcome(rmdir("dir")));
+    rename("dir/a", "b");
+    DIR *root = opendir("/");
+    for (struct dirent *entry; (entry = readdir(root));) printf("%s %d\n", entry->d_name, entry->d_type == DT_DIR);
+}
+
+// Appends a byte to a log and then says so, again and again.
+static void logger(int syncs) {
+    int file = open("log", O_WRONLY | O_CREAT | O_APPEND, 0600);
+    fsync(open("/", O_RDONLY));
+    while (write(file, "x", 1) == 1 && (syncs ? fsync(file) : usleep(1000)) == 0) write(1, "x", 1);
+    printf(" %s\n", strerror(errno));
+}
+
+static void outside(void) {
+    puts(outcome(open("/etc/passwd", O_RDONLY)));
+    puts(outcome(open("/lib/../proc/self/maps", O_RDONLY)));
+    puts(outcome(socket(AF_INET, SOCK_DGRAM, 0)));
+    puts(outcome(socket(AF_UNIX, SOCK_STREAM, 0)));
+}
+
+// Begins to read only after a second, and then counts the bytes of one connection.
+static void server(void) {
+    int listener = socket(AF_INET, SOCK_STREAM, 0), epoll = epoll_create1(0);
+    bind(listener, (void *)&(struct sockaddr_in){AF_INET, htons(80)}, sizeof(struct sockaddr_in));
+    listen(listener, 1);
+    struct sockaddr_in from;
+    int connection = accept4(listener, (void *)&from, &(socklen_t){sizeof from}, SOCK_NONBLOCK);
+    sleep(1);
+    epoll_ctl(epoll, EPOLL_CTL_ADD, connection, &(struct epoll_event){EPOLLIN | EPOLLET});
+    long total = 0, count;
+    static char buffer[5000];
+    while ((count = read(connection, buffer, sizeof buffer)))
+        if (count > 0) total += count; else epoll_wait(epoll, &(struct epoll_event){0}, 1, -1);
+    dprintf(connection, "%ld bytes from %s", total, inet_ntoa(from.sin_addr));
+}
+
+static void client(const char *name) {
+    struct addrinfo *found;
+    usleep(50000);
+    int failure = getaddrinfo(name, "80", &(struct addrinfo){.ai_family = AF_INET}, &found);
+    if (failure) exit(puts(gai_strerror(failure)) < 0);
+    int connection = socket(AF_INET, SOCK_STREAM, 0);
+    if (connect(connection, found->ai_addr, found->ai_addrlen)) exit(puts(strerror(errno)) < 0);
+    static char buffer[1 << 16];
+    long began = millis(CLOCK_MONOTONIC);
+    for (int i = 0; i < 200; i++) write(connection, buffer, sizeof buffer), usleep(100);
+    long waited = millis(CLOCK_MONOTONIC) - began;
+    shutdown(connection, SHUT_WR);
+    recv(connection, buffer, sizeof buffer, 0);
+    recv(connection, buffer + strlen(buffer), 100, 0);
+    printf("%s, %s\n", buffer, waited > 900 ? "held back" : "at once");
+}
+
+static void features(void) {
+    unsigned a, b, c, d;
+    __cpuid(1, a, b, c, d);
+    printf("%x\n", c);
+}
+
+__attribute__((noinline)) void spin_for_ever(void) { for (volatile int going = 1; going;) {} }
+
+int main(int count, char **arguments) {
+    setvbuf(stdout, 0, _IOLBF, 0);
+#define CASE(name, call) if (!strcmp(arguments[1], name)) call
+    CASE("race", race());
+    CASE("sleep", sleeper());
+    CASE("signals", signals());
+    CASE("files", files());
+    CASE("synced", logger(1));
+    CASE("unsynced", logger(0));
+    CASE("outside", outside());
+    CASE("server", server());
+    CASE("client", client(arguments[2]));
+    CASE("features", features());
+    CASE("spin", spin_for_ever());
+    CASE("unknown", syscall(SYS_io_uring_setup, 0, 0));
+    CASE("fork", fork());
+    CASE("pointer", syscall(SYS_uname, 8));
+    return 0;
+}

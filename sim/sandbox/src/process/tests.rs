@@ -1,0 +1,264 @@
+//! The guest kernel, tried with the programs of `guest.c`.
+
+use std::path::Path;
+use std::sync::LazyLock;
+
+use detsim_guest::protocol::Stalls;
+use detsim_kernel::Settings;
+use detsim_kernel::clock::ClockFault;
+use detsim_kernel::disk::Fault;
+use detsim_kernel::net::LinkQuality;
+
+use super::*;
+use crate::symbols::Symbols;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Compiles the programs, beside the test's own binary.
+fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
+    let program = std::env::current_exe().unwrap().with_extension(name);
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/process/guest.c");
+    let mut cc = std::process::Command::new("cc");
+    cc.args(["-w", "-O1", "-fno-omit-frame-pointer", "-pthread", "-o"]).arg(&program).arg(source);
+    cc.args(options).output().unwrap().status.success().then_some(program)
+}
+
+static DYNAMIC: LazyLock<PathBuf> = LazyLock::new(|| compile("dynamic", &[]).unwrap());
+
+#[derive(Default)]
+struct Guest {
+    process: Option<Process>,
+    printed: String,
+    stalls: usize,
+    end: Option<Report>,
+}
+
+struct Hosts {
+    kernel: Kernel,
+    seed: u64,
+    guests: Vec<Guest>,
+}
+
+impl Hosts {
+    fn new(seed: u64) -> Hosts {
+        let mut kernel = Kernel::new(Settings::new(seed));
+        kernel.add_host("unused", |_| LinkQuality::LAN);
+        Hosts { kernel, seed, guests: vec![Guest::default()] }
+    }
+
+    fn start(&mut self, arguments: &str) -> HostId {
+        self.start_command(arguments, Command { program: DYNAMIC.clone(), ..Command::default() })
+    }
+
+    fn start_command(&mut self, arguments: &str, command: Command) -> HostId {
+        let host = self.kernel.add_host(&self.guests.len().to_string(), |_| LinkQuality::LAN);
+        let command =
+            Command { arguments: arguments.split(' ').map(str::to_owned).collect(), ..command };
+        let process = Some(Process::start(&mut self.kernel, host, command, self.seed).unwrap());
+        self.guests.push(Guest { process, ..Guest::default() });
+        host
+    }
+
+    fn notify(&mut self, host: HostId, event: &protocol::Event) {
+        self.guests[host.0].process.as_mut().unwrap().notify(&mut self.kernel, event);
+    }
+
+    fn pass(&mut self, time: Duration) {
+        let until = self.kernel.now() + time;
+        while let Some((host, event)) = self.kernel.next(until) {
+            let (guest, mut reports) = (&mut self.guests[host.0], Vec::new());
+            guest.process.as_mut().unwrap().handle(&mut self.kernel, event, &mut reports);
+            for report in reports {
+                match report {
+                    Report::Printed(_, bytes) => guest.printed += str::from_utf8(&bytes).unwrap(),
+                    Report::Stalled(..) => guest.stalls += 1,
+                    Report::Synced => {}
+                    Report::Exited(_) | Report::Unsupported(..) => {
+                        self.kernel.kill(host);
+                        guest.end = Some(report);
+                    }
+                }
+            }
+        }
+    }
+
+    /// What a program has printed when it has ended well.
+    fn output(&mut self, host: HostId) -> &str {
+        self.pass(10_000 * SECOND);
+        let Guest { printed, end, .. } = &self.guests[host.0];
+        assert!(matches!(end, Some(Report::Exited(Ok(0)))), "{end:?} after {printed:?}");
+        printed
+    }
+}
+
+fn output(arguments: &str) -> String {
+    let mut hosts = Hosts::new(1);
+    let host = hosts.start(arguments);
+    hosts.output(host).to_owned()
+}
+
+/// The output, the trace hash and the memory of threads that race.
+fn race(seed: u64, program: &Path, always_traps: bool) -> (String, u64, u64) {
+    let mut hosts = Hosts::new(seed);
+    let host = hosts.start_command(
+        "race",
+        Command { program: program.to_owned(), always_traps, ..Command::default() },
+    );
+    let printed = hosts.output(host).to_owned();
+    let memory = hosts.guests[host.0].process.as_mut().unwrap().memory_hash().unwrap();
+    (printed, hosts.kernel.hash(), memory)
+}
+
+#[test]
+fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
+    let linked_statically = compile("static", &["-static"]);
+    for program in [&*DYNAMIC].into_iter().chain(&linked_statically) {
+        let (one, other) = (race(1, program, false), race(2, program, false));
+        assert_eq!(one, race(1, program, false));
+        let [order, other_order] = [&one, &other].map(|it| it.0.split_once(' ').unwrap());
+        assert_eq!(order.0.len(), 600);
+        assert!(order.0 != other_order.0 && order.1 != other_order.1);
+        assert!(one.1 != other.1 && one.2 != other.2);
+    }
+}
+
+#[test]
+fn patching_calls_does_not_change_a_run() {
+    assert_eq!(race(3, &DYNAMIC, true), race(3, &DYNAMIC, false));
+}
+
+#[test]
+fn a_guest_reads_its_hosts_clocks_and_sleeps_by_them() {
+    let mut hosts = Hosts::new(1);
+    let host = hosts.start("sleep");
+    hosts.pass(SECOND);
+    hosts.kernel.skew_clocks(host, ClockFault::JumpWall { by_ms: -600_000 });
+    hosts.kernel.skew_clocks(host, ClockFault::Drift { ppm: -500_000 });
+    hosts.pass(7_190 * SECOND);
+    assert_eq!(hosts.guests[host.0].printed, "");
+    assert_eq!(hosts.output(host), "3600 3000\n");
+}
+
+#[test]
+fn signals_reach_their_handlers_or_end_the_program() {
+    let mut hosts = Hosts::new(1);
+    let host = hosts.start("signals");
+    for _ in 0..2 {
+        hosts.pass(3 * SECOND + SECOND / 2);
+        hosts.notify(host, &protocol::Event::Signal { number: 15 });
+    }
+    hosts.pass(SECOND);
+    assert_eq!(hosts.guests[host.0].printed, "fault at 0x10\nsignal 15\n6 s left\n");
+    assert!(matches!(hosts.guests[host.0].end, Some(Report::Exited(Err(15)))));
+}
+
+#[test]
+fn mappings_show_writes_and_locks_belong_to_open_files() {
+    let expected = "one two 8195\nResource temporarily unavailable\nok\nFile exists\n\
+                    Directory not empty\nb 0\ndir 1\n";
+    assert_eq!(output("files"), expected);
+}
+
+#[test]
+fn a_power_loss_takes_only_what_was_not_synced() {
+    let loses = |arguments: &str, seed: u64| {
+        let mut hosts = Hosts::new(seed);
+        let host = hosts.start(arguments);
+        hosts.pass(SECOND / 20);
+        hosts.kernel.power_off(host);
+        let (log, acknowledged) =
+            (hosts.kernel.disk(host).read_file("log"), &hosts.guests[host.0].printed);
+        assert!(acknowledged.len() > 10);
+        !log.unwrap().starts_with(acknowledged.as_bytes())
+    };
+    assert!(!(1..10).any(|seed| loses("synced", seed)));
+    assert!((1..10).any(|seed| loses("unsynced", seed)));
+}
+
+#[test]
+fn disk_faults_are_errors_of_calls() {
+    for (fault, error) in [
+        (Fault::SyncError, "Input/output error"),
+        (Fault::Full, "No space left on device"),
+        (Fault::ReadOnly, "Read-only file system"),
+    ] {
+        let mut hosts = Hosts::new(1);
+        let host = hosts.start("synced");
+        hosts.pass(SECOND / 20);
+        hosts.kernel.disk(host).inject(fault);
+        assert!(hosts.output(host).ends_with(&format!("x {error}\n")));
+    }
+}
+
+#[test]
+fn the_real_machine_is_out_of_sight() {
+    let expected = "No such file or directory\nNo such file or directory\nProtocol not supported\n\
+                    Address family not supported by protocol\n";
+    assert_eq!(output("outside"), expected);
+    if crate::probe().unwrap().to_string() == "fixed-1" {
+        assert_eq!(output("features"), "2982203\n");
+    }
+}
+
+#[test]
+fn guests_find_each_other_by_name_and_a_full_window_holds_the_sender_back() {
+    let mut hosts = Hosts::new(1);
+    let server = hosts.start("server");
+    hosts.kernel.names().insert("server.test".to_owned(), address_of(server).into());
+    let clients =
+        ["Server.test", "nobody.test", "10.0.0.9"].map(|it| hosts.start(&format!("client {it}")));
+    assert_eq!(hosts.output(clients[0]), "13107200 bytes from 10.0.0.2, held back\n");
+    assert_eq!(hosts.output(clients[1]), "Name or service not known\n");
+    assert_eq!(hosts.output(clients[2]), "Connection refused\n");
+}
+
+#[test]
+fn stalls_delay_threads() {
+    let mut hosts = Hosts::new(1);
+    let [stalled, free] = [(); 2].map(|()| hosts.start("race"));
+    let stalls = Stalls { sites_one_in: 1, one_in: 10, longest: 100_000_000, ..Stalls::default() };
+    hosts.notify(stalled, &protocol::Event::Stall { stalls });
+    hosts.pass(SECOND / 10);
+    assert!(hosts.guests[free.0].end.is_some() && hosts.guests[stalled.0].end.is_none());
+    hosts.output(stalled);
+    assert!((30..120).contains(&hosts.guests[stalled.0].stalls));
+}
+
+/// What the sandbox cannot do for a program, and in which function.
+fn refusal(program: &Path, arguments: &str) -> (String, Option<String>) {
+    let mut hosts = Hosts::new(1);
+    let host = hosts
+        .start_command(arguments, Command { program: program.to_owned(), ..Command::default() });
+    hosts.pass(SECOND);
+    let Some(Report::Unsupported(what, stack)) = &hosts.guests[host.0].end else {
+        panic!("{arguments} ends with {:?}", hosts.guests[host.0].end)
+    };
+    (what.clone(), Symbols::of(program).names(stack).next().map(str::to_owned))
+}
+
+#[test]
+fn a_call_that_the_sandbox_lacks_is_named() {
+    assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve system call 425 of x86-64 Linux");
+    assert_eq!(refusal(&DYNAMIC, "fork").0, "start a child process");
+    assert_eq!(refusal(&DYNAMIC, "pointer").0, "serve system call 63 with the bad pointer 0x8");
+}
+
+#[test]
+fn a_thread_that_spins_is_given_up_with_its_function() {
+    let (what, function) = refusal(&DYNAMIC, "spin");
+    assert!(what.starts_with("preempt a thread that spins"));
+    assert_eq!(function.unwrap(), "spin_for_ever");
+}
+
+#[test]
+fn a_program_for_another_machine_or_half_of_one_is_refused() {
+    let (mut bytes, path) = (std::fs::read(&*DYNAMIC).unwrap(), DYNAMIC.with_extension("other"));
+    let why = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).unwrap();
+        refusal(&path, "race").0.rsplit_once(": ").unwrap().1.to_owned()
+    };
+    assert_eq!(why(b"#!/bin/sh\n"), "it is not an ELF executable");
+    assert_eq!(why(&bytes[..5000]), "it cannot be mapped");
+    bytes[18] = 183;
+    assert_eq!(why(&bytes), "it is built for ELF machine 183, and not for x86-64");
+}

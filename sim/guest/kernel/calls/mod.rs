@@ -23,7 +23,7 @@ pub use self::signals::{Signals, ThreadSignals};
 pub use self::sockets::Sockets;
 use self::time::{milliseconds, timespec};
 use crate::abi::sys::*;
-use crate::abi::{AT_FDCWD, EINVAL, ENOSYS};
+use crate::abi::{AT_FDCWD, EFAULT, EINVAL, ENOSYS};
 use crate::machine::user;
 use crate::{Kernel, Outcome};
 
@@ -143,7 +143,9 @@ impl Kernel {
             OPEN => self.open(AT_FDCWD, a, b),
             OPENAT => self.open(a, b, c),
             STAT | LSTAT => self.stat(AT_FDCWD, a, b),
-            NEWFSTATAT if b == 0 || user::read::<u8>(b) == 0 => self.fstat(a, c),
+            // Rust's standard library asks so whether `statx` exists.
+            NEWFSTATAT if b == 0 => Err(EFAULT.into()),
+            NEWFSTATAT if user::read::<u8>(b) == 0 => self.fstat(a, c),
             NEWFSTATAT => self.stat(a, b, c),
             FSTAT => self.fstat(a, b),
             ACCESS | CHMOD => self.stat(AT_FDCWD, a, 0),

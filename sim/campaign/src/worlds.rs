@@ -13,6 +13,7 @@ use detsim::world::{Launch, World, WorldError};
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::SandboxWorld;
+use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
 use crate::library::{Loaded, read};
@@ -47,13 +48,15 @@ pub static WORLDS: [WorldKind; 3] = [
     WorldKind {
         name: detsim_sandbox::NAME,
         capabilities: detsim_sandbox::CAPABILITIES,
-        has_tls: false,
+        has_tls: true,
         probe: || match detsim_sandbox::probe() {
             Ok(cpu) => Ok(Some(cpu.to_string())),
             Err(unavailable) => Err(Usage(unavailable.to_string())),
         },
         make: |choice, scenario, _, seed| {
-            Ok(Box::new(SandboxWorld::new(&choice.servers, &scenario.script, seed)?))
+            let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
+            choice.tls().into_iter().for_each(|tls| world.use_tls(tls));
+            Ok(Box::new(world))
         },
     },
     WorldKind {
@@ -64,9 +67,7 @@ pub static WORLDS: [WorldKind; 3] = [
         make: |choice, _, needs, _| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let mut world = ProcessWorld::new(&programs, needs)?;
-            if choice.environment().is_some_and(|it| it.has_tls) {
-                world.use_tls()?;
-            }
+            choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
             Ok(Box::new(world))
         },
     },
@@ -130,7 +131,7 @@ pub struct WorldArgs {
     /// second one is used by members started with `server=2`. Default: the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     pub server: Vec<String>,
-    /// In the process world, clients and members use mutual TLS. It needs a build with
+    /// Real servers and their clients use mutual TLS. It needs a build with
     /// `--features tls`.
     #[arg(long)]
     pub tls: bool,
@@ -205,7 +206,7 @@ impl Choice {
             (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
         };
         let has_tls = options.tls || then.has_tls && kind.has_tls;
-        if has_tls && !detsim_process::HAS_TLS {
+        if has_tls && Tls::get().is_none() {
             return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
         }
         let unusable = |error: ServerError| Usage(format!("--server: {error}"));
@@ -229,6 +230,10 @@ impl Choice {
     /// The real servers, in the order of `server=N`.
     pub fn servers(&self) -> &[Server] {
         &self.servers
+    }
+
+    fn tls(&self) -> Option<&'static Tls> {
+        self.environment().filter(|it| it.has_tls).and_then(|_| Tls::get())
     }
 
     /// What records and plans say of it; nothing for the loop world.

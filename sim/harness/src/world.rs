@@ -6,6 +6,7 @@
 //! [`Simulation`]. A script that needs more than its world's capabilities is skipped before it
 //! starts.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -225,6 +226,18 @@ pub struct MemberStatus {
 /// The address of a member's simulated host, from `10.0.0.1` on.
 pub fn host_address(member: MemberIndex) -> IpAddr {
     Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 1).to_bits() + member.0 as u32).into()
+}
+
+/// A call with its peer URLs rewritten, for a world whose members have other addresses or schemes.
+pub fn with_urls(call: &Call, rewrite: impl Fn(&str) -> String) -> Cow<'_, Call> {
+    let mut call = Cow::Borrowed(call);
+    if matches!(*call, Call::MemberAdd { .. } | Call::MemberUpdate { .. })
+        && let Call::MemberAdd { peer_urls, .. } | Call::MemberUpdate { peer_urls, .. } =
+            call.to_mut()
+    {
+        peer_urls.iter_mut().for_each(|url| *url = rewrite(url));
+    }
+    call
 }
 
 /// The log index that an imported snapshot is taken to have: no cluster of the run wrote it.

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use detsim::client::grpc::Codec;
 use detsim::client::{ClientFrame, Clients, ConnectionId, Sockets};
 use detsim_record::Time;
+use detsim_servers::tls::{Session, Tls};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
-
-use crate::tls::{Session, Tls};
 
 /// The flow-control window of a stream: gRPC's initial one.
 const WINDOW_BYTES: u32 = 64 << 10;
@@ -42,7 +41,7 @@ struct Connection {
 pub struct ClientHost {
     /// By the number that `Sockets::connect` takes.
     pub endpoints: Vec<Endpoint>,
-    pub tls: Option<Tls>,
+    pub tls: Option<&'static Tls>,
     began: Instant,
     poll: Poll,
     events: Events,
@@ -179,7 +178,7 @@ impl Sockets for ClientHost {
             to: (endpoint, to),
             stream: to.address.and_then(|address| self.dial(id, address).ok()),
             is_established: false,
-            tls: self.tls.as_ref().map(Tls::session),
+            tls: self.tls.map(Tls::session),
             codec: Codec::new(WINDOW_BYTES),
             unsent: Vec::new(),
         });

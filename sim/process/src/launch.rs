@@ -1,9 +1,9 @@
 //! How a member is started: its command line.
 
-use super::{ProcessWorld, failed};
+use super::{CERTIFICATES, ProcessWorld, failed};
 use detsim::world::{Hosts, Launch, WorldError};
 use detsim_record::MemberIndex;
-use detsim_servers::{Place, Server, add_defaults};
+use detsim_servers::{Place, Server, add_defaults, tls};
 
 impl ProcessWorld {
     /// A member's command line: the requested flags, mapped to this world's addresses and
@@ -30,7 +30,8 @@ impl ProcessWorld {
             peer_url: self.peer_url(member),
             client_url: self.client_url(member),
         };
-        let tls = self.sockets.tls.iter().flat_map(|tls| tls.flags());
+        let tls =
+            self.sockets.tls.iter().flat_map(|_| tls::flags(&self.directory.join(CERTIFICATES)));
         add_defaults(&mut flags, place.flags().into_iter().chain(tls));
         if self.relays.is_some() {
             let (relay, behind) =

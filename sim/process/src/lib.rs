@@ -24,7 +24,6 @@ pub mod load;
 mod relay;
 mod small_disk;
 mod status;
-mod tls;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -39,6 +38,7 @@ use detsim::world::{
     WorldEvent,
 };
 use detsim_record::{Call, Evidence, MemberIndex, MemberName, OpId, PerMember, Time, file_stem};
+use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError, log};
 
 pub use self::files::copy_folder;
@@ -49,15 +49,14 @@ use self::files::Scratch;
 use self::host::Host;
 use self::relay::{Dialers, Relays};
 use self::small_disk::SmallDisk;
-use self::tls::Tls;
 
 const NAME: &str = "process";
 
 /// How often to poll for exited processes.
 const REAP_EVERY: Duration = Duration::from_millis(5);
 
-/// Whether this build has the `tls` feature.
-pub const HAS_TLS: bool = cfg!(feature = "tls");
+/// The folder of the certificates, beside those of the members.
+const CERTIFICATES: &str = ".tls";
 
 /// What the process world can do, if the machine and the servers allow it.
 pub const CAPABILITIES: &[Capability] = &[
@@ -178,15 +177,18 @@ impl ProcessWorld {
         })
     }
 
-    /// Makes every connection use mutual TLS, with certificates of the world's own. Call it before
-    /// members start.
+    /// Makes every connection use mutual TLS. Call it before members start.
     ///
     /// # Errors
     ///
-    /// In a build without the `tls` feature, or if the certificates cannot be written.
-    pub fn use_tls(&mut self) -> Result<(), WorldError> {
-        let tls = Tls::generate(&self.directory.join(".tls"));
-        self.sockets.tls = Some(tls.map_err(|error| WorldError::Harness(format!("TLS: {error}")))?);
+    /// If the certificates cannot be written.
+    pub fn use_tls(&mut self, tls: &'static Tls) -> Result<(), WorldError> {
+        let folder = self.directory.join(CERTIFICATES);
+        let write = |(name, content): &(&str, String)| std::fs::write(folder.join(name), content);
+        let written =
+            std::fs::create_dir_all(&folder).and_then(|()| tls.files().iter().try_for_each(write));
+        written.map_err(|error| WorldError::Harness(format!("{}: {error}", folder.display())))?;
+        self.sockets.tls = Some(tls);
         self.addresses.scheme = "https";
         Ok(())
     }
@@ -220,21 +222,6 @@ impl ProcessWorld {
         while let Some(event) = self.clients.events.pop_front() {
             let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
             self.waiting.push_back(event);
-        }
-    }
-
-    fn localized(&self, call: &Call) -> Call {
-        let localize = |urls: &[String]| -> Vec<String> {
-            urls.iter().map(|url| self.addresses.localize(url)).collect()
-        };
-        match call {
-            Call::MemberAdd { peer_urls, is_learner } => {
-                Call::MemberAdd { peer_urls: localize(peer_urls), is_learner: *is_learner }
-            }
-            Call::MemberUpdate { id, peer_urls } => {
-                Call::MemberUpdate { id: *id, peer_urls: localize(peer_urls) }
-            }
-            other => other.clone(),
         }
     }
 }
@@ -391,7 +378,7 @@ impl Hosts for ProcessWorld {
 
 impl Clients for ProcessWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        let call = self.localized(call);
+        let call = detsim::world::with_urls(call, |url| self.addresses.localize(url));
         self.clients.invoke(&mut self.sockets, op, public(member), &call, timeout);
         // At once: a fault may be next.
         self.sockets.flush(&mut self.clients);

@@ -7,6 +7,7 @@ pub mod known;
 pub mod log;
 mod obtain;
 mod server;
+pub mod tls;
 pub mod tool;
 
 use std::fmt::Display;

@@ -27,8 +27,10 @@ fn path(name: &str) -> String {
 
 impl Backups for SandboxWorld {
     fn restore(&mut self, member: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
+        let mut restore = restore.clone();
+        restore.flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
         let arguments =
-            tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), restore);
+            tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(|it| it.in_world(NAME))?, Some(&restore.from))?;
         self.need_idle(member)?;
         self.spawn(member, command, restore.wipe, None)

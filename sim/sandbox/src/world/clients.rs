@@ -1,10 +1,11 @@
 //! The one gRPC client (`detsim::client`) on a host of the kernel.
 
 use detsim::client::grpc::Codec;
-use detsim::client::{self, ClientFrame, Clients, ConnectionId, Sockets};
+use detsim::client::{self, ClientFrame, Clients, ConnectionId, ServerFrame, Sockets};
 use detsim_kernel::HostId;
 use detsim_kernel::net::SocketId;
 use detsim_record::Time;
+use detsim_servers::tls::{Session, Tls};
 
 use crate::process::TOKENS;
 use crate::{Event, Kernel};
@@ -23,7 +24,34 @@ pub struct Connections {
     host: HostId,
     /// The flow-control window of a stream.
     window_bytes: u32,
-    open: Vec<Option<(SocketId, Codec)>>,
+    pub tls: Option<&'static Tls>,
+    open: Vec<Option<Connection>>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    socket: SocketId,
+    tls: Option<Session>,
+    codec: Codec,
+}
+
+impl Connection {
+    fn take_output(&mut self) -> Vec<u8> {
+        let (plain, mut records) = (self.codec.take_output(), Vec::new());
+        let Some(tls) = &mut self.tls else { return plain };
+        // A session fails only when it receives, and is then closed.
+        tls.encrypt(&plain, &mut records).expect("the session is alive");
+        records
+    }
+
+    /// The frames that bytes complete, and whether the connection can go on.
+    fn receive(&mut self, bytes: &[u8]) -> (Vec<ServerFrame>, bool) {
+        let mut plain = Vec::new();
+        let is_alive = self.tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
+        // A server that breaks the protocol is left, as gRPC's own clients leave it.
+        let frames = self.codec.decode(if self.tls.is_some() { &plain } else { bytes });
+        frames.map_or((Vec::new(), false), |frames| (frames, is_alive))
+    }
 }
 
 /// The clients' sockets, for the length of a call on them.
@@ -46,19 +74,20 @@ impl ClientHost {
     pub fn new(host: HostId, window_bytes: u32, endpoints: Vec<String>) -> ClientHost {
         let settings =
             client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
-        let connections = Connections { endpoints, host, window_bytes, open: Vec::new() };
+        let connections =
+            Connections { endpoints, host, window_bytes, tls: None, open: Vec::new() };
         ClientHost { clients: Clients::new(settings), connections }
     }
 
     /// Calls the clients, and sends what they have written in as few segments as gRPC would.
     pub fn call(&mut self, kernel: &mut Kernel, call: impl FnOnce(&mut Clients, &mut Wire<'_>)) {
         call(&mut self.clients, &mut Wire { kernel, connections: &mut self.connections });
-        for (socket, codec) in self.connections.open.iter_mut().flatten() {
-            if kernel.is_writable(*socket)
-                && let output = codec.take_output()
+        for connection in self.connections.open.iter_mut().flatten() {
+            if kernel.is_writable(connection.socket)
+                && let output = connection.take_output()
                 && !output.is_empty()
             {
-                kernel.write(*socket, output.into());
+                kernel.write(connection.socket, output.into());
             }
         }
     }
@@ -69,14 +98,14 @@ impl ClientHost {
         self.call(kernel, |clients, wire| match (event, id) {
             (Event::Bytes(socket, bytes), Some(id)) => {
                 wire.kernel.consume(socket, bytes.len() as u64);
-                // A server that breaks the protocol is left, as gRPC's own clients leave it.
-                let Ok(frames) = wire.connection(id).1.decode(&bytes) else {
-                    return clients.closed(wire, id);
-                };
+                let (frames, is_alive) = wire.connection(id).receive(&bytes);
                 for frame in frames {
                     if wire.connections.open[id].is_some() {
                         clients.receive(wire, id, frame);
                     }
+                }
+                if !is_alive && wire.connections.open[id].is_some() {
+                    clients.closed(wire, id);
                 }
             }
             (Event::Closed(..), Some(id)) => clients.closed(wire, id),
@@ -87,7 +116,7 @@ impl ClientHost {
 }
 
 impl Wire<'_> {
-    fn connection(&mut self, id: ConnectionId) -> &mut (SocketId, Codec) {
+    fn connection(&mut self, id: ConnectionId) -> &mut Connection {
         self.connections.open[id].as_mut().expect("it is open")
     }
 }
@@ -98,22 +127,26 @@ impl Sockets for Wire<'_> {
     }
 
     fn connect(&mut self, id: ConnectionId, endpoint: usize) {
-        let Connections { endpoints, host, window_bytes, open } = &mut *self.connections;
+        let Connections { endpoints, host, window_bytes, tls, open } = &mut *self.connections;
         let socket = self.kernel.connect(*host, endpoints[endpoint].clone(), TOKENS + id as u32);
         open.resize_with(open.len().max(id + 1), || None);
-        open[id] = Some((socket, Codec::new(*window_bytes)));
+        open[id] = Some(Connection {
+            socket,
+            tls: tls.map(Tls::session),
+            codec: Codec::new(*window_bytes),
+        });
     }
 
     fn is_healthy(&mut self, id: ConnectionId) -> bool {
-        let socket = self.connection(id).0;
+        let socket = self.connection(id).socket;
         self.kernel.is_healthy(socket)
     }
 
     fn send(&mut self, id: ConnectionId, frame: ClientFrame) {
-        self.connection(id).1.encode(frame);
+        self.connection(id).codec.encode(frame);
     }
 
     fn close(&mut self, id: ConnectionId) {
-        self.kernel.close(self.connections.open[id].take().expect("it is open").0);
+        self.kernel.close(self.connections.open[id].take().expect("it is open").socket);
     }
 }

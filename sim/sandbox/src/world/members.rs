@@ -1,5 +1,6 @@
 //! The life of a host's process, which is a server or a tool: its start, its events, and its end.
 
+use std::path::Path;
 use std::time::Duration;
 
 use detsim::fault::{LinkQuality, Stall};
@@ -9,7 +10,7 @@ use detsim::world::{
 };
 use detsim_kernel::HostId;
 use detsim_record::{Evidence, MemberIndex, MemberName, PerMember, RaftState};
-use detsim_servers::{Place, Server, add_defaults, log, tool};
+use detsim_servers::{Place, Server, add_defaults, log, tls, tool};
 use rand_chacha::rand_core::RngCore;
 
 use super::clients::socket_of;
@@ -22,6 +23,9 @@ use crate::{Event, NAME, Task, cannot};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
+
+/// Where servers find their certificates.
+const CERTIFICATES: &str = "etc/etcd";
 
 /// The exit code of a process that was killed.
 const KILLED: i32 = 137;
@@ -66,6 +70,14 @@ impl Hosts for SandboxWorld {
         &self.names
     }
 
+    fn peer_url(&self, member: MemberIndex) -> String {
+        self.with_scheme(&format!("http://{}:2380", host_address(member)))
+    }
+
+    fn client_url(&self, member: MemberIndex) -> String {
+        self.with_scheme(&format!("http://{}:2379", host_address(member)))
+    }
+
     fn known_defects(&self) -> Vec<KnownDefect> {
         self.servers.iter().flat_map(Server::known_defects).collect()
     }
@@ -97,6 +109,12 @@ impl Hosts for SandboxWorld {
         let (name, data_dir) = (self.names[member].0.clone(), "data".to_owned());
         let (peer_url, client_url) = (self.peer_url(member), self.client_url(member));
         add_defaults(&mut flags, Place { name, data_dir, peer_url, client_url }.flags());
+        let (tls, folder) = (self.clients.connections.tls, Path::new(CERTIFICATES));
+        flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
+        add_defaults(&mut flags, tls.iter().flat_map(|_| tls::flags(folder)));
+        let file =
+            |(name, text): &(&str, String)| (format!("{CERTIFICATES}/{name}"), text.clone().into());
+        let files = tls.iter().flat_map(|tls| tls.files()).map(file).collect();
         let flag = |name: &str| flags.iter().rfind(|it| it.0 == name).map_or("", |it| &it.1);
         let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
         let endpoint =
@@ -110,10 +128,10 @@ impl Hosts for SandboxWorld {
         }
         let (program, arguments) = (server.program.clone(), detsim_servers::arguments(&flags));
         self.clients.connections.endpoints[member].clone_from(&endpoint);
-        let monitor = Some(Monitor::new(host_of(member), endpoint));
+        let monitor = Some(Monitor::new(host_of(member), endpoint, tls));
         self.spawn(
             member,
-            Command { program, arguments, ..Command::default() },
+            Command { program, arguments, files, ..Command::default() },
             launch.wipe,
             monitor,
         )?;
@@ -143,6 +161,7 @@ impl Hosts for SandboxWorld {
     }
 
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
+        let text = &self.with_scheme(text);
         // Only a text that JSON escapes can hide in a line.
         let is_plain = !text.contains(|it: char| it.is_control() || "\"\\<>&".contains(it));
         let has =
@@ -188,7 +207,6 @@ impl SandboxWorld {
             self.kernel.wipe_disk(host);
         }
         let seed = self.seed_of(member, self.kernel.incarnation(host) + 1);
-        let command = Command { always_traps: self.always_traps, ..command };
         let process = Process::start(&mut self.kernel, host, command, seed);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];

@@ -26,6 +26,7 @@ use detsim_guest::protocol;
 use detsim_kernel::{HostId, Monotonic, Settings};
 use detsim_record::{Call, Internals, MemberIndex, MemberName, OpId, PerMember, RaftState, Time};
 use detsim_servers::Server;
+use detsim_servers::tls::Tls;
 
 use self::clients::{ClientHost, Wire};
 use self::members::Member;
@@ -72,7 +73,6 @@ pub struct SandboxWorld {
     backups: BTreeMap<String, Bytes>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
-    always_traps: bool,
     hashes_memory: bool,
     /// The processor time of the guests that have ended.
     cpu_time: Duration,
@@ -116,16 +116,22 @@ impl SandboxWorld {
             roles: Vec::new(),
             backups: BTreeMap::new(),
             happened: VecDeque::new(),
-            always_traps: false,
             hashes_memory: false,
             cpu_time: Duration::ZERO,
         }
     }
 
-    /// Leaves the code of guests unpatched, so that each system call is a signal. That is slow, and
-    /// must not change the run.
-    pub fn always_trap(&mut self) {
-        self.always_traps = true;
+    /// Makes every connection use mutual TLS. Call it before members start.
+    pub fn use_tls(&mut self, tls: &'static Tls) {
+        self.clients.connections.tls = Some(tls);
+    }
+
+    /// Gives the URLs of simulated hosts in a text the scheme that the servers speak.
+    fn with_scheme(&self, text: &str) -> String {
+        match self.clients.connections.tls {
+            Some(_) => text.replace("http://10.0.", "https://10.0."),
+            None => text.to_owned(),
+        }
     }
 
     fn fact(&mut self, what: impl Hash + std::fmt::Debug) {
@@ -200,7 +206,8 @@ impl World for SandboxWorld {
 
 impl world::Clients for SandboxWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
-        self.with_clients(|clients, wire| clients.invoke(wire, op, member.0, call, timeout));
+        let call = detsim::world::with_urls(call, |url| self.with_scheme(url));
+        self.with_clients(|clients, wire| clients.invoke(wire, op, member.0, &call, timeout));
     }
 
     fn close(&mut self, op: OpId) {

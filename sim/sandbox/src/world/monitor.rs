@@ -10,6 +10,7 @@ use detcd::member::io::Credentials;
 use detsim::client::ClientEvent;
 use detsim_kernel::HostId;
 use detsim_record::{Body, Call, OpId, Outcome, RaftState, Reply};
+use detsim_servers::tls::Tls;
 
 use super::clients::ClientHost;
 use crate::{Event, Kernel, Task};
@@ -49,8 +50,9 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(host: HostId, endpoint: String) -> Monitor {
-        let client = ClientHost::new(host, 64 << 10, vec![endpoint]);
+    pub fn new(host: HostId, endpoint: String, tls: Option<&'static Tls>) -> Monitor {
+        let mut client = ClientHost::new(host, 64 << 10, vec![endpoint]);
+        client.connections.tls = tls;
         let (seen, calls, is_due, awaited, has_timer, has_failed, uses_token) = Default::default();
         Monitor { seen, host, client, calls, is_due, awaited, has_timer, has_failed, uses_token }
     }

@@ -1,0 +1,32 @@
+//! Mutual TLS between clients and members, and among members. Only a build with the `tls` feature
+//! has it, so that the usual `detsim` links no cryptography library.
+
+#[cfg(not(feature = "tls"))]
+mod absent;
+#[cfg(feature = "tls")]
+mod present;
+
+#[cfg(not(feature = "tls"))]
+pub use absent::{Session, Tls};
+#[cfg(feature = "tls")]
+pub use present::{Session, Tls};
+
+const AUTHORITY: &str = "ca.pem";
+const CERTIFICATE: &str = "certificate.pem";
+const KEY: &str = "key.pem";
+
+/// The flags with which a member requires certificates on both ports, if it finds [`Tls::files`] in
+/// this folder.
+pub fn flags(folder: &std::path::Path) -> [(&'static str, String); 8] {
+    let file = |name| folder.join(name).display().to_string();
+    [
+        ("trusted-ca-file", file(AUTHORITY)),
+        ("cert-file", file(CERTIFICATE)),
+        ("key-file", file(KEY)),
+        ("client-cert-auth", "true".to_owned()),
+        ("peer-trusted-ca-file", file(AUTHORITY)),
+        ("peer-cert-file", file(CERTIFICATE)),
+        ("peer-key-file", file(KEY)),
+        ("peer-client-cert-auth", "true".to_owned()),
+    ]
+}

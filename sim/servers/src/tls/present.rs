@@ -1,0 +1,175 @@
+//! A certificate authority for tests, and the client side of its sessions.
+//!
+//! Nothing here is secret or random, so that a handshake has the same bytes in every run.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, LazyLock};
+
+use aws_lc_rs::agreement::{self, PrivateKey, PublicKey, UnparsedPublicKey, X25519};
+use aws_lc_rs::signature::Ed25519KeyPair;
+use detsim_harness::world::host_address;
+use detsim_record::MemberIndex;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, SanType,
+};
+use rustls::client::Resumption;
+use rustls::crypto::{
+    ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret,
+    SupportedKxGroup,
+};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ClientConfig, ClientConnection, NamedGroup, PeerMisbehaved, RootCertStore};
+
+use super::{AUTHORITY, CERTIFICATE, KEY};
+
+/// The certificate names this many simulated hosts.
+const HOSTS: usize = 64;
+
+const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// One certificate for all members and clients. It has no common name, so it logs nobody in.
+#[derive(Debug)]
+pub struct Tls {
+    files: [(&'static str, String); 3],
+    config: Arc<ClientConfig>,
+}
+
+/// The client side of a connection.
+#[derive(Debug)]
+pub struct Session(Box<ClientConnection>);
+
+fn subject(organization: &str) -> CertificateParams {
+    let mut subject = CertificateParams::default();
+    subject.distinguished_name = DistinguishedName::new();
+    subject.distinguished_name.push(DnType::OrganizationName, organization);
+    subject
+}
+
+/// An Ed25519 key, whose signatures need no random numbers (RFC 8032).
+fn key(seed: u8) -> Result<KeyPair, Box<dyn std::error::Error>> {
+    Ok(Ed25519KeyPair::from_seed_unchecked(&[seed; 32])?.to_pkcs8v1()?.as_ref().try_into()?)
+}
+
+/// Stands in for the client's random numbers and its ephemeral keys.
+#[derive(Debug)]
+struct Fixed;
+
+impl SecureRandom for Fixed {
+    fn fill(&self, bytes: &mut [u8]) -> Result<(), GetRandomFailed> {
+        bytes.fill(0x5a);
+        Ok(())
+    }
+}
+
+impl SupportedKxGroup for Fixed {
+    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, rustls::Error> {
+        let private =
+            PrivateKey::from_private_key(&X25519, &[3; 32]).expect("any 32 bytes are one");
+        let public = private.compute_public_key().expect("each private key has one");
+        Ok(Box::new(Exchange(private, public)))
+    }
+
+    fn name(&self) -> NamedGroup {
+        NamedGroup::X25519
+    }
+}
+
+struct Exchange(PrivateKey, PublicKey);
+
+impl ActiveKeyExchange for Exchange {
+    fn complete(self: Box<Self>, theirs: &[u8]) -> Result<SharedSecret, rustls::Error> {
+        let (theirs, invalid) =
+            (UnparsedPublicKey::new(&X25519, theirs), PeerMisbehaved::InvalidKeyShare);
+        agreement::agree(&self.0, theirs, invalid.into(), |secret| Ok(secret.into()))
+    }
+
+    fn pub_key(&self) -> &[u8] {
+        self.1.as_ref()
+    }
+
+    fn group(&self) -> NamedGroup {
+        NamedGroup::X25519
+    }
+}
+
+impl Tls {
+    /// The authority; `None` in a build without the `tls` feature.
+    pub fn get() -> Option<&'static Tls> {
+        static TLS: LazyLock<Tls> = LazyLock::new(|| Tls::generate().expect("it has no input"));
+        Some(&TLS)
+    }
+
+    fn generate() -> Result<Tls, Box<dyn std::error::Error>> {
+        let (mut authority, mut leaf) = (subject("detsim CA"), subject("detsim"));
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let addresses = MemberIndex::below(HOSTS).map(host_address).chain([LOOPBACK]);
+        leaf.subject_alt_names = addresses.map(SanType::IpAddress).collect();
+        leaf.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let (signer, key) = (key(1)?, key(2)?);
+        let root = authority.self_signed(&signer)?;
+        let leaf = leaf.signed_by(&key, &Issuer::new(authority, signer))?;
+        let files =
+            [(AUTHORITY, root.pem()), (CERTIFICATE, leaf.pem()), (KEY, key.serialize_pem())];
+
+        let mut roots = RootCertStore::empty();
+        roots.add(root.der().clone())?;
+        let usual = rustls::crypto::aws_lc_rs::default_provider();
+        let provider = CryptoProvider { secure_random: &Fixed, kx_groups: vec![&Fixed], ..usual };
+        let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+        let mut config = ClientConfig::builder_with_provider(provider.into())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(vec![leaf.der().clone()], key)?;
+        // Runs share the configuration, and must not share tickets.
+        (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
+        Ok(Tls { files, config: Arc::new(config) })
+    }
+
+    /// The name and the content of each file that [`flags`](super::flags) names.
+    pub fn files(&self) -> &[(&'static str, String)] {
+        &self.files
+    }
+
+    /// A session that has not begun its handshake.
+    pub fn session(&self) -> Session {
+        let session = ClientConnection::new(Arc::clone(&self.config), LOOPBACK.into());
+        let mut session = session.expect("the configuration is valid");
+        session.set_buffer_limit(None);
+        Session(Box::new(session))
+    }
+}
+
+impl Session {
+    /// Appends the records for `plain`, and those of the handshake, to `records`.
+    ///
+    /// # Errors
+    ///
+    /// If the session has failed.
+    pub fn encrypt(&mut self, plain: &[u8], records: &mut Vec<u8>) -> io::Result<()> {
+        self.0.writer().write_all(plain)?;
+        while self.0.wants_write() {
+            self.0.write_tls(records)?;
+        }
+        Ok(())
+    }
+
+    /// Appends what `records` carry to `plain`.
+    ///
+    /// # Errors
+    ///
+    /// For an alert, `close_notify` among them.
+    pub fn decrypt(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> io::Result<()> {
+        while !records.is_empty() {
+            self.0.read_tls(&mut records)?;
+            self.0.process_new_packets().map_err(io::Error::other)?;
+            match self.0.reader().read_to_end(plain) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                ended => return ended.and(Err(ErrorKind::UnexpectedEof.into())),
+            }
+        }
+        Ok(())
+    }
+}

@@ -132,6 +132,9 @@ struct Line<'a> {
     servers: &'a [String],
     verdict: Verdict,
     signature: String,
+    /// Why the run was skipped or is undecided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     /// The failure in one sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     sentence: Option<String>,
@@ -161,6 +164,7 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
         servers: &run.evidence.servers,
         verdict: run.verdict,
         signature: signature(run),
+        reason: Some(run.reason.clone()).filter(|it| !it.is_empty()),
         sentence: Diagnosis::of(run).map(|it| it.sentence),
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
         simulated_s: run.simulated_ns as f64 / 1e9,

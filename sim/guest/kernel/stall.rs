@@ -26,8 +26,13 @@ pub fn stack(registers: &[u64]) -> impl Iterator<Item = u64> + use<> {
 
 impl Kernel {
     pub fn set_stalls(&mut self, mut stalls: Stalls) {
+        let first = stalls.functions.first().map(|function| function + 1);
+        stalls.functions.retain(|function| self.patches.function(*function));
         stalls.functions.sort_unstable();
-        stalls.functions.iter().for_each(|function| self.patches.function(*function));
+        if let Some(first) = first.filter(|_| stalls.functions.is_empty()) {
+            let what = "stall in a function that calls no other, or of Go before 1.17";
+            crate::world::give_up(what.into(), alloc::vec![first]);
+        }
         self.stalls = stalls;
     }
 

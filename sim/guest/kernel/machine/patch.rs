@@ -15,8 +15,9 @@ const ENTRY_BYTES: u64 = 28;
 pub struct Patches {
     /// Where the next stub goes. The first page is the vDSO's.
     next: u64,
-    /// The ends of the `syscall` instructions, and the functions, that were looked at.
+    /// The ends of the `syscall` instructions that were looked at.
     seen: BTreeSet<u64>,
+    hooked: BTreeSet<u64>,
 }
 
 impl Default for Patches {
@@ -24,7 +25,7 @@ impl Default for Patches {
         let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
         host::change_memory(sys::MMAP, [STUBS.start, STUBS.end - STUBS.start, PROT_RWX, flags])
             .expect("the host allows writable code");
-        Patches { next: STUBS.start + PAGE, seen: BTreeSet::new() }
+        Patches { next: STUBS.start + PAGE, seen: BTreeSet::new(), hooked: BTreeSet::new() }
     }
 }
 
@@ -105,35 +106,38 @@ impl Patches {
         }
     }
 
-    /// Makes a Go function enter the kernel first, if it begins with a check of its stack, as all
-    /// do that call others. `hooked_function` then tells which it was.
-    pub fn function(&mut self, at: u64) {
-        if !self.seen.insert(at) {
-            return;
+    /// Makes a Go function enter the kernel after the check of its stack, and `hooked_function`
+    /// then tell which it was. Before the check, a stall would repeat itself: Go preempts a
+    /// goroutine there, and then begins the function again.
+    ///
+    /// Returns false for a function without that check, which calls no other.
+    pub fn function(&mut self, at: u64) -> bool {
+        if self.hooked.contains(&at) {
+            return true;
         }
-        let code: [u8; 10] = user::read(at);
-        // The instruction to move, and the distance and length of the `jbe` that follows it.
-        let (moved, branch) = match code {
+        let code: [u8; 18] = user::read(at);
+        let comparison = match code {
             // cmp rsp, [r14 + 16]
-            [0x49, 0x3b, 0x66, 0x10, 0x76, near, ..] => (4, Some((i32::from(near as i8), 2))),
-            [0x49, 0x3b, 0x66, 0x10, 0x0f, 0x86, far @ ..] => {
-                (4, Some((i32::from_le_bytes(far), 6)))
-            }
-            // lea r12, [rsp - frame]
-            [0x4c, 0x8d, 0x64, 0x24, ..] => (5, None),
-            [0x4c, 0x8d, 0xa4, 0x24, ..] => (8, None),
-            _ => return,
+            [0x49, 0x3b, 0x66, 0x10, ..] => 4,
+            // lea r12, [rsp - frame]; cmp r12, [r14 + 16]
+            [0x4c, 0x8d, 0x64, 0x24, _, 0x4d, 0x3b, 0x66, 0x10, ..] => 9,
+            [0x4c, 0x8d, 0xa4, 0x24, _, _, _, _, 0x4d, 0x3b, 0x66, 0x10, ..] => 12,
+            _ => return false,
         };
-        let (stub, mut end) = (self.next, at + moved as u64);
-        self.emit_entry(HOOK, stub + ENTRY_BYTES + 4);
+        // jbe
+        let (distance, length) = match code[comparison..] {
+            [0x76, near, ..] => (i32::from(near as i8), 2),
+            [0x0f, 0x86, a, b, c, d, ..] => (i32::from_le_bytes([a, b, c, d]), 6),
+            _ => return false,
+        };
+        let (stub, end) = (self.next, at + comparison as u64 + length);
+        self.emit(&code[..comparison]);
+        self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
+        self.emit_entry(HOOK, self.next + ENTRY_BYTES + 4);
         self.emit(&(at as u32).to_le_bytes());
-        self.emit(&code[..moved]);
-        if let Some((distance, length)) = branch {
-            end += length;
-            self.emit_jump(&[0x0f, 0x86], end.wrapping_add_signed(distance.into()));
-        }
         self.emit_jump(&[0xe9], end);
         divert(at, stub);
+        self.hooked.insert(at)
     }
 }
 

@@ -281,7 +281,7 @@ impl Options {
 
     /// The names of the known defects that the run does not work around.
     pub fn reproduced(&self) -> impl Iterator<Item = &str> {
-        self.settings.text("reproduce").into_iter().flat_map(|names| names.split(','))
+        self.settings.text("reproduce").into_iter().flat_map(|names| names.split_terminator(','))
     }
 
     /// When the run ends at the latest.

@@ -113,6 +113,13 @@ impl Disk {
         lock(&self.state).base = base;
     }
 
+    /// From now on, syncing a new file also makes its name and all earlier changes of names
+    /// durable, as the journals of ext4 and XFS do. POSIX does not promise that, but programs rely
+    /// on it (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014: safe file flush).
+    pub fn keep_journal(&self) {
+        lock(&self.state).has_journal = true;
+    }
+
     /// A handle for a new process.
     #[must_use]
     pub fn mount(&self) -> Disk {

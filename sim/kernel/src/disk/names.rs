@@ -130,6 +130,16 @@ impl Names {
         }
     }
 
+    /// If a file's creation is not durable yet, makes it and all changes before `end` durable then.
+    pub(super) fn commit_creation(&mut self, file: InodeNumber, end: u64) {
+        let creates =
+            |change: &Change| matches!(&*change.edits, [edit] if edit.after == Some(file));
+        if self.changes.iter().any(|change| change.durable > end && creates(change)) {
+            let earlier = self.changes.iter_mut().take_while(|change| change.end <= end);
+            earlier.for_each(|change| change.durable = change.durable.min(end));
+        }
+    }
+
     /// Makes all names durable at `end`.
     pub(super) fn sync_all(&mut self, end: u64) {
         for change in &mut self.changes {

@@ -58,6 +58,7 @@ pub(super) struct State {
     pub(super) awaited: Option<(&'static [Kind], u32)>,
     pub(super) seen: Option<(u64, u64)>,
     pub(super) names: Names,
+    pub(super) has_journal: bool,
     /// The content with which new files share their pages.
     pub(super) base: Bytes,
     /// The files that have a name or a handle, or may regain a name.
@@ -140,6 +141,7 @@ impl State {
             awaited: None,
             seen: None,
             names: Names::new(),
+            has_journal: false,
             base: Bytes::new(),
             files: BTreeMap::new(),
             last_node: ROOT,
@@ -158,6 +160,7 @@ impl State {
         *self = State {
             epoch: self.epoch + 1,
             fault_counts: self.fault_counts,
+            has_journal: self.has_journal,
             trace: self.trace.rotate_left(1),
             trace_sink: self.trace_sink.take(),
             ..State::new(self.queue.times, rng)
@@ -450,6 +453,9 @@ impl State {
         self.fault_counts.faked += u64::from(self.faults.syncs_lie);
         if !self.faults.syncs_lie {
             self.file_mut(node).sync(now, end);
+        }
+        if self.has_journal && !self.faults.syncs_lie && !self.faults.names_lie {
+            self.names.commit_creation(node, end);
         }
         Ok(())
     }

@@ -430,3 +430,24 @@ fn two_lanes_interleave_and_roll_back_to_any_point() {
     assert_eq!(killed_at(5), ("db log".to_owned(), 5));
     assert_eq!(killed_at(6), ("db db2 log".to_owned(), 5));
 }
+
+#[test]
+fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
+    let survivors = |has_journal: bool| {
+        let disk = disk();
+        has_journal.then(|| disk.keep_journal());
+        disk.create_dir_all("dir").unwrap();
+        let mut file = disk.create("dir/f").unwrap();
+        file.sync_data().unwrap();
+        disk.rename("dir/f", "dir/g").unwrap();
+        file.sync_data().unwrap();
+        let after_power_loss = |seed| {
+            let fork = disk.fork(seed);
+            fork.power_loss(disk.completion());
+            fork.names("dir").concat()
+        };
+        Vec::from_iter((0..100).map(after_power_loss).collect::<BTreeSet<_>>())
+    };
+    assert_eq!(survivors(false), ["", "f", "g"]);
+    assert_eq!(survivors(true), ["f", "g"]);
+}

@@ -90,6 +90,8 @@ impl Hosts for SandboxWorld {
         let latency = |to: HostId| if to == host_of(member) { LOOPBACK } else { self.link.latency };
         self.kernel
             .add_host(&name.0, |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN });
+        // etcd never syncs the directory of its first WAL segment.
+        self.kernel.disk(host_of(member)).keep_journal();
         self.clients.connections.endpoints.push(hosts::address(&self.client_url(member)));
         self.names.push(name.clone());
         self.members.push(Member::default());

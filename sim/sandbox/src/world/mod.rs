@@ -260,6 +260,6 @@ impl Simulation for SandboxWorld {
 
     fn guest_cpu_time(&self) -> Duration {
         let running = self.members.iter().filter_map(|member| member.running.as_ref());
-        self.cpu_time + running.map(|it| it.process.cpu_time()).sum()
+        self.cpu_time + running.map(|it| it.process.cpu_time()).sum::<Duration>()
     }
 }

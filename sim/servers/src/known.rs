@@ -56,6 +56,8 @@ const STALE_READS: &[&str] = &[
 const LOST_EVENTS: &[&str] = &[
     "watch/resumable",
     "watch/reliable",
+    // The rest of a transaction's events seem to come too early.
+    "watch/ordered",
     "watch/bookmarkable",
     "watch/undelivered",
     "informers/missed-event",
@@ -209,6 +211,13 @@ pub const DEFECTS: &[Defect] = &[
             findings: STALE_READS,
             after: &[Trigger::Fault(&[FaultKind::Pause, FaultKind::Stall])],
         })],
+    },
+    Defect {
+        name: "20707",
+        what: "a watch from a negative revision is accepted (etcd-io/etcd#20707)",
+        releases: &[unfixed(4), fixed(5, 0, 24), fixed(6, 0, 6)],
+        fix: "#20709, #20707; for 3.4 unconfirmed",
+        bypasses: &[Avoid("negative-revision")],
     },
     Defect {
         name: "22209",

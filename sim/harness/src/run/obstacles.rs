@@ -27,14 +27,14 @@ pub fn expects_bad_flag(script: &Script) -> bool {
 }
 
 /// The first statement with a flag that the server lacks, whichever value is drawn. If members
-/// choose their servers, only their starts can tell.
+/// choose their servers or versions, only their starts can tell.
 fn lacking_flag(script: &Script, world: &dyn World) -> Option<String> {
     let flags = || {
         script.statements().flat_map(|(line, statement)| {
             flags_of(statement).iter().map(move |flag| (line, statement, flag))
         })
     };
-    if flags().any(|(.., flag)| flag.name == SERVER) {
+    if flags().any(|(.., flag)| [SERVER, "compat-version"].contains(&flag.name.as_str())) {
         return None;
     }
     let is_verbatim = expects_bad_flag(script);

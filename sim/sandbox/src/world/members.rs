@@ -82,6 +82,10 @@ impl Hosts for SandboxWorld {
         self.servers.iter().flat_map(Server::known_defects).collect()
     }
 
+    fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
+        detsim_servers::check_flags(&self.servers, launch).map_err(|it| it.in_world(NAME))
+    }
+
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         if self.names.contains(name) {
             return Err(WorldError::Harness(format!("there is a member {} already", name.0)));

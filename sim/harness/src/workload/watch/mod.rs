@@ -118,7 +118,12 @@ pub const ENTRY: Entry = Entry {
         },
         Parameter {
             name: "avoid",
-            kind: ValueType::Words(&["nothing", "previous", "progress-requests"]),
+            kind: ValueType::Words(&[
+                "nothing",
+                "previous",
+                "progress-requests",
+                "negative-revision",
+            ]),
             default: "nothing",
             meaning: "what no watch asks for; against etcd what it is known to answer wrongly",
         },
@@ -171,6 +176,7 @@ impl WatchWorkload {
                 require_leader_per_10k: number("require-leader") as u32,
                 avoids_previous: avoids("previous"),
                 avoids_progress_requests: avoids("progress-requests"),
+                avoids_negative_revision: avoids("negative-revision"),
             },
             compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
             pool,

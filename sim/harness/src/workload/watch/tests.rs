@@ -71,6 +71,19 @@ fn every_kind_of_watch_occurs() {
 
 #[test]
 fn avoided_options_are_never_used() {
+    let met = |avoid| {
+        let history = play("watch", &[("avoid", avoid), ("invalid", "20%")], 3_000, 0).history;
+        let watches = history.operations.iter().filter_map(|operation| match &operation.call {
+            Call::Watch(watch) => Some(watch),
+            _ => None,
+        });
+        let asks = watches.clone().any(|watch| watch.request_progress_ms > 0);
+        (asks, watches.clone().any(|watch| watch.start_revision < 0))
+    };
+    assert_eq!(
+        (met("progress-requests"), met("negative-revision")),
+        ((false, true), (true, false))
+    );
     let history = play("watch", &[("avoid", "previous")], 3_000, 0).history;
     let of_slots = watches(&history, WRITERS + WATCHERS);
     let mut all = of_slots.iter().flatten();

@@ -43,6 +43,8 @@ pub(super) struct WatcherConfig {
     pub avoids_previous: bool,
     /// Never ask for a progress notification.
     pub avoids_progress_requests: bool,
+    /// Never start at a negative revision.
+    pub avoids_negative_revision: bool,
 }
 
 /// Where a watch starts.
@@ -139,7 +141,10 @@ impl Watcher {
             let shared = stream.chance_per_10k(config.shared_per_10k);
             let number = stream.within(1..=SHARED_STREAMS) as u32;
             // An invalid watch must not affect valid ones on the same stream.
-            return Watch { stream: if shared { number } else { 0 }, ..invalid(pool, stream) };
+            return Watch {
+                stream: if shared { number } else { 0 },
+                ..invalid(pool, config, stream)
+            };
         }
         let newest = self.newest.max(1);
         let start_revision = match stream.weigh(&starts(config.whole_percent)) {
@@ -211,10 +216,10 @@ fn valid_span(pool: &Pool, stream: &mut Stream) -> (Blob, Blob) {
 }
 
 /// A watch that the server must cancel on creation.
-fn invalid(pool: &Pool, stream: &mut Stream) -> Watch {
+fn invalid(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
     let (start, end) = pool.all();
-    match stream.below(2) {
-        0 => Watch { key: end, range_end: start, ..Watch::default() },
-        _ => Watch { key: start, range_end: end, start_revision: -1, ..Watch::default() },
+    match stream.below(2) == 0 || config.avoids_negative_revision {
+        true => Watch { key: end, range_end: start, ..Watch::default() },
+        false => Watch { key: start, range_end: end, start_revision: -1, ..Watch::default() },
     }
 }

@@ -274,11 +274,11 @@ mod tests {
     fn bypasses_name_findings_and_parameters_that_exist() {
         let is_legal =
             |line: String| parse("", &format!("cluster n1\n{line}\n"), VOCABULARY).is_ok();
-        assert!(!is_legal("allow watch/no-such-rule".to_owned()));
+        assert!(!is_legal("allow finding watch/no-such-rule".to_owned()));
         for bypass in DEFECTS.iter().flat_map(|defect| defect.bypasses) {
             let is_known = match bypass {
                 Allow(it) | Corrupt(it) => {
-                    it.findings.iter().all(|it| is_legal(format!("allow {it}")))
+                    it.findings.iter().all(|it| is_legal(format!("allow finding {it}")))
                 }
                 Avoid(it) => ["mixed", "watch"]
                     .iter()

@@ -258,6 +258,7 @@ pub fn of_etcd(release: Release) -> Vec<KnownDefect> {
 
 #[cfg(test)]
 mod tests {
+    use detsim_checkers::check::Checker;
     use detsim_harness::language::parse;
     use detsim_harness::run::VOCABULARY;
 
@@ -274,12 +275,15 @@ mod tests {
     fn bypasses_name_findings_and_parameters_that_exist() {
         let is_legal =
             |line: String| parse("", &format!("cluster n1\n{line}\n"), VOCABULARY).is_ok();
-        assert!(!is_legal("allow finding watch/no-such-rule".to_owned()));
+        let is_finding = |name: &&str| {
+            Checker::ALL.iter().any(|checker| {
+                let is_rule = |rule| format!("{}/{rule}", checker.name()) == *name;
+                checker.name() == *name || checker.rules().any(is_rule)
+            })
+        };
         for bypass in DEFECTS.iter().flat_map(|defect| defect.bypasses) {
             let is_known = match bypass {
-                Allow(it) | Corrupt(it) => {
-                    it.findings.iter().all(|it| is_legal(format!("allow finding {it}")))
-                }
+                Allow(it) | Corrupt(it) => it.findings.iter().all(is_finding),
                 Avoid(it) => ["mixed", "watch"]
                     .iter()
                     .any(|kind| is_legal(format!("workload {kind} avoid={it}"))),

@@ -103,10 +103,6 @@ impl Hosts for SandboxWorld {
         Ok(member)
     }
 
-    fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        detsim_servers::check_flags(&self.servers, launch).map_err(|it| it.in_world(NAME))
-    }
-
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
         self.need_idle(member)?;
         let server =

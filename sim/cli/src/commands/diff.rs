@@ -84,7 +84,10 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let Some(member) = source.parse().ok().and_then(|it: usize| run.history.members.get(it)) else {
         return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
     };
-    let (direction, event) = rest.split_once(' ')?;
+    let Some((direction @ ("<" | ">"), event)) = rest.split_once(' ') else {
+        // What the kernel saw of it, or a real server.
+        return Some(format!("{time} s  {}: {}", member.0, rest.split(" {").next()?));
+    };
     let mut kind = String::new();
     for letter in event.chars().take_while(char::is_ascii_alphabetic) {
         kind.extend(letter.is_ascii_uppercase().then_some(' '));

@@ -1,14 +1,13 @@
 //! What a failed run keeps of its members: simulated ones, detcd processes, and real etcd.
 
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use detsim_record::{MemberIndex, RunRecord};
 use detsim_reports::story::{MemberState, MemberTimelines};
 
-use super::{Workdir, text};
+use super::{Workdir, real_etcd, skip, text};
 
 /// A member loses its disk, and the value with it.
 const LOST: &str = "cluster n1 heartbeat-interval=50 election-timeout=500\nstart all\n\
@@ -84,11 +83,6 @@ fn check_real(name: &str, program: &Path) {
     assert!(has_value("disk-1-before-wipe"));
 }
 
-/// Says that a test is skipped, past the capture of its output.
-fn skip(why: &str) {
-    let _ = writeln!(std::io::stderr(), "\nSKIPPED the evidence of a real server: {why}");
-}
-
 #[test]
 fn detcd_processes_keep_logs_and_data_directories() {
     let detcd = Path::new(env!("CARGO_BIN_EXE_detsim")).with_file_name("detcd");
@@ -100,13 +94,7 @@ fn detcd_processes_keep_logs_and_data_directories() {
 
 #[test]
 fn real_etcd_keeps_logs_and_data_directories() {
-    let minor = std::env::var("DETCD_PEER_MINOR").unwrap_or_else(|_| "3.6".to_owned());
-    let peers = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/peers.sh");
-    let found = text(&Command::new(peers).args(["--no-build", &minor]).output().unwrap().stdout);
-    let Some(etcd) = found.trim().split_once('=').map(|(_, path)| PathBuf::from(path)) else {
-        let required = std::env::var("DETCD_REQUIRE_PEERS").unwrap_or_default();
-        assert!(!required.contains(&minor), "etcd {minor} is required");
-        return skip(&format!("no etcd {minor} here. `scripts/peers.sh {minor}` gets one."));
-    };
-    check_real("etcd", &etcd);
+    if let Some(etcd) = real_etcd() {
+        check_real("etcd", &etcd);
+    }
 }

@@ -133,11 +133,12 @@ impl Swarm {
         statements.push(Statement::Cluster { members, sizes: Vec::new(), flags });
         statements.extend(hosts);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        statements.extend(self.scale.awaits_start.then(await_start).into_iter().flatten());
+        statements.extend(lines(self.scale.after_start));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);
         statements.push(Statement::Do(Action::Heal(None)));
+        statements.extend(lines(self.scale.after_heal));
         statements.push(Statement::Converge { within: None });
         let ends = *streams.stream("swarm/start-again").weigh(&STARTS_AGAIN);
         statements.extend(start_again(ends).filter_map(|it| self.fit(it)));
@@ -291,22 +292,22 @@ fn read(text: &str) -> impl Iterator<Item = Statement> + use<> {
     script.lines.into_iter().filter_map(|line| line.statement)
 }
 
-/// Waits for the first start.
-fn await_start() -> impl Iterator<Item = Statement> + use<> {
-    read("cluster n1\nexpect all ready within=60s\n").skip(1)
+/// The same for lines that name no member.
+fn lines(text: &str) -> impl Iterator<Item = Statement> + use<> {
+    // The parser requires a `cluster` line, which is dropped again.
+    read(&format!("cluster n1\n{text}\n")).skip(1)
 }
 
 /// Crashes and restarts all members after recovery: bad on-disk state shows only at startup.
 fn start_again(ends: &str) -> impl Iterator<Item = Statement> + use<> {
     let faults = format!("nemesis {ends} targets=all every=50ms..200ms for=10ms..1s");
-    // The parser requires a `cluster` line, which is dropped again.
-    read(&format!("cluster n1\n{faults}\nrun 300ms\nheal\n")).skip(1)
+    lines(&format!("{faults}\nrun 300ms\nheal"))
 }
 
 /// Reads all keys at the end, to expose lost writes that no client read back.
 fn read_all() -> impl Iterator<Item = Statement> + use<> {
     let (agreed, local) = ("get \"\\0\" to=\"\\0\"", "serializable via=any; expect any");
-    read(&format!("cluster n1\n{agreed}; expect any\n{agreed} {local}\n")).skip(1)
+    lines(&format!("{agreed}; expect any\n{agreed} {local}"))
 }
 
 /// The link latency, and timeouts and bounds that fit it.

@@ -11,8 +11,10 @@ pub struct Scale {
     pub faults: Duration,
     /// The pause between two fault phases.
     pub(super) between: Duration,
-    /// Clients and faults begin when the cluster is ready, and not while it starts.
-    pub(super) awaits_start: bool,
+    /// Lines between the cluster's start and its clients.
+    pub(super) after_start: &'static str,
+    /// Lines between the end of the faults and the check of recovery.
+    pub(super) after_heal: &'static str,
     /// The subjects that seeds rotate through.
     pub(super) profiles: &'static [SwarmProfile],
     /// The number of seeds without a profile in each rotation.
@@ -40,7 +42,8 @@ pub struct Scale {
 pub static LONG: Scale = Scale {
     faults: Duration::from_secs(60),
     between: Duration::from_secs(5),
-    awaits_start: false,
+    after_start: "",
+    after_heal: "",
     profiles: PROFILES,
     free: 11,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
@@ -60,7 +63,9 @@ pub static LONG: Scale = Scale {
 pub static SHORT: Scale = Scale {
     faults: Duration::from_secs(8),
     between: Duration::from_secs(1),
-    awaits_start: true,
+    after_start: "expect all ready within=60s",
+    // Clients would otherwise go on for longer than all the faults took.
+    after_heal: "wait 1s\nsettle",
     profiles: SHORT_PROFILES,
     free: 7,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],

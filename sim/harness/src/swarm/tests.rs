@@ -182,7 +182,7 @@ fn short_runs_are_short_and_most_have_stalls() {
                 _ => {}
             }
         }
-        assert!((5..=16).contains(&lasts.as_secs()) && latest.as_secs() <= 3, "{script}");
+        assert!((5..=17).contains(&lasts.as_secs()) && latest.as_secs() <= 3, "{script}");
     }
     assert!((375..475).contains(&stalled), "{stalled}");
 }

@@ -1,0 +1,83 @@
+//! The commands in a deterministic world of real servers, which a plan chooses by itself.
+
+use detsim_record::RunRecord;
+
+use super::{Workdir, real_etcd, skip, text};
+
+/// Its expectation is wrong, so it fails with any server.
+const SCENARIO: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
+                        expect all ready\nput a 1\nput b 2\nget a; expect value=2\n";
+
+/// Standard output and error of a command line.
+fn printed(workdir: &Workdir, line: &str) -> String {
+    let output = workdir.run(&line.split(' ').collect::<Vec<_>>());
+    text(&output.stdout) + &text(&output.stderr)
+}
+
+fn assert_prints(workdir: &Workdir, line: &str, expected: &str) {
+    let printed = printed(workdir, line);
+    assert!(printed.contains(expected), "`{line}` lacks `{expected}`:\n{printed}");
+}
+
+fn read(workdir: &Workdir, file: &str) -> String {
+    std::fs::read_to_string(workdir.0.join(file)).unwrap()
+}
+
+/// A folder with the failed run `out/wrong-1`, and the options of its world.
+fn failed_in_the_sandbox(name: &str) -> Option<(Workdir, String)> {
+    let world = format!("--world sandbox --server etcd={}", real_etcd()?.display());
+    let workdir = Workdir::new(name);
+    std::fs::write(workdir.0.join("wrong.scenario"), SCENARIO).unwrap();
+    let run =
+        printed(&workdir, &format!("run wrong.scenario --seed 1 --shrink 0s --out out {world}"));
+    if run.contains("--world process") {
+        skip(run.trim());
+        return None;
+    }
+    assert!(run.contains("unmet expect") && run.contains("simulated s"), "{run}");
+    Some((workdir, world))
+}
+
+#[test]
+fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
+    let Some((workdir, _)) = failed_in_the_sandbox("plan-of-a-world") else { return };
+    let record = RunRecord::from_json(&read(&workdir, "out/wrong-1.json")).unwrap();
+    let trace = format!("trace {:016x}", record.trace_hash.unwrap());
+    for file in ["plan", "json", "html"] {
+        assert_prints(&workdir, &format!("replay out/wrong-1.{file}"), &trace);
+    }
+    assert_prints(&workdir, "replay out/wrong-1.plan --world loop", "plan --world loop\n");
+    assert_prints(&workdir, "diff out/wrong-1.plan --without b", "inside the cluster");
+    assert_prints(&workdir, "shrink out/wrong-1.plan --budget 1s", "\n# World: sandbox cpu=");
+
+    let sha256 = record.environment.unwrap().servers.remove(0).sha256.unwrap();
+    std::fs::write(workdir.0.join("old.plan"), record.plan.replace(&sha256, "0123")).unwrap();
+    assert_prints(&workdir, "replay old.plan", &format!("was 0123, and is {sha256}"));
+    assert!(!printed(&workdir, "replay out/wrong-1.plan").contains("cannot be the same"));
+}
+
+#[test]
+fn fresh_processes_repeat_a_run_in_its_world() {
+    let Some((workdir, world)) = failed_in_the_sandbox("repeated-in-a-world") else { return };
+    let twice = format!("run wrong.scenario --seed 1 --check-determinism {world}");
+    assert_prints(&workdir, &twice, "1 of 1 run repeated");
+    assert_prints(&workdir, &twice, "--hash-memory");
+    let sweep =
+        "sweep wrong.scenario --seeds 1..1 --shrink 0s --check-determinism=100% --out swept";
+    assert!(!printed(&workdir, &format!("{sweep} {world}")).contains("determinism/"));
+    assert!(read(&workdir, "swept/sweep.jsonl").contains("\"repeated\":true"));
+    assert_prints(&workdir, &format!("{sweep} --resume"), "in the sandbox world, not loop");
+}
+
+#[test]
+fn a_plan_starts_no_program_but_a_server() {
+    let workdir = Workdir::new("foreign-plan");
+    let program = workdir.0.join("program");
+    std::fs::write(&program, "#!/bin/sh\n: >started\n").unwrap();
+    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(&program, executable).unwrap();
+    let header = format!("# World: process\n# Server: etcd 0 path={}\n", program.display());
+    std::fs::write(workdir.0.join("foreign.plan"), header + "seed 1\n" + SCENARIO).unwrap();
+    assert_prints(&workdir, "replay foreign.plan", "the plan needs etcd 0: name its binary");
+    assert!(!workdir.0.join("started").exists());
+}

@@ -123,7 +123,7 @@ fn names(is_meant: fn(&WorldKind) -> bool) -> String {
 /// Options that select the world.
 #[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop, sandbox or process. Default: loop; for one plan or record, the world that it ran in.
+    /// The world: loop, sandbox or process. Default: loop; for one plan or record, its own.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
     /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a

@@ -11,6 +11,7 @@ use detsim_record::{
 
 use super::member::Role;
 use super::runner::{Runner, Stop};
+use crate::capability::Capability;
 use crate::check::{Health, is_no_space_error};
 use crate::language::value::show_duration;
 
@@ -130,6 +131,10 @@ impl Runner<'_> {
         let (Some(healed), Some(_)) = (self.history.healed, self.world.simulation()) else {
             return Ok(());
         };
+        // Real servers are costly even when idle, and without clients there is little to verify.
+        if self.traffic.is_settling() && self.world.capabilities().has(Capability::RealProcesses) {
+            return Ok(());
+        }
         let until = healed.after(self.options.recovery() + self.joining_takes + BEYOND);
         let left = until.since(self.world.now());
         // Even with a distant deadline, running the clients longer shows nothing new.

@@ -70,10 +70,11 @@ pub static SHORT: Scale = Scale {
     free: 7,
     sizes: &[(3, 1), (1, 2), (10, 3), (1, 4), (2, 5)],
     workloads: &[(2, 1), (1, 2)],
-    heartbeats_ms: &[20, 50],
+    heartbeats_ms: &[20, 30, 50],
     elections: &[5, 10],
-    usual_one_in: 6,
-    timeouts_ms: &[500, 1_000, 2_000],
+    usual_one_in: 12,
+    // A client that waits for a dead member makes no requests.
+    timeouts_ms: &[300, 500, 1_000],
     flags: &[("snapshot-count", &["10", "20", "50", "200"])],
     parameters: &[
         ("clients", &["2", "4", "8"]),

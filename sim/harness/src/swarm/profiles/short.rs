@@ -24,10 +24,11 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
         sizes: &[3],
         without: LOSSES,
         lines: &[
-            "workload {mixed clients=8 reads=10%|set clients=8 reads=10%|append} rate={100/s|200/s}",
+            "workload {mixed clients=8 reads=10%|set clients=8 reads=10%|append} \
+             rate={100/s|200/s}",
             "nemesis {kill|power-loss|kill-at at=write,sync,name count=20} \
-             targets={one|one,all|all} every=200ms..800ms for=20ms..300ms",
-            "run 6s",
+             targets={one|one,all|all} every={300ms..1s|700ms..1500ms} for=20ms..300ms",
+            "run 8s",
         ],
         ..PLAIN
     },
@@ -79,8 +80,8 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
         lines: &[
             "workload watch watchers={8|16} rate={20/s|50/s|100/s} keys={2|8} large=16 \
              open={50ms..300ms|200ms..2s} compact={50ms..300ms|200ms..1s}",
-            "nemesis {kill targets=one,all for=20ms..200ms|reset clients=100%|pause for=50ms..500ms} \
-             every=300ms..1500ms",
+            "nemesis {kill targets=one,all for=20ms..200ms|reset clients=100%\
+             |pause for=50ms..500ms} every=300ms..1500ms",
             "run 8s",
         ],
         ..PLAIN
@@ -130,8 +131,8 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
         without: LOSSES,
         lines: &[
             "option client-timeout={2s|5s}",
-            "workload register clients={8|16} rate={100/s|200/s} keys={1|2}",
-            "nemesis pause targets={leader|one|one,majority} every=50ms..600ms \
+            "workload register clients={12|24} rate=200/s keys={1|2}",
+            "nemesis pause targets={leader|one|one,majority} every={50ms..600ms|500ms..2s} \
              for={100ms..700ms|500ms..1500ms}",
             "? nemesis slow-link targets=follower latency=150ms..700ms every=200ms..1s for=1s..3s",
             "run 10s",

@@ -30,7 +30,7 @@ impl Kernel {
         stalls.functions.retain(|function| self.patches.function(*function));
         stalls.functions.sort_unstable();
         if let Some(first) = first.filter(|_| stalls.functions.is_empty()) {
-            let what = "stall in a function that calls no other, or of Go before 1.17";
+            let what = "stall in a function that calls no other";
             crate::world::give_up(what.into(), alloc::vec![first]);
         }
         self.stalls = stalls;

@@ -115,15 +115,22 @@ impl Patches {
         if self.hooked.contains(&at) {
             return true;
         }
-        let code: [u8; 18] = user::read(at);
-        let comparison = match code {
-            // cmp rsp, [r14 + 16]
-            [0x49, 0x3b, 0x66, 0x10, ..] => 4,
-            // lea r12, [rsp - frame]; cmp r12, [r14 + 16]
-            [0x4c, 0x8d, 0x64, 0x24, _, 0x4d, 0x3b, 0x66, 0x10, ..] => 9,
-            [0x4c, 0x8d, 0xa4, 0x24, _, _, _, _, 0x4d, 0x3b, 0x66, 0x10, ..] => 12,
-            _ => return false,
+        let code: [u8; 27] = user::read(at);
+        // Before Go 1.17, the goroutine is first loaded: mov rcx, fs:[-8]
+        let load = if code.starts_with(&[0x64, 0x48, 0x8b, 0x0c, 0x25]) { 9 } else { 0 };
+        // For a large frame: lea r12 or rax, [rsp - frame]
+        let frame = match code[load..] {
+            [0x4c, 0x8d, 0x64, 0x24, ..] | [0x48, 0x8d, 0x44, 0x24, ..] => 5,
+            [0x4c, 0x8d, 0xa4, 0x24, ..] | [0x48, 0x8d, 0x84, 0x24, ..] => 8,
+            _ => 0,
         };
+        // cmp of that or rsp with the goroutine's limit, [r14 + 16] or [rcx + 16]
+        let ([0x49 | 0x4d, 0x3b, 0x66, 0x10, ..] | [0x48, 0x3b, 0x41 | 0x61, 0x10, ..]) =
+            code[load + frame..]
+        else {
+            return false;
+        };
+        let comparison = load + frame + 4;
         // jbe
         let (distance, length) = match code[comparison..] {
             [0x76, near, ..] => (i32::from(near as i8), 2),

@@ -3,19 +3,16 @@
 //!
 //! `diagnosis` ranks a run's findings and says them in a sentence, with `names` and `words`.
 
-mod auth;
+mod api;
 mod blob;
-mod call;
 mod certainty;
 mod check;
-mod concurrency;
 pub mod diagnosis;
 mod environment;
 mod evidence;
 mod history;
 mod internal;
 mod latency;
-mod maintenance;
 mod member_index;
 pub mod names;
 mod nemesis_event;
@@ -26,18 +23,15 @@ mod shared;
 mod source;
 pub mod words;
 
-pub use auth::*;
+pub use api::*;
 pub use blob::*;
-pub use call::*;
 pub use certainty::*;
 pub use check::*;
-pub use concurrency::*;
 pub use environment::*;
 pub use evidence::*;
 pub use history::*;
 pub use internal::*;
 pub use latency::event_latencies;
-pub use maintenance::*;
 pub use member_index::*;
 pub use nemesis_event::*;
 pub use raft::*;

@@ -1,6 +1,7 @@
 //! The CI pipeline. Each stage is timed, and a failure does not stop later stages. A final summary
 //! lists the stages' outcomes and the test counts.
 
+mod sandbox;
 mod scenarios;
 mod stage;
 
@@ -89,13 +90,17 @@ pub fn run(root: &Path, scope: Scope, peers: Peers, options: Options<'_>) -> boo
         Scope::Change => {
             with_processes(root, scope, peers, &mut stages);
             scenarios::in_the_loop(root, scope, &mut stages);
+            sandbox::add(root, scope, peers, &mut stages);
         }
         Scope::Full => stages.in_parallel(
             |stages| {
                 with_processes(root, scope, peers, stages);
                 with_clients(root, peers, options, stages);
             },
-            |stages| without_processes(root, options, stages),
+            |stages| {
+                without_processes(root, options, stages);
+                sandbox::add(root, scope, peers, stages);
+            },
         ),
     }
     report(stages)

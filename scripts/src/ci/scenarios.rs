@@ -123,7 +123,7 @@ fn groups_for(scope: Scope, minor: &str) -> Vec<&'static str> {
 }
 
 /// The `--server` argument for `detcd`.
-fn detcd() -> String {
+pub fn detcd() -> String {
     format!("detcd={}", built("detcd").display())
 }
 
@@ -175,7 +175,7 @@ pub fn etcd(root: &Path, version: &str) -> Option<String> {
 
 /// The `detsim` command: as it was built with the tests, or optimised where many seeds pay for the
 /// build. Planted defects are inert unless a scenario names them, so one such build serves all.
-fn detsim(root: &Path, scope: Scope) -> Command {
+pub fn detsim(root: &Path, scope: Scope) -> Command {
     if scope == Scope::Change {
         let mut detsim = Command::new(built("detsim"));
         detsim.current_dir(root);

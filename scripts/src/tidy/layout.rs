@@ -73,7 +73,8 @@ fn crowded(tree: &Tree, findings: &mut Vec<Finding>) {
     }
     for (folder, entries) in folders {
         let count = entries.iter().filter(|entry| **entry != "README.md").count();
-        if count > ENTRIES_MAX {
+        // The groups of scenarios are part of the names that users type, and so cannot be nested.
+        if count > ENTRIES_MAX && folder != "scenarios" {
             let message =
                 format!("{count} entries, {ENTRIES_MAX} are allowed: make folders by subject");
             push(findings, folder, "folder-size", message);

@@ -40,6 +40,7 @@ capabilities! {
     Backups "backups" "save, restore or defragment database files";
     Imports "imports" "import a snapshot";
     RangeStream "range-stream" "stream ranges";
+    Detcd "detcd" "run detcd";
     PlantedDefects "planted-defects" "plant defects";
 }
 

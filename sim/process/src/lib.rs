@@ -65,6 +65,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::FullDisks,
     Capability::Backups,
     Capability::RangeStream,
+    Capability::Detcd,
 ];
 
 /// Members as processes.

@@ -266,6 +266,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::Backups,
     Capability::Imports,
     Capability::RangeStream,
+    Capability::Detcd,
     Capability::PlantedDefects,
 ];
 

@@ -81,3 +81,37 @@ fn a_plan_starts_no_program_but_a_server() {
     assert_prints(&workdir, "replay foreign.plan", "the plan needs etcd 0: name its binary");
     assert!(!workdir.0.join("started").exists());
 }
+
+/// The processes whose parent is this one, and that are guests.
+fn guests(parent: u32) -> Vec<std::path::PathBuf> {
+    let processes = std::fs::read_dir("/proc").unwrap().map(|entry| entry.unwrap().path());
+    let is_guest = |process: &std::path::PathBuf| {
+        let status = std::fs::read_to_string(process.join("status")).unwrap_or_default();
+        status.starts_with("Name:\tdetsim-guest") && status.contains(&format!("PPid:\t{parent}\n"))
+    };
+    processes.filter(is_guest).collect()
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "it waits for real processes")]
+fn no_guest_outlives_a_killed_detsim() {
+    let Some((workdir, world)) = failed_in_the_sandbox("killed") else { return };
+    std::fs::write(workdir.0.join("long.scenario"), "cluster n1 n2 n3\nstart all\nwait 10h\n")
+        .unwrap();
+    let line = format!("run long.scenario --seed 1 {world}");
+    let mut detsim = workdir.detsim(&line.split(' ').collect::<Vec<_>>()).spawn().unwrap();
+    let eventually = |holds: &dyn Fn() -> bool| {
+        (0..6_000).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            holds()
+        })
+    };
+    let has_started = eventually(&|| guests(detsim.id()).len() == 3);
+    let started = guests(detsim.id());
+    detsim.kill().unwrap();
+    detsim.wait().unwrap();
+    // A zombie has no executable.
+    assert!(
+        has_started && eventually(&|| started.iter().all(|it| it.join("exe").read_link().is_err()))
+    );
+}

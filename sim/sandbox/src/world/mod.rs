@@ -47,6 +47,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::Stalls,
     Capability::Backups,
     Capability::RangeStream,
+    Capability::Detcd,
 ];
 
 /// TCP's receive window. Linux starts at half of this, and lets it grow.

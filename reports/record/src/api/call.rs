@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::auth::AuthCall;
-use super::blob::Blob;
 use super::concurrency::ConcurrencyCall;
 use super::maintenance::{AlarmEntry, DowngradeAction};
+use crate::blob::Blob;
 
 /// `sort_target` of a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::blob::Blob;
+use crate::blob::Blob;
 
 /// A request about users and roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

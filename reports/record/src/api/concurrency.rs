@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::blob::Blob;
+use crate::blob::Blob;
 
 /// A lease that contends for a lock or in an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

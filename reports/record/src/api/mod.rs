@@ -1,0 +1,11 @@
+//! etcd's API as a history records it: calls and their replies.
+
+mod auth;
+mod call;
+mod concurrency;
+mod maintenance;
+
+pub use self::auth::*;
+pub use self::call::*;
+pub use self::concurrency::*;
+pub use self::maintenance::*;

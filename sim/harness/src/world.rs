@@ -59,6 +59,9 @@ pub enum Bypass {
     Corrupt(Symptoms),
     /// Members may exit with this message.
     Exit(&'static str),
+    /// The server does not sync the directory after it renames a file whose name ends so. A world
+    /// with power losses does that for it.
+    SyncRename(&'static str),
 }
 
 /// How a known defect shows.

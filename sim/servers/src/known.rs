@@ -4,7 +4,7 @@
 //! The releases with the fixes are from etcd's `CHANGELOG/CHANGELOG-3.*.md`, the first ones with
 //! the bugs from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
-use detsim_harness::world::Bypass::{self, Allow, Avoid, Corrupt, Exit};
+use detsim_harness::world::Bypass::{self, Allow, Avoid, Corrupt, Exit, SyncRename};
 use detsim_harness::world::{KnownDefect, Symptoms, Trigger};
 use detsim_record::FaultKind;
 
@@ -227,6 +227,14 @@ pub const DEFECTS: &[Defect] = &[
         bypasses: &[Avoid("keys-only")],
     },
     Defect {
+        name: "snapshot-rename",
+        what: "a member that loses power soon after it has installed a snapshot comes back with \
+               its old data, and serves that as current",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[SyncRename(".snap.db")],
+    },
+    Defect {
         name: "previous",
         what: "the first events of a watch may come without the previous pairs that it asked \
                for, where the member is busy",
@@ -287,7 +295,7 @@ mod tests {
                 Avoid(it) => ["mixed", "watch"]
                     .iter()
                     .any(|kind| is_legal(format!("workload {kind} avoid={it}"))),
-                Exit(_) => true,
+                Exit(_) | SyncRename(_) => true,
             };
             assert!(is_known, "{bypass:?}");
         }

@@ -69,7 +69,7 @@ impl Runner<'_> {
         causes.dedup();
         let is_known = |defect: &KnownDefect| match defect.bypass {
             Bypass::Exit(reason) => exit.reason.contains(reason),
-            Bypass::Avoid(_) | Bypass::Allow(_) | Bypass::Corrupt(_) => false,
+            _ => false,
         };
         let known = defects.into_iter().find(is_known);
         self.not_checked.extend(known.map(|defect| format!("known and found: {}", defect.what)));

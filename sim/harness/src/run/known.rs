@@ -2,23 +2,16 @@
 
 use detsim_record::{Call, FaultEvent, Finding, History, Severity, Time, lasting_faults};
 
-use super::matches;
 use super::runner::Runner;
+use super::{Options, matches};
 use crate::world::{Bypass, KnownDefect, Trigger};
-
-/// In `option reproduce=`, every defect.
-const ALL: &str = "all";
 
 impl Runner<'_> {
     /// The known defects that this run works around.
     pub(super) fn bypassed_defects(&self) -> Vec<KnownDefect> {
         let mut defects = self.world.known_defects();
-        defects.retain(|defect| !self.reproduces(defect));
+        defects.retain(|defect| !self.options.reproduces(defect.name));
         defects
-    }
-
-    fn reproduces(&self, defect: &KnownDefect) -> bool {
-        self.options.reproduced().any(|name| name == defect.name || name == ALL)
     }
 
     /// Allows the findings that a known defect explains. One defect can look like another, so
@@ -28,7 +21,7 @@ impl Runner<'_> {
         let explained =
             |defect: &KnownDefect| explained(defect, findings, &self.history, self.founders);
         let (wanted, bypassed): (Vec<_>, Vec<_>) =
-            defects.iter().partition(|it| self.reproduces(it));
+            defects.iter().partition(|it| self.options.reproduces(it.name));
         let wanted: Vec<String> = wanted.into_iter().flat_map(explained).collect();
         for defect in bypassed {
             let mut allowed = explained(defect);
@@ -39,7 +32,8 @@ impl Runner<'_> {
             }
             self.allowed.extend(allowed);
         }
-        let is_absent = |name: &&str| *name != ALL && defects.iter().all(|it| it.name != *name);
+        let is_absent =
+            |name: &&str| *name != Options::ALL && defects.iter().all(|it| it.name != *name);
         for name in self.options.reproduced().filter(is_absent) {
             self.not_checked.push(format!("`{name}`: it is no known defect of these servers"));
         }

@@ -284,6 +284,14 @@ impl Options {
         self.settings.text("reproduce").into_iter().flat_map(|names| names.split_terminator(','))
     }
 
+    /// In `option reproduce=`, every defect.
+    pub const ALL: &str = "all";
+
+    /// Whether the run must not work around the known defect with this name.
+    pub fn reproduces(&self, defect: &str) -> bool {
+        self.reproduced().any(|name| name == defect || name == Options::ALL)
+    }
+
     /// When the run ends at the latest.
     pub fn until(&self) -> Option<Duration> {
         self.settings.duration("until")

@@ -135,9 +135,14 @@ impl Names {
         let creates =
             |change: &Change| matches!(&*change.edits, [edit] if edit.after == Some(file));
         if self.changes.iter().any(|change| change.durable > end && creates(change)) {
-            let earlier = self.changes.iter_mut().take_while(|change| change.end <= end);
-            earlier.for_each(|change| change.durable = change.durable.min(end));
+            self.commit(end);
         }
+    }
+
+    /// Makes all changes before `end` durable then.
+    pub(super) fn commit(&mut self, end: u64) {
+        let earlier = self.changes.iter_mut().take_while(|change| change.end <= end);
+        earlier.for_each(|change| change.durable = change.durable.min(end));
     }
 
     /// Makes all names durable at `end`.

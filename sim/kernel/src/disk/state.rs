@@ -17,6 +17,9 @@ use crate::seed::{Draw, Stream, Streams};
 /// The factor by which operations in flight speed up when a slow device recovers.
 const MENDED_TIMES: u64 = 100;
 
+/// A journal is committed at least this often: the default of ext4.
+const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
+
 /// Faults that wait for the next operation, or last until recovery.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
@@ -520,6 +523,9 @@ impl State {
         let done = self.effective(at);
         self.kill(at);
         self.faults.read_only = false;
+        if self.has_journal && !self.faults.names_lie {
+            self.names.commit(done.saturating_sub(COMMIT_INTERVAL_NS));
+        }
         let mut ends: Vec<u64> = self.names.volatile_ends().collect();
         ends.extend(self.files.values().flat_map(Inode::volatile_ends));
         // Each crash point has its own random stream, so that enumerating crash points covers every

@@ -433,7 +433,7 @@ fn two_lanes_interleave_and_roll_back_to_any_point() {
 
 #[test]
 fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
-    let survivors = |has_journal: bool| {
+    let survivors = |has_journal: bool, after_s: u64| {
         let disk = disk();
         has_journal.then(|| disk.keep_journal());
         disk.create_dir_all("dir").unwrap();
@@ -443,11 +443,12 @@ fn with_a_journal_syncing_a_new_file_keeps_its_name_but_not_a_later_rename() {
         file.sync_data().unwrap();
         let after_power_loss = |seed| {
             let fork = disk.fork(seed);
-            fork.power_loss(disk.completion());
+            fork.power_loss(disk.completion() + Duration::from_secs(after_s));
             fork.names("dir").concat()
         };
         Vec::from_iter((0..100).map(after_power_loss).collect::<BTreeSet<_>>())
     };
-    assert_eq!(survivors(false), ["", "f", "g"]);
-    assert_eq!(survivors(true), ["f", "g"]);
+    assert_eq!(survivors(false, 6), ["", "f", "g"]);
+    assert_eq!(survivors(true, 4), ["f", "g"]);
+    assert_eq!(survivors(true, 6), ["g"]);
 }

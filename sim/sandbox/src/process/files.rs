@@ -32,6 +32,7 @@ struct Begun {
 pub struct Files {
     disk: Disk,
     fixed: BTreeMap<String, Bytes>,
+    synced_renames: Vec<&'static str>,
     open: BTreeMap<u32, Open>,
     opened: u32,
     /// The operations for which no lane is free, or the disk hangs, with their threads.
@@ -63,15 +64,23 @@ fn status(Metadata { inode, len }: Metadata) -> Reply {
     Reply { inode, is_directory: len.is_none(), length: len.unwrap_or(0), ..Reply::default() }
 }
 
+fn parent(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
 fn content(bytes: Vec<u8>) -> Reply {
     Reply { bytes, ..Reply::default() }
 }
 
 impl Files {
-    pub fn new(disk: Disk, mut fixed: BTreeMap<String, Bytes>) -> Files {
+    pub fn new(
+        disk: Disk,
+        mut fixed: BTreeMap<String, Bytes>,
+        synced_renames: Vec<&'static str>,
+    ) -> Files {
         fixed.extend(dns::FILES.map(|(path, text)| (path.to_owned(), text.into())));
         let (open, opened, waiting, lanes) = Default::default();
-        Files { disk, fixed, open, opened, waiting, lanes }
+        Files { disk, fixed, synced_renames, open, opened, waiting, lanes }
     }
 
     pub fn release(&mut self, handle: u32) {
@@ -164,7 +173,7 @@ impl Files {
                 return Ok(Reply { names, ..Reply::default() });
             }
             FileOperation::MakeDirectory { path } => {
-                disk.metadata(path.rsplit_once('/').map_or("", |(parent, _)| parent))?;
+                disk.metadata(parent(&path))?;
                 match disk.metadata(&path) {
                     Ok(_) => return Err(ErrorKind::AlreadyExists.into()),
                     Err(_) => disk.create_dir_all(&path)?,
@@ -178,7 +187,12 @@ impl Files {
                     false => return Err(ErrorKind::DirectoryNotEmpty.into()),
                 }
             }
-            FileOperation::Rename { from, to } => disk.rename(&from, &to)?,
+            FileOperation::Rename { from, to } => {
+                disk.rename(&from, &to)?;
+                if self.synced_renames.iter().any(|ending| from.ends_with(ending)) {
+                    disk.sync_dir(parent(&to))?;
+                }
+            }
             FileOperation::SyncDirectory { path } => disk.sync_dir(&path)?,
             FileOperation::Read { handle, offset, count } => {
                 return self.read(handle, offset, count);

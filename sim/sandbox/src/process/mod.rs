@@ -41,6 +41,8 @@ pub struct Command {
     pub arguments: Vec<String>,
     /// Read-only files that it sees besides its disk, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
+    /// Renaming a file whose name has one of these endings also syncs its directory.
+    pub synced_renames: Vec<&'static str>,
     /// See `Program::always_traps`.
     pub always_traps: bool,
 }
@@ -85,7 +87,7 @@ impl Process {
         command: Command,
         seed: u64,
     ) -> Result<Process, Unavailable> {
-        let Command { program, mut arguments, files, always_traps } = command;
+        let Command { program, mut arguments, files, synced_renames, always_traps } = command;
         let mut child = Child::start()?;
         // So that a run does not depend on where the binary is.
         arguments.insert(0, "guest".to_owned());
@@ -105,7 +107,7 @@ impl Process {
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::default(),
-            files: Files::new(kernel.disk(host).mount(), files),
+            files: Files::new(kernel.disk(host).mount(), files, synced_renames),
         };
         process.arm(kernel);
         Ok(process)

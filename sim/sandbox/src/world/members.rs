@@ -209,6 +209,7 @@ impl SandboxWorld {
             self.kernel.wipe_disk(host);
         }
         let seed = self.seed_of(member, self.kernel.incarnation(host) + 1);
+        let command = Command { synced_renames: self.synced_renames.clone(), ..command };
         let process = Process::start(&mut self.kernel, host, command, seed);
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];

@@ -21,7 +21,9 @@ use detsim::hosts::{self, CLIENTS, host_of};
 use detsim::language::Script;
 use detsim::run::Options;
 use detsim::seed::RandomSource;
-use detsim::world::{self, Backups, DiskState, Simulation, World, WorldError, WorldEvent};
+use detsim::world::{
+    self, Backups, Bypass, DiskState, Hosts, Simulation, World, WorldError, WorldEvent,
+};
 use detsim_guest::protocol;
 use detsim_kernel::{HostId, Monotonic, Settings};
 use detsim_record::{Call, Internals, MemberIndex, MemberName, OpId, PerMember, RaftState, Time};
@@ -74,6 +76,8 @@ pub struct SandboxWorld {
     backups: BTreeMap<String, Bytes>,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
+    /// How known defects are worked around: see `Bypass::SyncRename`.
+    synced_renames: Vec<&'static str>,
     hashes_memory: bool,
     /// The processor time of the guests that have ended.
     cpu_time: Duration,
@@ -98,7 +102,13 @@ impl SandboxWorld {
         let options = Options::of(script, seed);
         let link = LinkQuality { latency: options.latency(), ..LinkQuality::LAN };
         let window_bytes = u32::try_from(options.client_window()).unwrap_or(u32::MAX >> 1);
-        Ok(SandboxWorld::empty(servers, seed, link, window_bytes))
+        let mut world = SandboxWorld::empty(servers, seed, link, window_bytes);
+        for defect in world.known_defects().iter().filter(|it| !options.reproduces(it.name)) {
+            if let Bypass::SyncRename(ending) = defect.bypass {
+                world.synced_renames.push(ending);
+            }
+        }
+        Ok(world)
     }
 
     fn empty(servers: &[Server], seed: u64, link: LinkQuality, window_bytes: u32) -> SandboxWorld {
@@ -117,6 +127,7 @@ impl SandboxWorld {
             roles: Vec::new(),
             backups: BTreeMap::new(),
             happened: VecDeque::new(),
+            synced_renames: Vec::new(),
             hashes_memory: false,
             cpu_time: Duration::ZERO,
         }

@@ -245,7 +245,9 @@ impl Settings {
     pub fn with_defaults(&self, parameters: &[Parameter]) -> Settings {
         let filled = parameters.iter().filter_map(|parameter| {
             let given = self.get(parameter.name).cloned();
-            let value = given.or_else(|| parameter.kind.read(parameter.default))?;
+            // An empty text is no default, and plans leave it out.
+            let default = parameter.kind.read(parameter.default);
+            let value = given.or(default.filter(|it| *it != Value::Text(String::new())))?;
             Some((parameter.name.to_owned(), value))
         });
         Settings(filled.collect())

@@ -22,6 +22,13 @@ impl Swarm {
         self.has(Capability::Internals) || !OF_MEMBERS.contains(&name)
     }
 
+    /// Whether the servers take a flag, and the checkers can allow for it. They learn of a
+    /// compaction that no client asked for only from the members' internals.
+    pub(super) fn has_flag(&self, flag: &Flag) -> bool {
+        let compacts = flag.name == "auto-compaction-retention" && flag.choices != ["0"];
+        (self.takes)(flag) && (!compacts || self.has(Capability::Internals))
+    }
+
     /// Whether the world can run a workload or nemesis.
     pub(super) fn can(&self, entry: &Entry) -> bool {
         entry.needs.iter().all(|need| self.has(*need))
@@ -31,7 +38,7 @@ impl Swarm {
     /// its flags, are impossible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Option<ProfileLines> {
         let count = given.flags.len();
-        given.flags.retain(|flag| (self.takes)(flag));
+        given.flags.retain(|flag| self.has_flag(flag));
         given.workloads = given.workloads.into_iter().map(|it| self.fit_workload(it)).collect();
         given.nemeses = given.nemeses.into_iter().filter_map(|it| self.fit_nemesis(it)).collect();
         given.options = given.options.into_iter().filter_map(|it| self.fit(it)).collect();
@@ -90,7 +97,7 @@ impl Swarm {
         };
         match parameter {
             "at" => self.has(Capability::MessageClasses) || !CRASH_TRIGGERS.iter().any(is_message),
-            "flags" => !flags::is_flag(word) || (self.takes)(&Flag::new(word, "1")),
+            "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
             _ => true,
         }
     }

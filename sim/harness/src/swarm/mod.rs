@@ -247,7 +247,7 @@ impl Swarm {
         });
         let is_free = |flag: &Flag| given.iter().all(|given| given.name != flag.name);
         let drawn = timing.flags().into_iter().chain(drawn).filter(is_free);
-        drawn.filter(|flag| (self.takes)(flag)).chain(given.iter().cloned()).collect()
+        drawn.filter(|flag| self.has_flag(flag)).chain(given.iter().cloned()).collect()
     }
 }
 

@@ -159,6 +159,7 @@ fn nothing_is_drawn_that_the_world_or_its_servers_lack() {
                 "{text}"
             );
             assert!(refused.iter().chain(&["database="]).all(|it| !text.contains(it)), "{text}");
+            assert!(!text.replace("retention=0", "").contains("retention="), "{text}");
             let mut crashes = text.lines().filter(|line| line.starts_with("nemesis kill-at"));
             assert!(crashes.all(|it| it.contains(" at=") && !it.contains("votes")), "{text}");
         }

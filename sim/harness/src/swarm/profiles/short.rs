@@ -118,7 +118,8 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
             "wait {1s|3s}",
             // A member that has started again has no entries before its snapshot, however many its
             // release would have kept for followers.
-            "{kill rest\nstart rest|restart rest}",
+            "kill rest",
+            "start rest",
             "wait 2s",
             "heal",
             "wait 3s",

@@ -99,7 +99,8 @@ pub enum MembershipChange {
 /// One committed entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Committed {
-    /// When the first member applied it.
+    /// When the first member applied it. In an inferred log, when the first member synced it, which
+    /// is after its proposal, and before it is applied.
     pub at: Time,
     /// The cluster ID. A run may have several clusters, each with its own log.
     pub cluster: u64,
@@ -357,6 +358,21 @@ pub struct ResourceSample {
     pub quota_bytes: Option<u64>,
 }
 
+/// What a member has answered to a Status call that is not in the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusSample {
+    /// When the answer came.
+    pub at: Time,
+    /// The cluster ID.
+    pub cluster: u64,
+    /// The member's index.
+    pub member: MemberIndex,
+    /// The ID of its leader, 0 for none.
+    pub leader: u64,
+    /// The last index that it has applied.
+    pub applied: u64,
+}
+
 /// All white-box observations.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Internals {
@@ -394,4 +410,12 @@ pub struct Internals {
     pub discarded: Option<Time>,
     /// Member IDs by member index, where known.
     pub identities: Vec<u64>,
+    /// These were inferred from outside of real servers: from their WALs, log lines and Status.
+    /// Then there are only `identities`, `ready`, `statuses`, the terms, roles and leaders in
+    /// `raft`, and `committed`, which may be missing, and may end with uncommitted entries.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_inferred: bool,
+    /// Answers to Status, in order. They stand in for `applied` if that is not recorded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub statuses: Vec<StatusSample>,
 }

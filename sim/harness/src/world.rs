@@ -393,7 +393,7 @@ pub trait Simulation {
     /// Assigns a member to another of the run's clusters from its next start. Generation 0 is the
     /// first cluster; the others are restored from snapshots.
     fn enter(&mut self, member: MemberIndex, generation: usize);
-    /// Takes the internals recorded so far, with the members' current states. Empty without
-    /// [`Capability::Internals`].
+    /// Takes the internals recorded so far, with the members' current states. Without
+    /// [`Capability::Internals`] they are empty, or inferred from outside.
     fn internals(&mut self) -> Internals;
 }

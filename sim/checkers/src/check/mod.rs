@@ -47,6 +47,7 @@ pub use liveness::exits;
 pub use safety::linearizability::longest_order;
 pub use safety::uninterrupted::{NAME as UNINTERRUPTED, Uninterrupted};
 pub use selection::{Checker, Selection, UnknownChecker};
+pub use support::attribution::attribute_entries;
 pub use support::completion::is_no_space_error;
 pub(crate) use support::unrecorded::{CREATED_EARLIER, ENDLESS_TTL_S};
 
@@ -166,13 +167,14 @@ impl Cluster {
     }
 
     /// A checker's report; `None` if it is about all clusters of a run.
-    fn judge(
+    fn judge<'a>(
         &self,
         checker: Checker,
-        ((own, own_internals), (history, internals)): (Seen<'_>, Seen<'_>),
+        ((own, own_internals), (history, internals)): (Seen<'a>, Seen<'a>),
         selection: &Selection,
         health: &Health<'_>,
     ) -> Option<CheckReport> {
+        let inside = |it: Option<&'a Internals>| it.filter(|it| !it.is_inferred);
         let linearize = || linearizability::check(history, internals, selection.steps());
         let linear = || self.linear.get_or_init(linearize);
         let timeline = || linear().timeline.as_ref();
@@ -191,12 +193,12 @@ impl Cluster {
                 mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election)
             }
             Checker::Informers => informers::check(history, timeline(), health),
-            Checker::Replicas => replicas::check(history, internals, health),
+            Checker::Replicas => replicas::check(history, inside(internals), health),
             Checker::Recovery => recovery::check(own, own_internals, health),
             Checker::Responsiveness => responsiveness::check(own, own_internals, health),
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
-            Checker::Resources => resources::check(own, own_internals),
+            Checker::Resources => resources::check(own, inside(own_internals)),
             Checker::Restores | Checker::Process => return None,
         })
     }

@@ -166,8 +166,9 @@ fn end_history(runner: &mut Runner<'_>) -> (Time, Internals) {
     let healed = runner.history.healed;
     runner.history.quiet_periods.retain(|quiet_periods| Some(quiet_periods.healed) != healed);
     runner.history.unended = runner.active_faults.active_effects(runner.world);
-    let internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
+    let mut internals = runner.world.simulation_mut().map(|it| it.internals()).unwrap_or_default();
     runner.world.free_members();
+    check::attribute_entries(&runner.history, &mut internals);
     (now, internals)
 }
 

@@ -127,7 +127,8 @@ pub const GOALS: &[Goal] = &[
 /// The goals that a run reached, in the table's order, each with its first moment.
 pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let evidence = Evidence::new(run);
-    let is_opaque = run.environment.is_some() && run.internals.committed.is_empty();
+    let is_opaque = run.internals.is_inferred
+        || run.environment.is_some() && run.internals.committed.is_empty();
     let visible =
         GOALS.iter().filter(|it| !(is_opaque && it.needs.contains(&Capability::Internals)));
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()

@@ -9,13 +9,13 @@ use detsim::world::{
     Exit, Hosts, KnownDefect, Launch, MemberStatus, World, WorldError, WorldEvent, host_address,
 };
 use detsim_kernel::HostId;
-use detsim_record::{Evidence, MemberIndex, MemberName, PerMember, RaftState};
+use detsim_record::{Evidence, MemberIndex, MemberName, PerMember, RaftState, StatusSample, Time};
 use detsim_servers::{Place, Server, add_defaults, log, tls, tool};
 use rand_chacha::rand_core::RngCore;
 
 use super::clients::socket_of;
 use super::log::HostLog;
-use super::monitor::Monitor;
+use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld};
 use crate::process::{Command, Process, Report, TOKENS};
 use crate::symbols::Symbols;
@@ -137,6 +137,7 @@ impl Hosts for SandboxWorld {
             launch.wipe,
             monitor,
         )?;
+        self.observer.started(member, self.kernel.incarnation(host_of(member)) - 1, &flags);
         self.apply_stall(member)
     }
 
@@ -233,7 +234,11 @@ impl SandboxWorld {
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
             || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= TOKENS);
         if let Some(monitor) = running.monitor.as_mut().filter(|_| is_for_monitor) {
-            monitor.handle(kernel, event, &self.clients.clients.credentials);
+            if monitor.handle(kernel, event, &self.clients.clients.credentials) {
+                let Seen { cluster, leader, applied, .. } = monitor.seen;
+                let at = Time(kernel.now().0);
+                self.observer.answered(StatusSample { at, cluster, member, leader, applied });
+            }
             return host.identity = monitor.seen.identity.or(host.identity);
         }
         let mut reports = Vec::new();
@@ -249,7 +254,10 @@ impl SandboxWorld {
             (Report::Printed(_, bytes), _) => {
                 host.log.split(&bytes).into_iter().for_each(|line| self.logged(member, line));
             }
-            (Report::Synced, Some(monitor)) => monitor.changed(&mut self.kernel),
+            (Report::Synced, Some(monitor)) => {
+                monitor.changed(&mut self.kernel);
+                self.read_wal(member);
+            }
             (Report::Synced, None) => {}
             (Report::Stalled(thread, span, stack), _) => self.stalled(member, thread, span, &stack),
             (Report::Exited(status), _) => self.exited(member, status),
@@ -273,6 +281,7 @@ impl SandboxWorld {
         if let Some(Running { monitor: Some(monitor), role, .. }) = &mut host.running {
             if line.contains(READY) {
                 monitor.seen.is_ready = true;
+                self.observer.serves(now, member);
                 monitor.changed(&mut self.kernel);
             } else if line.contains(" at term ")
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
@@ -318,6 +327,8 @@ impl SandboxWorld {
     /// Ends a guest's real process, if there is one. Returns whether that was a tool.
     fn reap(&mut self, member: MemberIndex) -> bool {
         self.trace_memory(member);
+        self.read_wal(member);
+        self.observer.ended(member);
         let now = self.now();
         let running = self.members[member].running.take();
         self.members[member].log.end_process(now);

@@ -6,6 +6,7 @@ mod faults;
 mod log;
 mod members;
 mod monitor;
+mod observer;
 mod stalls;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,6 +33,7 @@ use detsim_servers::tls::Tls;
 
 use self::clients::{ClientHost, Wire};
 use self::members::Member;
+use self::observer::Observer;
 use crate::{Kernel, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
@@ -72,6 +74,7 @@ pub struct SandboxWorld {
     clients: ClientHost,
     /// The roles that servers have logged.
     roles: Vec<RaftState>,
+    observer: Observer,
     /// Snapshots that clients have saved, by name.
     backups: BTreeMap<String, Bytes>,
     /// Events that `advance` has not returned yet.
@@ -125,6 +128,7 @@ impl SandboxWorld {
             members: Vec::new(),
             clients: ClientHost::new(CLIENTS, window_bytes, Vec::new()),
             roles: Vec::new(),
+            observer: Observer::default(),
             backups: BTreeMap::new(),
             happened: VecDeque::new(),
             synced_renames: Vec::new(),
@@ -164,6 +168,12 @@ impl SandboxWorld {
             let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
             self.happened.push_back(event);
         }
+    }
+
+    /// Shows the observer what a member's WAL holds now.
+    fn read_wal(&mut self, member: MemberIndex) {
+        let (disk, dir) = (self.kernel.disk(host_of(member)), &self.members[member].dirs.0);
+        self.observer.read_wal(self.now(), member, disk, dir);
     }
 
     /// Adds a member's disk operations to the lines of the trace, if those are kept.
@@ -259,11 +269,17 @@ impl Simulation for SandboxWorld {
         hosts::disk_state(&self.kernel, member)
     }
 
-    fn enter(&mut self, _: MemberIndex, _: usize) {}
+    fn enter(&mut self, member: MemberIndex, generation: usize) {
+        self.observer.enter(member, generation);
+    }
 
     fn internals(&mut self) -> Internals {
-        self.names.indices().for_each(|member| self.trace_memory(member));
-        Internals::default()
+        for member in self.names.indices() {
+            self.trace_memory(member);
+            self.read_wal(member);
+        }
+        let identities = self.members.iter().map(|it| it.identity.unwrap_or(0)).collect();
+        std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
     }
 
     fn hash_memory(&mut self) {

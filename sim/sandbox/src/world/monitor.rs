@@ -26,6 +26,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Seen {
     pub is_ready: bool,
     pub identity: Option<u64>,
+    pub cluster: u64,
     /// The ID of its leader, or 0.
     pub leader: u64,
     pub term: u64,
@@ -86,13 +87,16 @@ impl Monitor {
     }
 
     /// Handles its timer, or an event of its socket. `credentials` are those of the run's clients.
-    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) {
+    /// Returns whether the server has told its status.
+    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) -> bool {
         let is_timer = matches!(event, Event::Task(_));
         self.has_timer &= !is_timer;
         self.client.handle(kernel, event);
+        let mut has_told = false;
         while let Some(ClientEvent::Completed(_, outcome)) = self.client.clients.events.pop_front()
         {
             self.answered(&outcome);
+            has_told |= matches!(outcome, Outcome::Ok(_));
         }
         if is_timer && self.awaited.is_none() && std::mem::take(&mut self.is_due) {
             (self.calls, self.awaited) = (self.calls + 1, Some(true));
@@ -105,6 +109,7 @@ impl Monitor {
         if self.is_stale() {
             self.arm(kernel);
         }
+        has_told
     }
 
     fn answered(&mut self, outcome: &Outcome) {
@@ -123,6 +128,7 @@ impl Monitor {
         self.has_failed = false;
         let seen = &mut self.seen;
         (seen.is_ready, seen.identity) = (true, Some(header.member_id));
+        seen.cluster = header.cluster_id;
         (seen.applied, seen.revision) = (*raft_applied_index, header.revision);
         if is_latest {
             (seen.leader, seen.term) = (*leader, header.raft_term);

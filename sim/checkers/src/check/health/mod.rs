@@ -37,6 +37,7 @@ pub struct Health<'a> {
     quiet_periods: Vec<QuietPeriod>,
     /// By member, consecutive spans that cover all time; none without internals.
     spans: Vec<Vec<Span>>,
+    configurations: Vec<service::Voters>,
 }
 
 impl<'a> Health<'a> {
@@ -69,6 +70,9 @@ impl<'a> Health<'a> {
             windows,
             quiet_periods: quiet_periods(history, withheld),
             spans: Vec::new(),
+            configurations: internals
+                .map(|it| service::configurations(history, it))
+                .unwrap_or_default(),
         };
         health.spans = internals.map(|it| service::spans(&health, it)).unwrap_or_default();
         health
@@ -178,6 +182,11 @@ impl<'a> Health<'a> {
         is_faultless.then(|| nemesis_events.last().map_or(Time::ZERO, |last| last.at))
     }
 
+    /// Whether any configuration is known.
+    pub(super) fn knows_voters(&self) -> bool {
+        self.configurations.iter().any(|it| it.since != Time::NEVER && !it.voters.is_empty())
+    }
+
     /// A member's spans from the one that holds `at`; none without internals.
     pub(super) fn spans_from(&self, member: MemberIndex, at: Time) -> &[Span] {
         let spans = self.spans.at(member).map_or(&[][..], Vec::as_slice);
@@ -194,8 +203,8 @@ impl<'a> Health<'a> {
         let Some(led) = led.filter(|state| state.role == RaftRole::Leader) else {
             return Vec::new();
         };
-        let facts = internals.facts.iter().rev().filter(|it| it.member == leader && it.at < at);
-        let mut voters = facts.filter_map(service::voters_of).next().unwrap_or_default().to_vec();
+        let own = self.configurations.iter().rfind(|it| it.member == leader && it.since < at);
+        let mut voters = own.map(|it| it.voters.clone()).unwrap_or_default();
         voters.sort_by_key(|voter| *voter != led.identity);
         if voters.first() != Some(&led.identity) {
             return Vec::new();

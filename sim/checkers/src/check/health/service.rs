@@ -6,13 +6,15 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    FaultEvent, Internals, MemberIndex, RaftEvent, RaftFact, RaftRole, RaftState, Time,
+    FaultEvent, History, Internals, MemberIndex, PerMember, RaftEvent, RaftFact, RaftRole,
+    RaftState, Time,
 };
 
 use super::Health;
 use super::windows::{Scope, Window};
 use crate::check::bounds::REDIAL;
 use crate::check::exemptions::Exemption;
+use crate::check::white_box::membership;
 
 /// An interval in which a member has the same working leader, or the same reason to have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,12 +38,29 @@ enum Change<'a> {
     Ends(&'a Window),
 }
 
-/// The voters in the configuration that a fact shows, if it shows one.
-pub(super) fn voters_of(fact: &RaftFact) -> Option<&[u64]> {
-    match &fact.event {
-        RaftEvent::Configured { voters, .. } | RaftEvent::Loaded { voters, .. } => Some(voters),
-        _ => None,
+/// The voters in a member's configuration from some time on; none if they are not known.
+pub(super) struct Voters {
+    pub since: Time,
+    pub member: MemberIndex,
+    pub voters: Vec<u64>,
+}
+
+/// All members' configurations, in time order.
+pub(super) fn configurations(history: &History, internals: &Internals) -> Vec<Voters> {
+    if internals.is_inferred {
+        let of_each = |(since, voters): (Time, Vec<u64>)| {
+            let members = history.members.indices();
+            members.map(move |member| Voters { since, member, voters: voters.clone() })
+        };
+        return membership::voters(history, internals).into_iter().flat_map(of_each).collect();
     }
+    let shown = |fact: &RaftFact| match &fact.event {
+        RaftEvent::Configured { voters, .. } | RaftEvent::Loaded { voters, .. } => {
+            Some(Voters { since: fact.at, member: fact.member, voters: voters.clone() })
+        }
+        _ => None,
+    };
+    internals.facts.iter().filter_map(shown).collect()
 }
 
 /// For each member, consecutive spans from the beginning of the run on. The last one never ends.
@@ -85,8 +104,8 @@ fn changes<'a>(health: &'a Health<'_>, internals: &'a Internals) -> Vec<(Time, C
             _ => None,
         }));
     }
-    let voters = |it: &'a RaftFact| Some((it.at, Change::Voters(it.member, voters_of(it)?)));
-    changes.extend(internals.facts.iter().filter_map(voters));
+    let voters = |it: &'a Voters| (it.since, Change::Voters(it.member, &it.voters));
+    changes.extend(health.configurations.iter().map(voters));
     changes.extend(windows().map(|window| (window.until, Change::Ends(window))));
     changes.retain(|(at, _)| *at != Time::NEVER);
     changes.sort_by_cached_key(|(at, _)| *at);

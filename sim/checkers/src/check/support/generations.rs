@@ -13,6 +13,7 @@ use detsim_record::{
     Operation, Outcome, Restored, Sample, Time,
 };
 
+use super::attribution::uses_authentication;
 use crate::model::bumped_revision;
 
 /// The error text of the placeholder that replaces another cluster's operation.
@@ -188,6 +189,12 @@ fn inherit(
     let (Some(own), Some(old)) = (&generation.own_internals, parent.whole_internals()) else {
         return Err("the world records no log of its initial state".to_owned());
     };
+    if own.is_inferred && uses_authentication(history) {
+        return Err("no WAL shows who changed its users and roles".to_owned());
+    }
+    if own.is_inferred && own.committed.is_empty() {
+        return Err("its own log is not known".to_owned());
+    }
     let shift = parent.shift + index;
     if old.committed.len() < shift as usize {
         return Err(format!(
@@ -267,6 +274,7 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
     own.votes.retain(|it| is_own(it.member, it.at));
     own.facts.retain(|it| is_own(it.member, it.at));
     own.measured.retain(|it| is_own(it.member, it.at));
+    own.statuses.retain(|it| is_own(it.member, it.at));
     own.repairs.retain(|it| is_own(it.member, it.at));
     own.samples.retain(|it| it.generation == number);
     own.committed.shrink_to_fit();

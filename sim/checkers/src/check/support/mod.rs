@@ -3,6 +3,7 @@
 
 pub(super) mod agreement;
 pub(super) mod ascending;
+pub(super) mod attribution;
 pub(super) mod completion;
 pub(super) mod concurrency;
 mod contrast;

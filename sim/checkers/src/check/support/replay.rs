@@ -4,6 +4,7 @@
 //! also refuse an entry for reasons outside the model, such as its quota or permissions. The entry
 //! of an unacknowledged operation is therefore assumed to have had no effect if the members'
 //! revision shows none. This assumption concerns only the log's effects; it never excuses a reply.
+//! An inferred log has no revisions: there, only the entries of failed operations have no effect.
 //!
 //! A leader revokes expired leases as root, but as nobody while authentication is off. If it is
 //! switched on before the entry is applied, the entry is refused, and the leader tries again. The
@@ -69,7 +70,9 @@ impl<'a> Replay<'a> {
         let is_quietly_failed = operation.map(completion) == Some(Completion::Failed)
             && model.revision() == mark.revision()
             && self.recorded_revision(entry) == Some(mark.revision());
-        if is_refused || is_quietly_failed {
+        let is_denied =
+            self.internals.is_inferred && operation.map(completion) == Some(Completion::Failed);
+        if is_refused || is_quietly_failed || is_denied {
             model.undo(mark);
             self.refused_expiries.extend(operation.is_none().then_some(entry.index));
             return None;

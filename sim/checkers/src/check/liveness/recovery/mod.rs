@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, QuietPeriod, RaftRole,
-    RaftState, Severity, Time,
+    RaftState, Severity, StatusSample, Time,
 };
 
 use self::space::SpaceEstimate;
@@ -38,7 +38,7 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
-    operations(history, internals, health, &mut report);
+    operations(history, internals.filter(|it| !it.is_inferred), health, &mut report);
     if health.quiet_periods().is_empty() {
         report
             .not_checked("recovery: the run did not end healed, with members that must provide it");
@@ -60,7 +60,10 @@ pub(in crate::check) fn check(
         match internals {
             Some(internals) => {
                 recovery.leadership(&internals.raft, &mut report);
-                recovery.lag(internals, &mut report);
+                match internals.is_inferred {
+                    true => recovery.reported_lag(&internals.statuses, &mut report),
+                    false => recovery.lag(internals, &mut report),
+                }
             }
             None => report.not_checked(
                 "recovery: who leads and how far members have applied, because the world shows no \
@@ -260,21 +263,49 @@ impl Recovery<'_> {
             let applied = applied.filter(|applied| self.has_happened(applied.at));
             let reached = applied.map(|applied| applied.index).max().unwrap_or(0);
             if reached < last.index {
-                let text = format!(
-                    "{} has applied up to index {reached}; index {} was committed {} ms before the \
-                     end of the healed run",
-                    describe::member(self.history, member),
-                    last.index,
-                    until.since(last.at).as_millis()
-                );
-                report.find(
-                    Severity::Liveness,
-                    "lagging",
-                    Evidence::internal(vec![member], until),
-                    text,
-                );
+                self.lags(member, reached, (last.index, last.at), report);
             }
         }
         report.count(&["lagging"], self.period.survivors.len());
+    }
+
+    /// Like `lag`, by the survivors' answers to Status. Those come only while a member writes, so
+    /// one that lags must have said so after the entry was due.
+    fn reported_lag(&self, statuses: &[StatusSample], report: &mut Report) {
+        let bound = self.health.bounds.recovery();
+        let statuses = &statuses[..statuses.partition_point(|it| self.has_happened(it.at))];
+        for &member in &self.period.survivors {
+            let own = statuses.iter().rfind(|it| it.member == member);
+            let ahead = |own: &StatusSample| {
+                let mut all = statuses.iter().filter(|it| self.is_survivor(it.member));
+                all.find(|it| it.cluster == own.cluster && it.applied > own.applied)
+            };
+            match own.map(|own| (own, ahead(own))) {
+                Some((own, Some(ahead))) if own.at >= self.due.max(ahead.at.after(bound)) => {
+                    self.lags(member, own.applied, (ahead.applied, ahead.at), report);
+                }
+                Some((_, ahead))
+                    if ahead.is_none_or(|it| it.at.after(bound) > self.period.until) => {}
+                _ => {
+                    report.not_checked(format!(
+                        "recovery: how far {} has applied, because it has not told that lately",
+                        describe::member(self.history, member)
+                    ));
+                    continue;
+                }
+            }
+            report.count(&["lagging"], 1);
+        }
+    }
+
+    fn lags(&self, member: MemberIndex, reached: u64, (index, at): (u64, Time), to: &mut Report) {
+        let until = self.period.until;
+        let text = format!(
+            "{} has applied up to index {reached}; index {index} was committed {} ms before the \
+             end of the healed run",
+            describe::member(self.history, member),
+            until.since(at).as_millis()
+        );
+        to.find(Severity::Liveness, "lagging", Evidence::internal(vec![member], until), text);
     }
 }

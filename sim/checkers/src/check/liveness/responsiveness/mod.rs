@@ -37,6 +37,10 @@ pub(in crate::check) fn check(
         report.not_checked("answers: who leads, because the world shows no internals");
         return report.finish();
     };
+    if internals.is_inferred && !health.knows_voters() {
+        report.not_checked("answers: who votes, because the WALs show no single, complete log");
+        return report.finish();
+    }
     for operation in &history.operations {
         let Some(usual) = health.bounds.response(&operation.call) else { continue };
         let (due, cause) = deadline(operation, usual, health);

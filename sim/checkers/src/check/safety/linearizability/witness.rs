@@ -17,6 +17,7 @@ use detsim_record::{
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::agreement::{Disagreement, disagreement};
+use crate::check::support::attribution::{doubt, is_same_request};
 use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
 use crate::check::support::describe;
 use crate::check::support::replay::Replay;
@@ -50,6 +51,8 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     pass.real_time();
     if pass.violations.is_empty() {
         pass.timeline.basis = Basis::Witness;
+    } else if let Some(doubt) = doubt(history, internals) {
+        return Err(format!("{}, but {doubt}", pass.violations[0].explanation));
     }
     Ok(WitnessResult {
         timeline: pass.timeline,
@@ -536,15 +539,5 @@ fn returned(operation: &Operation) -> Time {
     match completion(operation) {
         Completion::Unknown | Completion::Failed => Time::NEVER,
         Completion::Answered(_) | Completion::Refused(_) => operation.completed,
-    }
-}
-
-/// Whether the logged request equals the client's, except for a server-chosen lease id.
-fn is_same_request(logged: &Call, requested: &Call) -> bool {
-    match (logged, requested) {
-        (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: requested }) => {
-            ttl_s == requested
-        }
-        _ => logged == requested,
     }
 }

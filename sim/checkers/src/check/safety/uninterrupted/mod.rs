@@ -114,6 +114,10 @@ impl<'a> Uninterrupted<'a> {
         if let Some(extra) = watched.next() {
             return Some(format!("op {} received additional messages", extra.op.0));
         }
+        // An inferred log also has entries that were only written, and that a crash may discard.
+        if other.internals.is_inferred {
+            return None;
+        }
         let mut committed = other.internals.committed.iter().filter(|it| it.at < until);
         for entry in self.record.internals.committed.iter().filter(|it| it.at < until) {
             if committed.next() != Some(entry) {
@@ -283,7 +287,7 @@ fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
     let log = &internals.committed;
     let cluster = log.first()?.cluster;
     let is_whole = log.iter().zip(1..).all(|(it, at)| (it.cluster, it.index) == (cluster, at));
-    if !is_whole {
+    if !is_whole || internals.is_inferred {
         return None;
     }
     let mut replay = Replay::new(&record.history, internals);

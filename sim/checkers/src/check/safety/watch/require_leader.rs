@@ -6,7 +6,8 @@
 //! bound, in which neither may have been disturbed.
 
 use detsim_record::{
-    History, Internals, MemberIndex, Operation, Outcome, RaftState, Time, Watch, Watched,
+    History, Internals, MemberIndex, Operation, Outcome, RaftState, StatusSample, Time, Watch,
+    Watched,
 };
 
 use crate::check::exemptions::Exemption;
@@ -23,6 +24,8 @@ pub(super) struct Leaders<'a> {
     health: &'a Health<'a>,
     /// Raft states by member, in time order.
     states: Vec<Vec<&'a RaftState>>,
+    /// The answers to Status, if the states are those that servers have logged.
+    statuses: Option<&'a [StatusSample]>,
 }
 
 impl<'a> Leaders<'a> {
@@ -35,7 +38,8 @@ impl<'a> Leaders<'a> {
         for state in &internals.raft {
             states[state.member].push(state);
         }
-        Leaders { history, health, states }
+        let statuses = internals.is_inferred.then_some(&*internals.statuses);
+        Leaders { history, health, states, statuses }
     }
 
     /// Since when a member's process has had no leader; `None` if it has one or has no recorded
@@ -51,6 +55,10 @@ impl<'a> Leaders<'a> {
 
     /// Whether a member had a leader throughout `from..=to`.
     fn had_one(&self, member: MemberIndex, from: Time, to: Time) -> bool {
+        // etcd's server learns of a leader some time after its raft node has logged it.
+        let confirms = |it: &&StatusSample| it.member == member && it.at <= from && it.leader != 0;
+        let confirmed = |all: &[StatusSample]| Some(all.iter().rfind(confirms)?.at);
+        let Some(from) = self.statuses.map_or(Some(from), confirmed) else { return false };
         let states = &self.states[member];
         let first = states.partition_point(|state| state.at <= from);
         let last = states.partition_point(|state| state.at <= to);

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Command, Committed, MemberEntry, MembershipChange, OpId, Time};
+use detsim_record::{Command, Committed, MemberEntry, MembershipChange, OpId, StatusSample, Time};
 
 /// A member's attributes; `None` where unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,8 +40,10 @@ pub(super) enum Change {
 pub(super) struct Configuration {
     /// The entry's index; 0 for the empty list before all entries.
     pub index: u64,
-    /// When the entry was first applied by any member.
+    /// The entry was first applied, by any member, between these times. They differ only in an
+    /// inferred log, where `applied_by` is `Time::NEVER` if no member has confirmed it.
     pub at: Time,
+    pub applied_by: Time,
     /// The change that the entry made.
     pub change: Option<Change>,
     pub members: Members,
@@ -55,6 +57,7 @@ pub(super) struct Log {
     entries: BTreeMap<OpId, u64>,
     /// The index of the last entry.
     pub last: u64,
+    pub is_inferred: bool,
 }
 
 /// The inputs, besides the list, that decide whether a change takes effect.
@@ -63,14 +66,22 @@ pub(super) struct Rules<'a> {
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.
     pub configured: &'a BTreeSet<u64>,
+    /// The answers to Status that show when entries were applied, if the log is inferred.
+    pub statuses: Option<&'a [StatusSample]>,
 }
 
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
     pub(crate) fn replay(entries: &[&Committed], rules: &Rules<'_>) -> Result<Log, String> {
-        let first =
-            Configuration { index: 0, at: Time::ZERO, change: None, members: Members::default() };
-        let mut log = Log { states: vec![first], entries: BTreeMap::new(), last: 0 };
+        let (at, is_inferred) = (Time::ZERO, rules.statuses.is_some());
+        let first = Configuration {
+            index: 0,
+            at,
+            applied_by: at,
+            change: None,
+            members: Members::default(),
+        };
+        let mut log = Log { states: vec![first], entries: BTreeMap::new(), last: 0, is_inferred };
         let mut members = Members::default();
         for (entry, due) in entries.iter().zip(1..) {
             if entry.index != due {
@@ -94,7 +105,10 @@ impl Log {
             };
             if change.is_some() {
                 let (index, at, members) = (entry.index, entry.at, members.clone());
-                log.states.push(Configuration { index, at, change, members });
+                let shows = |it: &&StatusSample| it.cluster == entry.cluster && it.applied >= index;
+                let first = |all: &[StatusSample]| all.iter().find(shows).map(|it| it.at);
+                let applied_by = rules.statuses.map_or(at, |all| first(all).unwrap_or(Time::NEVER));
+                log.states.push(Configuration { index, at, applied_by, change, members });
             }
         }
         Ok(log)
@@ -113,9 +127,17 @@ impl Log {
 
     /// The states in effect at any time between `from` and `to`.
     pub fn between(&self, from: Time, to: Time) -> &[Configuration] {
-        let known = self.states.partition_point(|state| state.index == 0 || state.at < from);
-        let reached = self.states.partition_point(|state| state.index == 0 || state.at <= to);
-        &self.states[known - 1..reached]
+        let known =
+            self.states.partition_point(|state| state.index == 0 || state.applied_by < from);
+        let mut reached = self.states.partition_point(|state| state.index == 0 || state.at <= to);
+        // Before 3.5.5, a lone voter applies an entry while it writes it.
+        while self.is_inferred
+            && reached < self.states.len()
+            && self.states[reached - 1].members.voters().len() <= 1
+        {
+            reached += 1;
+        }
+        &self.states[known.min(reached) - 1..reached]
     }
 
     /// The states with a configuration change that took effect.

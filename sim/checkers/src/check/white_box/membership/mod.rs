@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Body, Call, CheckReport, Committed, History, Internals, MemberEntry, MemberIndex, Operation,
-    Outcome, RaftEvent,
+    Outcome, RaftEvent, Time,
 };
 
 use self::log::{Change, Configuration, Log, Rules};
@@ -37,8 +37,19 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         return report.finish();
     };
     let logs = logs(history, internals, &mut report);
-    configurations(history, internals, &logs, &mut report);
-    ignored(history, internals, &logs, &mut report);
+    if internals.is_inferred {
+        report.not_checked("each member's configuration: the world shows only the log");
+        if logs.is_empty() {
+            report.not_checked("member lists: no log was recorded");
+        }
+    } else {
+        for log in logs.values() {
+            let changes = log.changes().count();
+            report.checked(&["ignored-change"], changes, "configuration changes replayed");
+        }
+        configurations(history, internals, &logs, &mut report);
+        ignored(history, internals, &logs, &mut report);
+    }
     let mut judged = 0;
     for operation in &history.operations {
         let Some(Outcome::Ok(reply)) = &operation.outcome else { continue };
@@ -49,6 +60,18 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     }
     report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");
     report.finish()
+}
+
+/// The voters from each time on, by an inferred log: none while a change may or may not have been
+/// applied. Empty unless there is one log, and that is complete.
+pub(in crate::check) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec<u64>)> {
+    let logs = logs(history, internals, &mut Report::new(Checker::Membership));
+    let mut voters = Vec::new();
+    for state in logs.values().filter(|_| logs.len() == 1).flat_map(Log::changes) {
+        voters.retain(|(since, _)| *since < state.at);
+        voters.extend([(state.at, Vec::new()), (state.applied_by, state.members.voters())]);
+    }
+    voters
 }
 
 /// Replays every complete log.
@@ -69,15 +92,9 @@ fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
             })
             .collect();
         let max_learners = history.settings.max_learners;
-        match Log::replay(&entries, &Rules { max_learners, configured: &configured }) {
-            Ok(log) => {
-                report.checked(
-                    &["ignored-change"],
-                    log.changes().count(),
-                    "configuration changes replayed",
-                );
-                logs.insert(cluster, log);
-            }
+        let statuses = internals.is_inferred.then_some(&*internals.statuses);
+        match Log::replay(&entries, &Rules { max_learners, configured: &configured, statuses }) {
+            Ok(log) => drop(logs.insert(cluster, log)),
             Err(why) => {
                 report.not_checked(format!("the members of cluster {cluster:x}: {why}"));
             }
@@ -218,7 +235,7 @@ fn listed(
 }
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry
-/// linked to its operation, so it is matched by its effect.
+/// linked to its operation, so it is matched by its effect; as is any change in an inferred log.
 fn after_its_change<'a>(
     log: &'a Log,
     operation: &Operation,
@@ -230,6 +247,11 @@ fn after_its_change<'a>(
     }
     let predicate = |state: &&Configuration| match (call, &state.change) {
         (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
+        (Call::MemberAdd { .. }, Some(Change::Add(_))) => log.is_inferred,
+        (Call::MemberRemove { id }, Some(Change::Remove(changed)))
+        | (Call::MemberUpdate { id, .. }, Some(Change::Update(changed))) => {
+            log.is_inferred && changed == id
+        }
         _ => false,
     };
     let reached = log.between(operation.invoked, operation.completed).iter();

@@ -37,6 +37,12 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.elections(&internals.raft);
     raft.votes(internals);
     raft.no_way_back(&internals.raft);
+    if internals.is_inferred {
+        let mut report = raft.report;
+        report.checked(&["election-safety", "term-monotone"], internals.raft.len(), "logged roles");
+        report.not_checked("votes, commit indices and the members' logs: servers log only roles");
+        return report.finish();
+    }
     raft.log(internals);
     raft.applied_in_order(&internals.applied);
     if internals.facts.is_empty() {

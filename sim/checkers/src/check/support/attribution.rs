@@ -1,0 +1,250 @@
+//! Which operation proposed each entry of a log that was read from real servers' WALs.
+//!
+//! Clients never learn their requests' IDs, so entries are matched by content. Among equal requests
+//! that were invoked in time, an entry goes to one whose outcome is the model's: the one that
+//! returned first, since the others can still take a later entry. Failing that, it goes to one with
+//! an unknown outcome. If the log is consistent with the history at all, it is so with this choice.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{AuthCall, Call, Command, Committed, History, Internals, OpId, Operation};
+
+use super::agreement::disagreement;
+use super::completion::{Completion, completion, is_write};
+use super::concurrency;
+use super::generations::{Owners, origin};
+use super::replay::Replay;
+use crate::model::{Answer, Model, Refusal};
+
+/// Gives the entries of an inferred log their operations, and tells expiries from revocations.
+pub fn attribute_entries(history: &History, internals: &mut Internals) {
+    if !internals.is_inferred {
+        return;
+    }
+    let mut logs: BTreeMap<(usize, u64), Vec<Committed>> = BTreeMap::new();
+    for entry in std::mem::take(&mut internals.committed) {
+        logs.entry((entry.generation, entry.cluster)).or_default().push(entry);
+    }
+    let owners = Owners::of(history, None);
+    let mut taken = BTreeSet::new();
+    for ((generation, _), mut log) in logs {
+        let mut matching = Matching {
+            replay: Replay::new(history, internals),
+            model: Model::new(&history.settings),
+            is_guarded: uses_authentication(history),
+            free: Vec::new(),
+        };
+        matching.inherit(history, &owners, &internals.committed, generation);
+        let is_candidate = |it: &&Operation| {
+            let is_own = |at| owners.member(it.member, at) == generation;
+            is_logged(&it.call)
+                && !taken.contains(&it.id)
+                && (is_own(it.invoked) || is_own(it.completed))
+        };
+        let mut coming = history.operations.iter().filter(is_candidate).peekable();
+        for entry in &mut log {
+            matching
+                .free
+                .extend(std::iter::from_fn(|| coming.next_if(|it| it.invoked <= entry.at)));
+            entry.op = matching.apply(entry);
+        }
+        log.iter_mut().filter(|it| it.op.is_none()).for_each(|it| matching.settle(it));
+        taken.extend(log.iter().filter_map(|entry| entry.op));
+        internals.committed.extend(log);
+    }
+}
+
+/// Why an inferred log may contradict a correct history, if it may.
+pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
+    if !internals.is_inferred {
+        None
+    } else if uses_authentication(history) {
+        Some("no WAL shows which entries were denied permission")
+    } else if history.operations.iter().any(|it| concurrency::requested(it).is_some()) {
+        Some("no WAL shows for whom the lock and election services wrote")
+    } else {
+        None
+    }
+}
+
+/// Whether a client has asked to enable authentication.
+pub(in crate::check) fn uses_authentication(history: &History) -> bool {
+    let enables = |it: &Operation| matches!(&it.call, Call::Auth(it) if **it == AuthCall::Enable);
+    history.operations.iter().any(enables)
+}
+
+/// Whether the logged request equals the client's, except for a server-chosen lease id.
+pub(in crate::check) fn is_same_request(logged: &Call, requested: &Call) -> bool {
+    match (logged, requested) {
+        (Call::LeaseGrant { ttl_s, .. }, Call::LeaseGrant { id: 0, ttl_s: requested }) => {
+            ttl_s == requested
+        }
+        _ => logged == requested,
+    }
+}
+
+/// Whether a request's entry shows the request.
+fn is_logged(call: &Call) -> bool {
+    is_write(call) || matches!(call, Call::AlarmRaise(_) | Call::AlarmDisarm(_))
+}
+
+/// One cluster's log, partly applied.
+struct Matching<'a> {
+    replay: Replay<'a>,
+    model: Model,
+    /// Entries may be denied permission.
+    is_guarded: bool,
+    /// The operations that have been invoked and have no entry yet, by invocation.
+    free: Vec<&'a Operation>,
+}
+
+impl Matching<'_> {
+    /// Applies the entries of earlier clusters that a restored one begins with.
+    fn inherit(&mut self, history: &History, owners: &Owners<'_>, all: &[Committed], own: usize) {
+        let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
+            return;
+        };
+        let Some((parent, index)) = origin(history, restored, owners).filter(|it| it.0 < own)
+        else {
+            return;
+        };
+        self.inherit(history, owners, all, parent);
+        for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
+            self.replay.apply(&mut self.model, entry);
+        }
+        self.model.apply_command(&Command::Restored { bumped: restored.bumped });
+    }
+
+    /// Applies an entry, and takes the operation that explains it best, if any does.
+    fn apply(&mut self, entry: &Committed) -> Option<OpId> {
+        let mark = self.model.mark();
+        let result = self.replay.apply(&mut self.model, entry);
+        let Command::Client(call) = &entry.command else { return None };
+        let equal = self.free.iter().enumerate().filter(|(_, it)| is_same_request(call, &it.call));
+        let rank = |(at, it): (usize, &&Operation)| {
+            Some((self.rank(it, entry, call, result.as_ref())?, it.completed, at))
+        };
+        let (_, _, at) = equal.filter_map(rank).min()?;
+        let operation = self.free.remove(at);
+        if completion(operation) == Completion::Failed {
+            self.model.undo(mark);
+        }
+        Some(operation.id)
+    }
+
+    /// How well an operation's outcome fits its entry's result: 0 is best, `None` not at all.
+    fn rank(
+        &self,
+        operation: &Operation,
+        entry: &Committed,
+        call: &Call,
+        result: Option<&Result<Answer, Refusal>>,
+    ) -> Option<u8> {
+        match (completion(operation), result) {
+            (Completion::Answered(reply), Some(Ok(answer))) => {
+                disagreement(call, answer, reply).is_none().then_some(0)
+            }
+            (Completion::Answered(_), None) => (!is_write(call)).then_some(0),
+            (Completion::Refused(refusal), Some(Err(expected))) => {
+                (refusal == *expected || self.model.refusals(call).contains(&refusal)).then_some(0)
+            }
+            (Completion::Unknown, _) => Some(1),
+            (Completion::Failed, _) => {
+                (self.is_guarded && entry.at <= operation.completed).then_some(2)
+            }
+            (Completion::Answered(_) | Completion::Refused(_), _) => None,
+        }
+    }
+
+    /// Gives an entry that no outcome fits to any equal request, so that the finding names that.
+    /// Servers revoke leases, compact and raise alarms themselves, so those may well have none.
+    fn settle(&mut self, entry: &mut Committed) {
+        let Command::Client(call) = &entry.command else { return };
+        let is_of_clients = matches!(
+            call,
+            Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::LeaseGrant { .. }
+        );
+        let may_own = |it: &&Operation| {
+            it.invoked <= entry.at
+                && is_same_request(call, &it.call)
+                && (is_of_clients || matches!(completion(it), Completion::Answered(_)))
+        };
+        entry.op = self.free.iter().rposition(may_own).map(|at| self.free.remove(at).id);
+        if let (&Call::LeaseRevoke { id }, None) = (call, entry.op) {
+            entry.command = Command::LeaseExpired { id };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Body, MemberIndex, StatusSample, Time};
+
+    use super::*;
+    use crate::check::script::{Script, put, us};
+    use crate::check::{Checker, Selection, all};
+
+    /// Attributes a log of these calls, and returns the signatures of a checker's findings.
+    fn check(script: &mut Script, log: &[(u64, Call)], checker: Checker) -> Vec<String> {
+        log.iter().for_each(|(at, call)| script.entry(*at, Command::Client(call.clone()), None));
+        script.internals.is_inferred = true;
+        attribute_entries(&script.history, &mut script.internals);
+        let reports = all(&script.history, Some(&script.internals), &Selection::of(&[checker]));
+        reports[0].findings.iter().map(|finding| finding.signature()).collect()
+    }
+
+    #[test]
+    fn equal_requests_get_the_entries_that_their_replies_show() {
+        let mut script = Script::new();
+        let late = script.put(1, 50, "a", "1", 4);
+        let unknown = script.invoke(2, put("a", "1"));
+        script.unknown(unknown, 9);
+        let early = script.put(3, 60, "a", "1", 2);
+        let log = [10, 20, 30].map(|at| (at, put("a", "1")));
+        assert_eq!(check(&mut script, &log, Checker::Log), [""; 0]);
+        let ops: Vec<_> = script.internals.committed.iter().map(|entry| entry.op).collect();
+        assert_eq!(ops, [early, unknown, late].map(Some));
+    }
+
+    #[test]
+    fn a_revocation_that_no_client_made_is_an_expiry() {
+        let mut script = Script::new();
+        let (grant, revoke) = (Call::LeaseGrant { id: 7, ttl_s: 5 }, Call::LeaseRevoke { id: 7 });
+        script.ok(1, 9, grant.clone(), 1, Body::LeaseGrant { id: 7, ttl_s: 5 });
+        let refused = script.invoke(10, revoke.clone());
+        script.fail(refused, 40, "etcdserver: requested lease not found");
+        let log = [(5, grant), (20, revoke.clone()), (30, revoke)];
+        assert_eq!(check(&mut script, &log, Checker::Log), [""; 0]);
+        assert_eq!(script.internals.committed[1].command, Command::LeaseExpired { id: 7 });
+        assert_eq!(script.internals.committed[2].op, Some(refused));
+    }
+
+    #[test]
+    fn a_contradiction_is_a_finding_unless_entries_may_have_been_denied() {
+        for (is_guarded, expected) in [(false, &["log/wrong-revision"][..]), (true, &[])] {
+            let mut script = Script::new();
+            script.put(1, 9, "a", "1", 3);
+            if is_guarded {
+                script.invoke(2, Call::Auth(Box::new(AuthCall::Enable)));
+            }
+            assert_eq!(check(&mut script, &[(5, put("a", "1"))], Checker::Log), expected);
+        }
+    }
+
+    #[test]
+    fn a_member_lags_only_if_it_says_so_after_the_entry_was_due() {
+        for (told_s, expected) in [(2, false), (50, true)] {
+            let mut script = Script::new();
+            let history = &mut script.history;
+            (history.healed, history.ended) = (Some(Time::ZERO), us(60_000_000));
+            history.survivors = vec![MemberIndex(0), MemberIndex(1)];
+            let status = |(at_s, member, applied): (u64, usize, u64)| {
+                let (at, member) = (us(at_s * 1_000_000), MemberIndex(member));
+                StatusSample { at, cluster: 1, member, leader: 1, applied }
+            };
+            script.internals.statuses = [(1, 0, 9), (told_s, 1, 8)].map(status).to_vec();
+            let found = check(&mut script, &[], Checker::Recovery);
+            assert_eq!(found.contains(&"recovery/lagging".to_owned()), expected, "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Infers the internals that checkers need from what real servers show: the log from their WALs,
+//! roles from their log lines, and progress from their answers to the monitor.
+
+mod raft_log;
+#[cfg(test)]
+mod tests;
+mod wal;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_kernel::disk::Disk;
+use detsim_record::{Internals, MemberIndex, RaftRole, RaftState, Ready, StatusSample, Time};
+
+use self::raft_log::RaftLog;
+use self::wal::WalReader;
+
+/// With these flags a WAL is no witness: the first rewrites it, the second never syncs it.
+const WITHOUT_WITNESS: [&str; 2] = ["force-new-cluster", "unsafe-no-fsync"];
+
+#[derive(Debug, Default)]
+struct Host {
+    /// Which of the run's clusters it belongs to.
+    generation: usize,
+    /// The restart count and the WAL of the server that runs on it.
+    server: Option<(u32, WalReader)>,
+    is_ready: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Observer {
+    hosts: Vec<Host>,
+    /// By generation and cluster ID.
+    logs: BTreeMap<(usize, u64), RaftLog>,
+    /// The generations in which a server had a flag of `WITHOUT_WITNESS`.
+    unwitnessed: BTreeSet<usize>,
+    /// The cluster ID of each process, by member and restart count.
+    clusters: BTreeMap<(MemberIndex, u32), u64>,
+    ready: Vec<Ready>,
+    statuses: Vec<StatusSample>,
+    /// The processes that have served.
+    served: BTreeSet<(MemberIndex, u32)>,
+}
+
+impl Observer {
+    /// Moves a member to another of the run's clusters.
+    pub fn enter(&mut self, member: MemberIndex, generation: usize) {
+        member.entry_in(&mut self.hosts).generation = generation;
+    }
+
+    /// A server starts with these flags.
+    pub fn started(&mut self, member: MemberIndex, incarnation: u32, flags: &[(String, String)]) {
+        let host = member.entry_in(&mut self.hosts);
+        (host.server, host.is_ready) = (Some((incarnation, WalReader::default())), false);
+        if flags.iter().any(|(name, value)| WITHOUT_WITNESS.contains(&&**name) && value != "false")
+        {
+            self.unwitnessed.insert(host.generation);
+        }
+    }
+
+    /// Reads what a member's server has added to its WAL in `dir`.
+    pub fn read_wal(&mut self, now: Time, member: MemberIndex, disk: &Disk, dir: &str) {
+        let host = member.entry_in(&mut self.hosts);
+        let Some((incarnation, wal)) = &mut host.server else { return };
+        for appended in wal.read(disk, dir) {
+            self.logs.entry((host.generation, appended.cluster)).or_default().add(now, appended);
+        }
+        self.clusters.insert((member, *incarnation), wal.cluster);
+    }
+
+    /// A member's server has ended, so that its disk may get other content.
+    pub fn ended(&mut self, member: MemberIndex) {
+        member.entry_in(&mut self.hosts).server = None;
+    }
+
+    /// A member's server shows that it serves.
+    pub fn serves(&mut self, at: Time, member: MemberIndex) {
+        let host = member.entry_in(&mut self.hosts);
+        if !std::mem::replace(&mut host.is_ready, true) {
+            self.ready.push(Ready { at, member });
+            self.served.extend(host.server.as_ref().map(|(incarnation, _)| (member, *incarnation)));
+        }
+    }
+
+    /// A member's server has answered the monitor.
+    pub fn answered(&mut self, status: StatusSample) {
+        self.serves(status.at, status.member);
+        self.statuses.push(status);
+    }
+
+    /// All that was observed, with the roles that servers have logged. Nothing if one of them logs
+    /// no roles: it would seem to have no leader.
+    pub fn into_internals(self, roles: &[RaftState], identities: Vec<u64>) -> Internals {
+        let logging: BTreeSet<_> = roles.iter().map(|it| (it.member, it.incarnation)).collect();
+        if !self.served.is_subset(&logging) {
+            return Internals::default();
+        }
+        let with_cluster = |state: &RaftState| {
+            let cluster = self.clusters.get(&(state.member, state.incarnation));
+            Some(RaftState { cluster: *cluster.filter(|id| **id != 0)?, ..*state })
+        };
+        let raft = with_unlogged_leaders(roles.iter().filter_map(with_cluster).collect());
+        let logs = self.logs.into_iter().filter(|((it, _), _)| !self.unwitnessed.contains(it));
+        let chains = logs.filter_map(|((generation, id), log)| log.into_chain(generation, id));
+        Internals {
+            committed: chains.flatten().collect(),
+            raft,
+            ready: self.ready,
+            identities,
+            is_inferred: true,
+            statuses: self.statuses,
+            ..Internals::default()
+        }
+    }
+}
+
+/// A follower logs its leader only when that changes, so not if it is elected again meanwhile.
+fn with_unlogged_leaders(mut states: Vec<RaftState>) -> Vec<RaftState> {
+    let mut leaders = BTreeMap::new();
+    let mut last: BTreeMap<(MemberIndex, u32), RaftState> = BTreeMap::new();
+    for state in &mut states {
+        let process = (state.member, state.incarnation);
+        if state.role == RaftRole::Leader {
+            leaders.insert((state.cluster, state.term), state.identity);
+        } else if let Some(before) = last.get(&process)
+            && before.term < state.term
+            && leaders.get(&(state.cluster, state.term)) == Some(&before.leader)
+        {
+            state.leader = before.leader;
+        }
+        last.insert(process, *state);
+    }
+    states
+}

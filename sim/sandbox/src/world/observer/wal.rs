@@ -1,0 +1,99 @@
+//! Follows a member's write-ahead log as it grows. It only peeks at the disk, which changes no run.
+
+use std::collections::BTreeMap;
+
+use detcd::proto::{raftpb, v2pb, walpb};
+use detsim_kernel::disk::Disk;
+use prost::Message as _;
+
+/// The types of records.
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const CRC: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
+/// An entry that a member has written.
+#[derive(Debug)]
+pub struct Appended {
+    pub cluster: u64,
+    pub entry: raftpb::Entry,
+    /// The term of the entry before it, if this WAL shows that.
+    pub previous_term: Option<u64>,
+}
+
+/// A reader for the life of one process: the next one may find its WAL repaired or replaced.
+#[derive(Debug, Default)]
+pub struct WalReader {
+    /// The ID of the cluster, once a segment has told it.
+    pub cluster: u64,
+    /// The name of the segment that it reads, and where the next record begins.
+    segment: String,
+    offset: u64,
+    /// The checksum of the last record.
+    chain: u32,
+    /// The terms of the member's entries, by index.
+    terms: BTreeMap<u64, u64>,
+}
+
+impl WalReader {
+    /// The entries that the segments in `dir` have gained since the last call.
+    pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
+        let mut appended = Vec::new();
+        let mut names = disk.names(dir);
+        names.retain(|name| name.ends_with(".wal") && *name >= self.segment);
+        names.sort();
+        // A segment is complete before the next one gets its name.
+        for name in names {
+            let path = format!("{dir}/{name}");
+            if name != self.segment {
+                (self.segment, self.offset) = (name, 0);
+            }
+            while let Some(record) = self.next_record(disk, &path) {
+                appended.extend(self.note(&record));
+            }
+        }
+        appended
+    }
+
+    /// The next record, unless it is missing, damaged, or only partly written so far.
+    fn next_record(&mut self, disk: &Disk, path: &str) -> Option<walpb::Record> {
+        let mut frame = [0; 8];
+        disk.peek(path, self.offset, &mut frame);
+        // The top byte tells the padding, which follows from the length too.
+        let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
+        let begins = self.offset + 8;
+        if length == 0 || begins + length > disk.metadata(path).ok()?.len? {
+            return None;
+        }
+        let mut bytes = vec![0; length as usize];
+        disk.peek(path, begins, &mut bytes);
+        let record = walpb::Record::decode(&*bytes).ok()?;
+        if record.r#type() != CRC
+            && record.crc() != crc32c::crc32c_append(self.chain, record.data())
+        {
+            return None;
+        }
+        (self.chain, self.offset) = (record.crc(), begins + length.next_multiple_of(8));
+        Some(record)
+    }
+
+    fn note(&mut self, record: &walpb::Record) -> Option<Appended> {
+        match record.r#type() {
+            METADATA => self.cluster = v2pb::Metadata::decode(record.data()).ok()?.cluster_id(),
+            SNAPSHOT => {
+                let snapshot = walpb::Snapshot::decode(record.data()).ok()?;
+                self.terms.insert(snapshot.index(), snapshot.term());
+            }
+            ENTRY => {
+                let entry = raftpb::Entry::decode(record.data()).ok()?;
+                // No checksum covers the type: a hard state can rot into an entry.
+                raftpb::EntryType::try_from(entry.r#type.unwrap_or(0)).ok()?;
+                let previous_term = self.terms.get(&entry.index().checked_sub(1)?).copied();
+                self.terms.insert(entry.index(), entry.term());
+                return Some(Appended { cluster: self.cluster, entry, previous_term });
+            }
+            _ => {}
+        }
+        None
+    }
+}

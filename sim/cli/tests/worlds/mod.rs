@@ -1,5 +1,7 @@
 //! The commands in a deterministic world of real servers, which a plan chooses by itself.
 
+mod inferred;
+
 use detsim_record::RunRecord;
 
 use super::{Workdir, real_etcd, skip, text};

@@ -55,8 +55,8 @@ fn a_record_counts_once_it_is_written_whole() {
 
 #[test]
 fn there_is_no_log_with_a_gap_or_a_fork() {
-    assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), []);
-    assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), []);
+    assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), [0_u64; 0]);
+    assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), [0_u64; 0]);
 }
 
 #[test]

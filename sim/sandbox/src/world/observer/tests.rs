@@ -1,3 +1,5 @@
+//! The log and the leaders that are inferred from hand-made WALs and roles.
+
 use detcd::proto::{raftpb, walpb};
 use detsim::fault::LinkQuality;
 use detsim_kernel::Settings;

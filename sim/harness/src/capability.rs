@@ -27,6 +27,7 @@ capabilities! {
     VirtualTime "virtual-time" "run in virtual time";
     Internals "internals" "look into its members";
     RealProcesses "real-processes" "run real processes";
+    SharedFiles "shared-files" "let members open each other's files";
     LinkFaults "link-faults" "break links";
     MessageClasses "message-classes" "distinguish message classes";
     HostNames "host-names" "change what a name resolves to";

@@ -61,6 +61,7 @@ const CERTIFICATES: &str = ".tls";
 /// What the process world can do, if the machine and the servers allow it.
 pub const CAPABILITIES: &[Capability] = &[
     Capability::RealProcesses,
+    Capability::SharedFiles,
     Capability::LinkFaults,
     Capability::FullDisks,
     Capability::Backups,

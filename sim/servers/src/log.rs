@@ -40,8 +40,10 @@ pub fn exit_reason(log: &str) -> String {
             given.filter(|_| is_level).map(str::to_owned)
         })
     };
+    let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
+    // What Go's runtime cannot recover from, it calls a fatal error; a signal's line follows it.
     let panicked =
-        || lines.iter().rev().find_map(|line| Some(line.strip_prefix("panic: ")?.to_owned()));
+        || after("panic: ").or(after("[signal ")).or(after("fatal error: ")).map(str::to_owned);
     last(&["fatal", "panic"], false)
         .or_else(panicked)
         .or_else(|| last(&["error"], false))
@@ -173,6 +175,13 @@ mod tests {
     #[test]
     fn a_panic_that_no_logger_saw_is_the_reason() {
         assert_eq!(exit_reason("panic: nil map\n\ngoroutine 1 [running]:\n"), "nil map");
+    }
+
+    #[test]
+    fn a_fatal_error_of_the_runtime_is_the_reason_or_else_its_signal() {
+        assert_eq!(exit_reason("fatal error: out of memory\n\nmain.go:1\n"), "out of memory");
+        let log = "fatal error: fault\n[signal SIGBUS: bus error code=0x2]\n\nmain.go:1\n";
+        assert!(exit_reason(log).starts_with("SIGBUS: bus error"));
     }
 
     #[test]

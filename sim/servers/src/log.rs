@@ -41,9 +41,9 @@ pub fn exit_reason(log: &str) -> String {
         })
     };
     let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
-    // What Go's runtime cannot recover from, it calls a fatal error; a signal's line follows it.
-    let panicked =
-        || after("panic: ").or(after("[signal ")).or(after("fatal error: ")).map(str::to_owned);
+    // What Go cannot recover from, it calls a fatal error. That of a bad access is only "fault".
+    let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
+    let panicked = || after("panic: ").or(fault).or(after("fatal error: ")).map(str::to_owned);
     last(&["fatal", "panic"], false)
         .or_else(panicked)
         .or_else(|| last(&["error"], false))
@@ -178,10 +178,10 @@ mod tests {
     }
 
     #[test]
-    fn a_fatal_error_of_the_runtime_is_the_reason_or_else_its_signal() {
+    fn a_fatal_error_of_the_runtime_is_the_reason() {
         assert_eq!(exit_reason("fatal error: out of memory\n\nmain.go:1\n"), "out of memory");
-        let log = "fatal error: fault\n[signal SIGBUS: bus error code=0x2]\n\nmain.go:1\n";
-        assert!(exit_reason(log).starts_with("SIGBUS: bus error"));
+        let log = "unexpected fault address 0x10\nfatal error: fault\n\nmain.go:1\n";
+        assert_eq!(exit_reason(log), "unexpected fault address 0x10");
     }
 
     #[test]

@@ -16,9 +16,7 @@ const JOIN_ERRORS: [&str; 3] = [
 ];
 
 /// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
-const STORAGE_ERRORS: [&str; 17] = [
-    // bbolt has followed a page number beyond the end of its mapped file.
-    "SIGBUS",
+const STORAGE_ERRORS: [&str; 16] = [
     "wal",
     "walpb",
     "unexpected eof",

@@ -53,6 +53,7 @@ const STALE_READS: &[&str] = &[
     "anomalies/G-single-realtime",
     "anomalies/G-single-process",
 ];
+const WRONG_PROGRESS: &[&str] = &["watch/bookmarkable", "watch/overtaken-progress"];
 const LOST_EVENTS: &[&str] = &[
     "watch/resumable",
     "watch/reliable",
@@ -115,7 +116,7 @@ pub const DEFECTS: &[Defect] = &[
         fix: "#15697, #15695",
         bypasses: &[
             Avoid("progress-requests"),
-            Allow(Symptoms { findings: &["watch/bookmarkable"], after: &[] }),
+            Allow(Symptoms { findings: WRONG_PROGRESS, after: &[] }),
         ],
     },
     Defect {
@@ -195,7 +196,7 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[fixed(4, 0, 38), fixed(5, 0, 22), fixed(6, 0, 2)],
         fix: "#20291, #20290, #20286",
         bypasses: &[
-            Allow(Symptoms { findings: &["watch/bookmarkable"], after: &[] }),
+            Allow(Symptoms { findings: WRONG_PROGRESS, after: &[] }),
             Allow(Symptoms {
                 findings: &["watch/resumable", "informers/went-back"],
                 after: &[FALLS_BEHIND],
@@ -233,6 +234,14 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         bypasses: &[SyncRename(".snap.db")],
+    },
+    Defect {
+        name: "overtaken-progress",
+        what: "a new watch on a shared stream is told of progress before it has been sent the \
+               events up to there",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[Allow(Symptoms { findings: &["watch/overtaken-progress"], after: &[] })],
     },
     Defect {
         name: "previous",

@@ -101,7 +101,7 @@ impl Checker {
                 WATCHES,
                 EVENTS,
                 EVENT_CONTENTS,
-                &["bookmarkable", "undelivered", "progress-unanswered"],
+                &["bookmarkable", "overtaken-progress", "undelivered", "progress-unanswered"],
                 &["needless-end", "kept-without-leader"],
             ],
             Checker::Reads => &[LOCAL_READS],

@@ -77,7 +77,8 @@ pub(in crate::check) fn check(
             let due = due.and_then(|due| deliveries.of_progress(operation, watch, due));
             progress(history, (operation, watch), due, received, &mut report);
         }
-        report.count(&["bookmarkable"], received.iter().filter(|it| it.message.progress).count());
+        let reports = received.iter().filter(|it| it.message.progress).count();
+        report.count(&["bookmarkable", "overtaken-progress"], reports);
         let slow = deliveries.slow_reader(operation, watch);
         let has_ended =
             |leaders: &Leaders<'_>| leaders.check((operation, watch), received, slow, &mut report);

@@ -470,11 +470,15 @@ impl<'a, 'r> WatchState<'a, 'r> {
         if !self.has_diverged
             && let Some(missing) = self.owed_before(reported + 1)
         {
-            self.has_diverged = true;
             let text = format!(
                 "progress up to {reported} is reported without the change of {:?} at revision {}",
                 missing.kv.key, missing.kv.mod_revision
             );
+            if may_be_overtaken && self.last.is_none() {
+                // The events may still follow, and are checked as if it had not come.
+                return self.violate("overtaken-progress", watched.at, &text);
+            }
+            self.has_diverged = true;
             self.violate("bookmarkable", watched.at, &text);
         }
         self.progress = self.progress.max(reported);

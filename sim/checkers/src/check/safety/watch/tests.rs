@@ -192,7 +192,8 @@ fn a_creation_may_overtake_the_progress_of_a_shared_stream_if_no_event_is_skippe
         rules(watch(store(), asked, vec![created(3), reported(progress)]))
     };
     assert!(found(1, 6, 3).is_empty() && found(1, 0, 2).is_empty());
-    for (stream, start_revision, progress) in [(0, 6, 3), (1, 6, 4), (1, 2, 3)] {
+    assert_eq!(found(1, 2, 3), ["overtaken-progress"]);
+    for (stream, start_revision, progress) in [(0, 6, 3), (1, 6, 4), (0, 2, 3)] {
         assert_eq!(found(stream, start_revision, progress), ["bookmarkable"]);
     }
 }

@@ -41,7 +41,9 @@ call() {
 
 put() { call a put ",\"value\":\"$(printf %s "$1" | base64)\"" >/dev/null; }
 
-read_at() { echo "$1 reads $(call "$1" range "" | sed 's/.*"value":"\([^"]*\)".*/\1/' | base64 -d)"; }
+read_at() {
+    echo "$1 reads $(call "$1" range "" | sed 's/.*"value":"\([^"]*\)".*/\1/' | base64 -d)"
+}
 
 story() {
     local database=$work/c/member/snap/db

@@ -5,7 +5,10 @@
 //! returns `Stop::Blocked`, and is tried again when its thread is woken.
 #![no_std]
 #![no_main]
-#![deny(warnings, unsafe_code, clippy::undocumented_unsafe_blocks)]
+#![deny(unsafe_code, clippy::undocumented_unsafe_blocks)]
+// Cargo shows no warning of a build script's compiler, and a newer one must not fail a build.
+#![cfg_attr(clippy, deny(warnings))]
+#![allow(clippy::unit_arg, reason = "`done` keeps a call of the table on one line")]
 
 extern crate alloc;
 

@@ -46,7 +46,7 @@ pub enum ClientEvent {
 }
 
 impl ClientEvent {
-    /// The event as a world reports it. `save` stores a snapshot, and gives its operation's outcome.
+    /// The event as a world reports it. `save` stores a snapshot, and gives the outcome.
     pub fn into_world(
         self,
         save: impl FnOnce(&str, Vec<pb::SnapshotResponse>) -> Outcome,

@@ -150,7 +150,7 @@ impl Process {
         self.arm(kernel);
     }
 
-    /// Asks for the next step. Turns are only taken in steps, so that simultaneous events share one.
+    /// Asks for the next step. Only steps take turns, so simultaneous events share one.
     fn arm(&mut self, kernel: &mut Kernel) {
         let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
         if next < self.step_at {

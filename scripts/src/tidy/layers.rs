@@ -47,7 +47,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "sim/src/",
         &["allocator", "disk", "convert", "backup", "client", "hosts", "loop_world", "bench"],
     ),
-    ("sim/sandbox/src/", &["child", "symbols", "process", "world"]),
+    ("sim/sandbox/src/", &["affinity", "child", "symbols", "process", "world"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

@@ -4,6 +4,7 @@
 //! `process` runs any Linux program on a host of the kernel; `world` makes a cluster of such.
 //! `README.md` says how, and what this world cannot see.
 
+mod affinity;
 mod child;
 mod process;
 mod symbols;

@@ -34,6 +34,7 @@ use detsim_servers::tls::Tls;
 use self::clients::{ClientHost, Wire};
 use self::members::Member;
 use self::observer::Observer;
+use crate::affinity::Pinned;
 use crate::{Kernel, NAME, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
@@ -84,6 +85,7 @@ pub struct SandboxWorld {
     hashes_memory: bool,
     /// The processor time of the guests that have ended.
     cpu_time: Duration,
+    _pinned: Option<Pinned>,
 }
 
 fn capabilities(servers: &[Server]) -> Capabilities {
@@ -134,6 +136,7 @@ impl SandboxWorld {
             synced_renames: Vec::new(),
             hashes_memory: false,
             cpu_time: Duration::ZERO,
+            _pinned: Pinned::current_thread(),
         }
     }
 

@@ -1,0 +1,62 @@
+//! Keeps a world's thread and its guests on one processor. They only ever run in turn, and waking
+//! each other across processors takes a third more CPU time, and on a busy machine twice as long.
+
+#[cfg(target_os = "linux")]
+pub use self::linux::Pinned;
+
+/// Elsewhere there are no guests.
+#[cfg(not(target_os = "linux"))]
+#[derive(Debug)]
+pub struct Pinned;
+
+#[cfg(not(target_os = "linux"))]
+impl Pinned {
+    pub fn current_thread() -> Option<Pinned> {
+        None
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::sync::{Mutex, PoisonError};
+
+    use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+
+    /// The processors of this process's worlds, each once for each world.
+    static TAKEN: Mutex<Vec<usize>> = Mutex::new(Vec::new());
+
+    /// While it lives, the thread and the processes that it starts run on one processor.
+    #[derive(Debug)]
+    pub struct Pinned {
+        processor: usize,
+        allowed: CpuSet,
+    }
+
+    impl Pinned {
+        /// Takes a processor with the fewest worlds; of those the current one, which Linux has
+        /// chosen with other processes in mind. `None` if that is not allowed.
+        pub fn current_thread() -> Option<Pinned> {
+            let (allowed, current) = (sched_getaffinity(None).ok()?, sched_getcpu());
+            let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let load =
+                |it: &usize| (taken.iter().filter(|other| *other == it).count(), *it != current);
+            let processor =
+                (0..CpuSet::MAX_CPU).filter(|it| allowed.is_set(*it)).min_by_key(load)?;
+            let mut only = CpuSet::new();
+            only.set(processor);
+            sched_setaffinity(None, &only).ok()?;
+            taken.push(processor);
+            Some(Pinned { processor, allowed })
+        }
+    }
+
+    impl Drop for Pinned {
+        fn drop(&mut self) {
+            let mut taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+            let own = taken.iter().position(|it| *it == self.processor).expect("it was taken");
+            taken.swap_remove(own);
+            // This fails only if none of them is allowed any more, and then Linux has chosen.
+            let _ = sched_setaffinity(None, &self.allowed);
+        }
+    }
+}

@@ -13,6 +13,7 @@ use detsim::world::{Launch, World, WorldError};
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
 use detsim_sandbox::SandboxWorld;
+use detsim_servers::known::DEFECTS;
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
 
@@ -79,11 +80,11 @@ impl WorldKind {
     /// # Errors
     ///
     /// If there is none, with the names that there are.
-    pub fn named(name: &str) -> Result<&'static WorldKind, String> {
+    pub fn named(name: &str) -> Result<&'static WorldKind, Usage> {
         WORLDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
             let meant = detsim::language::nearest(name, WORLDS.iter().map(|kind| kind.name))
                 .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
-            format!("expected {}, found `{name}`{meant}", names(|_| true))
+            Usage(format!("expected {}, found `{name}`{meant}", names(|_| true)))
         })
     }
 
@@ -305,6 +306,14 @@ impl Choice {
     ///
     /// If it cannot run these servers, or the machine lacks ports or files for it.
     pub fn make(&self, scenario: &Loaded, seed: u64) -> Result<Box<dyn World>, WorldError> {
+        let options = detsim::run::Options::of(&scenario.script, seed);
+        let known = || DEFECTS.iter().map(|it| it.name).chain([detsim::run::Options::ALL]);
+        if let Some(name) = options.reproduced().find(|name| known().all(|it| it != *name)) {
+            let meant = detsim::language::nearest(name, known())
+                .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+            let what = format!("`option reproduce=`: no known defect is named `{name}`{meant}");
+            return Err(WorldError::Harness(what));
+        }
         let mut world = (self.kind.make)(self, scenario, &scenario.needs(), seed)?;
         let hashes_memory = self.environment().is_some_and(|it| it.hashes_memory);
         if let Some(simulation) = world.simulation_mut().filter(|_| hashes_memory) {

@@ -43,7 +43,9 @@ pub fn exit_reason(log: &str) -> String {
     let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
     // What Go cannot recover from, it calls a fatal error. That of a bad access is only "fault".
     let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
-    let panicked = || after("panic: ").or(fault).or(after("fatal error: ")).map(str::to_owned);
+    let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
+    let panicked =
+        || after("panic: ").or(of_rust).or(fault).or(after("fatal error: ")).map(str::to_owned);
     last(&["fatal", "panic"], false)
         .or_else(panicked)
         .or_else(|| last(&["error"], false))

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::abi::{
-    ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE, MAP_POPULATE,
-    MAP_PRIVATE, MAP_SHARED, PROT_RW, sys,
+    EINVAL, ENOMEM, Errno, MAP_ANONYMOUS, MAP_DENYWRITE, MAP_FIXED, MAP_FIXED_NOREPLACE,
+    MAP_POPULATE, MAP_PRIVATE, MAP_SHARED, PROT_RW, sys,
 };
 use crate::layout::{LIBRARIES, MAPPINGS, PAGE, STUBS};
 use crate::machine::{host, user};
@@ -20,6 +20,8 @@ const HUGE_PAGE: u64 = 2 << 20;
 const MADV_DONTNEED: u64 = 4;
 const MADV_FREE: u64 = 8;
 const MADV_HUGEPAGE: u64 = 14;
+const MADV_POPULATE_READ: u64 = 22;
+const MADV_POPULATE_WRITE: u64 = 23;
 
 pub struct Memory {
     /// The addresses that were not handed out yet. None is used twice.
@@ -99,27 +101,48 @@ impl Kernel {
         Ok(address)
     }
 
+    /// Only moves a mapping to a given address. `realloc` copies if it cannot resize one.
+    pub fn mremap(&mut self, [from, length, new_length, flags, to, _]: [u64; 6]) -> Outcome {
+        const MREMAP_FIXED: u64 = 2;
+        if flags & MREMAP_FIXED == 0 || length != new_length {
+            return Err(ENOMEM.into());
+        }
+        host::move_memory(from, to, length)?;
+        self.forget_mappings(to, length);
+        for (range, _) in self.memory.of_files.iter_mut().filter(|it| it.0.start == from) {
+            *range = to..to + length;
+        }
+        Ok(to)
+    }
+
+    pub fn madvise(&mut self, start: u64, length: u64, advice: u64) -> Outcome {
+        let advice = match u64::from(advice as u32) {
+            // What `MADV_FREE` leaves in a page would depend on the host's memory pressure.
+            MADV_DONTNEED | MADV_FREE => MADV_DONTNEED,
+            // The second copies the pages of a private mapping, so that they miss later writes.
+            advice @ (MADV_POPULATE_READ | MADV_POPULATE_WRITE) => advice,
+            // Patterns of access, forks, merging, huge pages, dumps and reclaim cannot be seen.
+            0..=3 | 10..=21 | 25 => return Ok(0),
+            _ => return Err(EINVAL.into()),
+        };
+        Ok(host::change_memory(sys::MADVISE, [start, length, advice])?)
+    }
+
     pub fn munmap(&mut self, start: u64, length: u64) -> Outcome {
         host::change_memory(sys::MUNMAP, [start, length])?;
+        self.forget_mappings(start, length);
+        Ok(0)
+    }
+
+    fn forget_mappings(&mut self, start: u64, length: u64) {
         let end = (start + length).next_multiple_of(PAGE);
         self.memory.of_files.retain(|(range, _)| range.start < start || range.end > end);
         self.forget_unused_inodes();
-        Ok(0)
     }
 }
 
 pub fn protect(start: u64, length: u64, protection: u64) -> Outcome {
     Ok(host::change_memory(sys::MPROTECT, [start, length, protection])?)
-}
-
-pub fn advise(start: u64, length: u64, advice: u64) -> Outcome {
-    match advice {
-        // What `MADV_FREE` leaves in a page would depend on the host's memory pressure.
-        MADV_DONTNEED | MADV_FREE => {
-            Ok(host::change_memory(sys::MADVISE, [start, length, MADV_DONTNEED])?)
-        }
-        _ => Ok(0),
-    }
 }
 
 /// A hash of the words that are not zero in the program's writable memory, with their addresses.

@@ -75,17 +75,16 @@ impl Kernel {
             MMAP => self.mmap(arguments),
             MUNMAP => self.munmap(a, b),
             MPROTECT => memory::protect(a, b, c),
-            MADVISE => memory::advise(a, b, c),
+            MADVISE => self.madvise(a, b, c),
+            MREMAP => self.mremap(arguments),
             // A heap that cannot grow: `malloc` maps memory instead.
             BRK => Ok(0),
             // Hints, and what makes no difference here.
             SETRLIMIT | SET_ROBUST_LIST | FADVISE64 | SYNC_FILE_RANGE | MSYNC | MLOCK | MUNLOCK
             | MLOCKALL | FCHMOD => Ok(0),
             // Programs cope with kernels that lack these.
-            CLONE3 | RSEQ | STATX | MREMAP | INOTIFY_INIT1 | MEMBARRIER | COPY_FILE_RANGE
-            | SENDFILE | PIDFD_OPEN | FACCESSAT2 | EPOLL_PWAIT2 | STATFS | FSTATFS => {
-                Err(ENOSYS.into())
-            }
+            CLONE3 | RSEQ | STATX | INOTIFY_INIT1 | MEMBARRIER | COPY_FILE_RANGE | SENDFILE
+            | PIDFD_OPEN | FACCESSAT2 | EPOLL_PWAIT2 | STATFS | FSTATFS => Err(ENOSYS.into()),
             SPLICE => Err(EINVAL.into()),
             _ => self.descriptor_call(number, arguments),
         }

@@ -113,3 +113,13 @@ pub fn change_memory<const N: usize>(number: u64, arguments: [u64; N]) -> Result
     // SAFETY: the range is none of the kernel's, and no slice of it outlives a call.
     unsafe { call(number, arguments) }
 }
+
+/// Moves a mapping of the program, in place of whatever is at `to`.
+pub fn move_memory(from: u64, to: u64, length: u64) -> Result<u64, Errno> {
+    const MAYMOVE_AND_FIXED: u64 = 3;
+    if !is_for_program(from, length) || !is_for_program(to, length) {
+        return Err(crate::abi::ENOMEM);
+    }
+    // SAFETY: neither range is the kernel's, and no slice of them outlives a call.
+    unsafe { call(sys::MREMAP, [from, length, length, MAYMOVE_AND_FIXED, to]) }
+}

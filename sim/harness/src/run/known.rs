@@ -29,6 +29,9 @@ impl Runner<'_> {
             let note = format!("known and found: {}", defect.what);
             if !allowed.is_empty() && !self.not_checked.contains(&note) {
                 self.not_checked.push(note);
+                let option = format!("option reproduce={}", defect.name);
+                self.omissions
+                    .leave_out(&option, "would fail it: this looks like that known defect");
             }
             self.allowed.extend(allowed);
         }

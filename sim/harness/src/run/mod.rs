@@ -26,6 +26,7 @@ use detsim_record::{
 
 use crate::capability::Capability;
 use crate::check::{self, Checker, Selection};
+use crate::fault::{EffectCounts, FaultEffect, FaultTarget};
 use crate::language::ast::{Action, Statement};
 use crate::language::value::show_duration;
 use crate::language::{Script, needs};
@@ -258,6 +259,12 @@ fn omitted(runner: &mut Runner<'_>, verdict: Verdict, reports: &[CheckReport]) -
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
+    }
+    for (member, action) in std::mem::take(&mut omissions.stalled_functions) {
+        let effects = runner.world.effect_counts(FaultTarget::Member(member));
+        if effects.since(&EffectCounts::default(), FaultEffect::ThreadStalled) == 0 {
+            omissions.leave_out(&action, "never happened");
+        }
     }
     omissions.remarks(&runner.traffic.unanswered(), judged)
 }

@@ -85,6 +85,18 @@ static void files(void) {
     for (struct dirent *entry; (entry = readdir(root));) printf("%s %d\n", entry->d_name, entry->d_type == DT_DIR);
 }
 
+// A private mapping follows its file until a page is copied, or the mapping replaced.
+static void private(void) {
+    int file = open("a", O_RDWR | O_CREAT, 0600);
+    for (int page = 0; page < 3; page++) pwrite(file, "old", 4, 4096 * page);
+    char *mapped = mmap(0, 3 * 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE, file, 0);
+    char *fresh = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    madvise(mapped + 4096, 4096, 23 /* MADV_POPULATE_WRITE */);
+    mremap(strcpy(fresh, "own"), 4096, 4096, MREMAP_MAYMOVE | MREMAP_FIXED, mapped + 8192);
+    for (int page = 0; page < 3; page++) pwrite(file, "new", 4, 4096 * page);
+    printf("%s %s %s\n", mapped, mapped + 4096, mapped + 8192);
+}
+
 // Appends a byte to a log and then says so, again and again.
 static void logger(int syncs) {
     int file = open("log", O_WRONLY | O_CREAT | O_APPEND, 0600);
@@ -148,6 +160,7 @@ int main(int count, char **arguments) {
     CASE("sleep", sleeper());
     CASE("signals", signals());
     CASE("files", files());
+    CASE("private", private());
     CASE("synced", logger(1));
     CASE("unsynced", logger(0));
     CASE("outside", outside());

@@ -157,6 +157,7 @@ fn mappings_show_writes_and_locks_belong_to_open_files() {
     let expected = "one two 8195\nResource temporarily unavailable\nok\nFile exists\n\
                     Directory not empty\nb 0\ndir 1\n";
     assert_eq!(output("files"), expected);
+    assert_eq!(output("private"), "new old own\n");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use detsim_record::{MemberIndex, NemesisEvent};
 use super::active_faults::ActiveFault;
 use crate::fault::Fault;
 use crate::fault::FaultTarget;
-use crate::fault::{DiskFault, End, LinkQuality, NetworkFault};
+use crate::fault::{DiskFault, End, LinkQuality, NetworkFault, StallSites};
 use crate::language::USUAL;
 use crate::language::ast::{Action, Address, Direction, Sides, StartAction, Target, Targets};
 use crate::language::flags::OWN_NAME;
@@ -216,6 +216,9 @@ impl Runner<'_> {
             Action::Stall(targets, stall) => self
                 .each(targets, Source::Statement, |runner, member| {
                     runner.world.inject(Fault::Stall(member, stall.clone()))?;
+                    if stall.as_ref().is_some_and(|it| matches!(it.sites, StallSites::Named(_))) {
+                        runner.omissions.stalled_functions.push((member, action.clone()));
+                    }
                     match stall {
                         Some(_) => runner.begin_member_fault(ActiveFault::Stall, member),
                         None => runner.end_member_fault(ActiveFault::Stall, member),

@@ -16,6 +16,8 @@ pub struct Omissions {
     has_clients: bool,
     /// Traps that have not fired: the member, and the statement's text.
     awaited: Vec<(MemberIndex, String)>,
+    /// Stalls in named functions, which a member may never call.
+    pub stalled_functions: Vec<(MemberIndex, Action)>,
     left_out: Vec<String>,
 }
 

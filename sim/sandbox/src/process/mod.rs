@@ -6,7 +6,8 @@
 mod dns;
 mod files;
 mod sockets;
-#[cfg(all(test, target_os = "linux", target_arch = "x86_64"))]
+#[cfg(test)]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};

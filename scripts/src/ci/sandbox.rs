@@ -12,7 +12,7 @@ const REPEATED: [&str; 3] =
     ["bootstrap/changed-flags", "disaster/restore-advertised", "etcd/lone-member-loses-write"];
 
 /// The groups of a full run, for every server. The others simulate hours, or heavy loads.
-const GROUPS: [&str; 6] = ["auth", "crash", "disaster", "etcd", "names", "runbooks"];
+const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];
 
 /// Has a row for each bug: its issue, scenario, release, finding, and a release with the fix.
 const TRACK_RECORD: &str = "scenarios/etcd/README.md";

@@ -244,6 +244,13 @@ pub const DEFECTS: &[Defect] = &[
         bypasses: &[Allow(Symptoms { findings: &["watch/overtaken-progress"], after: &[] })],
     },
     Defect {
+        name: "compact-zero",
+        what: "after a compaction at revision 0, the corruption check can raise a false alarm",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[Avoid("compact-zero")],
+    },
+    Defect {
         name: "previous",
         what: "the first events of a watch may come without the previous pairs that it asked \
                for, where the member is busy",

@@ -6,7 +6,7 @@ use detsim_record::{Call, Range, Txn, TxnOp};
 use crate::model::is_read_only;
 
 /// The values of `avoid=`.
-pub(super) const WORDS: &[&str] = &["nothing", "past-in-txn", "keys-only"];
+pub(super) const WORDS: &[&str] = &["nothing", "past-in-txn", "keys-only", "compact-zero"];
 
 /// What to avoid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,19 +15,26 @@ pub(super) struct Avoid {
     past_in_txn: bool,
     /// Reads of keys without their values.
     keys_only: bool,
+    /// Compactions at revision 0.
+    compact_zero: bool,
 }
 
 impl Avoid {
     /// Parses the values of `avoid=`.
     pub(super) fn of(words: &[String]) -> Avoid {
         let has = |word: &str| words.iter().any(|given| given == word);
-        Avoid { past_in_txn: has("past-in-txn"), keys_only: has("keys-only") }
+        Avoid {
+            past_in_txn: has("past-in-txn"),
+            keys_only: has("keys-only"),
+            compact_zero: has("compact-zero"),
+        }
     }
 
     /// Strips the avoided options from a call.
     pub(super) fn sanitize(self, mut call: Call) -> Call {
         match &mut call {
             Call::Range(range) => self.range(range, false),
+            Call::Compact { revision: revision @ 0, .. } if self.compact_zero => *revision = 1,
             Call::Txn(txn) => {
                 let is_writing = !is_read_only(txn);
                 self.txn(txn, is_writing);
@@ -52,5 +59,18 @@ impl Avoid {
         if self.past_in_txn && is_beside_writes {
             range.revision = 0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_at_zero_becomes_one_at_the_first_revision() {
+        let at = |revision| Call::Compact { revision, physical: false };
+        let avoid = Avoid::of(&["compact-zero".to_owned()]);
+        assert_eq!([0, 2].map(|it| avoid.sanitize(at(it))), [at(1), at(2)]);
+        assert_eq!(Avoid::default().sanitize(at(0)), at(0));
     }
 }

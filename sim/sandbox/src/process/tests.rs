@@ -1,5 +1,6 @@
 //! The guest kernel, tried with the programs of `guest.c`.
 
+use std::io::Write;
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -13,6 +14,15 @@ use super::*;
 use crate::symbols::Symbols;
 
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Skips a test where guests cannot run, and says so past the capture of its output.
+macro_rules! need_sandbox {
+    () => {
+        if let Err(unavailable) = crate::probe() {
+            return _ = writeln!(std::io::stderr(), "skipped: {unavailable}");
+        }
+    };
+}
 
 /// Compiles the programs, beside the test's own binary.
 fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
@@ -111,6 +121,7 @@ fn race(seed: u64, program: &Path, always_traps: bool) -> (String, u64, u64) {
 
 #[test]
 fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
+    need_sandbox!();
     let linked_statically = compile("static", &["-static"]);
     for program in [&*DYNAMIC].into_iter().chain(&linked_statically) {
         let (one, other) = (race(1, program, false), race(2, program, false));
@@ -124,11 +135,13 @@ fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
 
 #[test]
 fn patching_calls_does_not_change_a_run() {
+    need_sandbox!();
     assert_eq!(race(3, &DYNAMIC, true), race(3, &DYNAMIC, false));
 }
 
 #[test]
 fn a_guest_reads_its_hosts_clocks_and_sleeps_by_them() {
+    need_sandbox!();
     let mut hosts = Hosts::new(1);
     let host = hosts.start("sleep");
     hosts.pass(SECOND);
@@ -141,6 +154,7 @@ fn a_guest_reads_its_hosts_clocks_and_sleeps_by_them() {
 
 #[test]
 fn signals_reach_their_handlers_or_end_the_program() {
+    need_sandbox!();
     let mut hosts = Hosts::new(1);
     let host = hosts.start("signals");
     for _ in 0..2 {
@@ -154,6 +168,7 @@ fn signals_reach_their_handlers_or_end_the_program() {
 
 #[test]
 fn mappings_show_writes_and_locks_belong_to_open_files() {
+    need_sandbox!();
     let expected = "one two 8195\nResource temporarily unavailable\nok\nFile exists\n\
                     Directory not empty\nb 0\ndir 1\n";
     assert_eq!(output("files"), expected);
@@ -162,6 +177,7 @@ fn mappings_show_writes_and_locks_belong_to_open_files() {
 
 #[test]
 fn a_power_loss_takes_only_what_was_not_synced() {
+    need_sandbox!();
     let loses = |arguments: &str, seed: u64| {
         let mut hosts = Hosts::new(seed);
         let host = hosts.start(arguments);
@@ -178,6 +194,7 @@ fn a_power_loss_takes_only_what_was_not_synced() {
 
 #[test]
 fn disk_faults_are_errors_of_calls() {
+    need_sandbox!();
     for (fault, error) in [
         (Fault::SyncError, "Input/output error"),
         (Fault::Full, "No space left on device"),
@@ -193,6 +210,7 @@ fn disk_faults_are_errors_of_calls() {
 
 #[test]
 fn the_real_machine_is_out_of_sight() {
+    need_sandbox!();
     let expected = "No such file or directory\nNo such file or directory\nProtocol not supported\n\
                     Address family not supported by protocol\n";
     assert_eq!(output("outside"), expected);
@@ -203,6 +221,7 @@ fn the_real_machine_is_out_of_sight() {
 
 #[test]
 fn guests_find_each_other_by_name_and_a_full_window_holds_the_sender_back() {
+    need_sandbox!();
     let mut hosts = Hosts::new(1);
     let server = hosts.start("server");
     hosts.kernel.names().insert("server.test".to_owned(), address_of(server).into());
@@ -215,6 +234,7 @@ fn guests_find_each_other_by_name_and_a_full_window_holds_the_sender_back() {
 
 #[test]
 fn stalls_delay_threads() {
+    need_sandbox!();
     let mut hosts = Hosts::new(1);
     let [stalled, free] = [(); 2].map(|()| hosts.start("race"));
     let stalls = Stalls { sites_one_in: 1, one_in: 10, longest: 100_000_000, ..Stalls::default() };
@@ -239,6 +259,7 @@ fn refusal(program: &Path, arguments: &str) -> (String, Option<String>) {
 
 #[test]
 fn a_call_that_the_sandbox_lacks_is_named() {
+    need_sandbox!();
     assert_eq!(refusal(&DYNAMIC, "unknown").0, "serve system call 425 of x86-64 Linux");
     assert_eq!(refusal(&DYNAMIC, "fork").0, "start a child process");
     assert!(
@@ -248,6 +269,7 @@ fn a_call_that_the_sandbox_lacks_is_named() {
 
 #[test]
 fn a_thread_that_spins_is_given_up_with_its_function() {
+    need_sandbox!();
     let (what, function) = refusal(&DYNAMIC, "spin");
     assert!(what.starts_with("preempt a thread that spins"));
     assert_eq!(function.unwrap(), "spin_for_ever");
@@ -255,6 +277,7 @@ fn a_thread_that_spins_is_given_up_with_its_function() {
 
 #[test]
 fn a_program_for_another_machine_or_half_of_one_is_refused() {
+    need_sandbox!();
     let (mut bytes, path) = (std::fs::read(&*DYNAMIC).unwrap(), DYNAMIC.with_extension("other"));
     let why = |bytes: &[u8]| {
         std::fs::write(&path, bytes).unwrap();

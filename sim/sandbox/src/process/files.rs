@@ -126,6 +126,7 @@ impl Files {
                 (handle, offset as usize, count as usize)
             }
             FileOperation::Load { handle } => (handle, 0, usize::MAX),
+            FileOperation::Sync { handle } => (handle, 0, 0),
             _ => return None,
         };
         let Open::Fixed(bytes) = self.open.get(&handle)? else { return None };

@@ -19,7 +19,8 @@ const SECOND: Duration = Duration::from_secs(1);
 macro_rules! need_sandbox {
     () => {
         if let Err(unavailable) = crate::probe() {
-            return _ = writeln!(std::io::stderr(), "skipped: {unavailable}");
+            writeln!(std::io::stderr(), "skipped: {unavailable}").unwrap();
+            return;
         }
     };
 }

@@ -296,8 +296,7 @@ fn operations(
     });
     let names: Vec<String> = record.history.members.into_iter().map(|name| name.0).collect();
     if let Some(unknown) = command.members.iter().find(|name| !names.contains(name)) {
-        let meant = detsim::language::nearest(unknown, names.iter().map(String::as_str))
-            .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+        let meant = detsim::language::did_you_mean(unknown, names.iter().map(String::as_str));
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
     let counted = names.into_iter().zip(counts);

@@ -246,8 +246,7 @@ impl Library {
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
-        let meant = detsim::language::nearest(selected, names.chain(groups))
-            .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+        let meant = detsim::language::did_you_mean(selected, names.chain(groups));
         Err(Usage(format!("there is no scenario and no file `{selected}`{meant}")))
     }
 }

@@ -27,8 +27,6 @@ pub struct WorldKind {
     pub name: &'static str,
     /// What it can do at best.
     pub capabilities: &'static [Capability],
-    /// Whether it takes `--tls`.
-    has_tls: bool,
     /// Why it cannot work on this machine, or else the CPU features that it shows to servers.
     probe: fn() -> Result<Option<String>, Usage>,
     make: Make,
@@ -42,14 +40,12 @@ pub static WORLDS: [WorldKind; 3] = [
     WorldKind {
         name: "loop",
         capabilities: loop_world::CAPABILITIES,
-        has_tls: false,
         probe: || Ok(None),
         make: |_, scenario, _, seed| Ok(Box::new(loop_world(&scenario.script, seed))),
     },
     WorldKind {
         name: detsim_sandbox::NAME,
         capabilities: detsim_sandbox::CAPABILITIES,
-        has_tls: true,
         probe: || match detsim_sandbox::probe() {
             Ok(cpu) => Ok(Some(cpu.to_string())),
             Err(unavailable) => Err(Usage(unavailable.to_string())),
@@ -63,7 +59,6 @@ pub static WORLDS: [WorldKind; 3] = [
     WorldKind {
         name: "process",
         capabilities: detsim_process::CAPABILITIES,
-        has_tls: true,
         probe: || Ok(None),
         make: |choice, _, needs, _| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
@@ -82,8 +77,7 @@ impl WorldKind {
     /// If there is none, with the names that there are.
     pub fn named(name: &str) -> Result<&'static WorldKind, Usage> {
         WORLDS.iter().find(|kind| kind.name == name).ok_or_else(|| {
-            let meant = detsim::language::nearest(name, WORLDS.iter().map(|kind| kind.name))
-                .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+            let meant = detsim::language::did_you_mean(name, WORLDS.iter().map(|kind| kind.name));
             Usage(format!("expected {}, found `{name}`{meant}", names(|_| true)))
         })
     }
@@ -195,7 +189,7 @@ impl Choice {
         let kind = options.world.as_deref().map_or(Ok(&WORLDS[0]), WorldKind::named);
         let kind = kind.map_err(|what| Usage(format!("--world: {what}")))?;
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
-        kind.admit("--tls", options.tls, |kind| kind.has_tls)?;
+        kind.admit("--tls", options.tls, WorldKind::has_servers)?;
         kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
         let cpu = (kind.probe)()?;
         if !kind.has_servers() {
@@ -206,7 +200,7 @@ impl Choice {
             ([], recorded) => recorded.iter().map(find_again).collect::<Result<_, _>>()?,
             (given, _) => given.iter().map(|it| Ok(named(it)?.1)).collect::<Result<_, _>>()?,
         };
-        let has_tls = options.tls || then.has_tls && kind.has_tls;
+        let has_tls = options.tls || then.has_tls;
         if has_tls && Tls::get().is_none() {
             return Err(Usage("--tls needs a detsim that was built with `--features tls`".into()));
         }
@@ -309,8 +303,7 @@ impl Choice {
         let options = detsim::run::Options::of(&scenario.script, seed);
         let known = || DEFECTS.iter().map(|it| it.name).chain([detsim::run::Options::ALL]);
         if let Some(name) = options.reproduced().find(|name| known().all(|it| it != *name)) {
-            let meant = detsim::language::nearest(name, known())
-                .map_or_else(String::new, |name| format!("; did you mean `{name}`?"));
+            let meant = detsim::language::did_you_mean(name, known());
             let what = format!("`option reproduce=`: no known defect is named `{name}`{meant}");
             return Err(WorldError::Harness(what));
         }

@@ -61,20 +61,6 @@ fn skip(why: &str) {
     let _ = writeln!(std::io::stderr(), "\nSKIPPED a test with a real server: {why}");
 }
 
-/// The path of a release of etcd. Without one, says that the test is skipped.
-fn real_etcd() -> Option<PathBuf> {
-    let minor = std::env::var("DETCD_PEER_MINOR").unwrap_or_else(|_| "3.6".to_owned());
-    let peers = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/peers.sh");
-    let found = Command::new(peers).args(["--no-build", &minor]).output().expect("it is a script");
-    let etcd = text(&found.stdout).trim().split_once('=').map(|(_, path)| PathBuf::from(path));
-    if etcd.is_none() {
-        let required = std::env::var("DETCD_REQUIRE_PEERS").unwrap_or_default();
-        assert!(!required.contains(&minor), "etcd {minor} is required");
-        skip(&format!("no etcd {minor} here. `scripts/peers.sh {minor}` gets one."));
-    }
-    etcd
-}
-
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }

@@ -9,12 +9,9 @@ use detsim_record::{MemberIndex, PerMember};
 
 use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
 use super::{Frame, LoopWorld, Task, client_address, host_of};
-use crate::hosts::address;
+use crate::hosts::{address, killed};
 use crate::language::flags::host_name;
 use crate::world::{Exit, Launch, WorldError, WorldEvent, host_address};
-
-/// The exit code of a process that was killed.
-const KILLED: i32 = 137;
 
 /// The exit code of a Rust panic.
 const PANICKED: i32 = 101;
@@ -169,7 +166,7 @@ impl LoopWorld {
     }
 
     fn killed(&mut self, index: MemberIndex, reason: &str) {
-        self.forget(index, Exit { code: KILLED, reason: reason.to_owned() });
+        self.forget(index, killed(reason));
     }
 
     /// Drops a process that the kernel has ended.
@@ -207,7 +204,7 @@ impl LoopWorld {
         self.shared.fact(("power loss", index));
         self.shared.kernel.power_off(host_of(index));
         if let Some(Process::Tool(_)) = self.processes[index] {
-            let result = Err(Exit { code: KILLED, reason: "power loss".to_owned() });
+            let result = Err(killed("power loss"));
             self.happened.push_back(WorldEvent::Restored { member: index, result });
         }
         if self.processes[index].is_some() {

@@ -110,7 +110,7 @@ impl Hosts for LoopWorld {
     }
 
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
-        self.shared.hosts[member].log.of_last_process().any(|(_, line)| {
+        self.shared.hosts[member].log.of_last_process().any(|line| {
             line.message.contains(text) || line.fields.iter().any(|(_, value)| value.contains(text))
         })
     }
@@ -120,7 +120,11 @@ impl Hosts for LoopWorld {
     }
 
     fn evidence(&mut self) -> Evidence {
-        let logs = self.shared.hosts.iter_mut().map(|it| std::mem::take(&mut it.log).into_record());
+        let logs = self
+            .shared
+            .hosts
+            .iter_mut()
+            .map(|it| std::mem::take(&mut it.log).into_record(super::log::event));
         Evidence { logs: logs.collect(), ..Evidence::default() }
     }
 }

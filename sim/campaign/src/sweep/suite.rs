@@ -15,7 +15,7 @@ use crate::shrink::AutoShrinkArgs;
 use crate::worlds::{Choice, WorldArgs};
 use crate::{Usage, pool, time};
 use detsim::capability::Capability;
-use detsim::run::planned_seed;
+use detsim::run::{Options, planned_seed};
 use detsim::swarm::Swarm;
 
 /// The `Suite::world` of the loop world.
@@ -133,7 +133,7 @@ impl Suite {
 fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
     let defects = choice.servers().iter().flat_map(Server::known_defects);
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
-    let unknown = names.split(',').find(|name| *name != "all" && !known.contains(name));
+    let unknown = names.split(',').find(|name| *name != Options::ALL && !known.contains(name));
     let what = match unknown {
         _ if !generates => "it is for generated scenarios; others say `option reproduce=`".into(),
         _ if known.is_empty() => "only releases of etcd have known defects".to_owned(),

@@ -7,7 +7,7 @@ use std::process::Command;
 use detsim_record::{MemberIndex, RunRecord};
 use detsim_reports::story::{MemberState, MemberTimelines};
 
-use super::{Workdir, real_etcd, skip, text};
+use super::{Workdir, skip, text};
 
 /// A member loses its disk, and the value with it.
 const LOST: &str = "cluster n1 heartbeat-interval=50 election-timeout=500\nstart all\n\
@@ -94,7 +94,7 @@ fn detcd_processes_keep_logs_and_data_directories() {
 
 #[test]
 fn real_etcd_keeps_logs_and_data_directories() {
-    if let Some(etcd) = real_etcd() {
+    if let Some(etcd) = scripts::peers::etcd("real_etcd_keeps_logs_and_data_directories") {
         check_real("etcd", &etcd);
     }
 }

@@ -4,7 +4,7 @@ mod inferred;
 
 use detsim_record::RunRecord;
 
-use super::{Workdir, real_etcd, skip, text};
+use super::{Workdir, skip, text};
 
 /// Its expectation is wrong, so it fails with any server.
 const SCENARIO: &str = "cluster n1 heartbeat-interval=20 election-timeout=200\nstart all\n\
@@ -27,7 +27,7 @@ fn read(workdir: &Workdir, file: &str) -> String {
 
 /// A folder with the failed run `out/wrong-1`, and the options of its world.
 fn failed_in_the_sandbox(name: &str) -> Option<(Workdir, String)> {
-    let world = format!("--world sandbox --server etcd={}", real_etcd()?.display());
+    let world = format!("--world sandbox --server etcd={}", scripts::peers::etcd(name)?.display());
     let workdir = Workdir::new(name);
     std::fs::write(workdir.0.join("wrong.scenario"), SCENARIO).unwrap();
     let run =

@@ -74,6 +74,11 @@ pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Opt
         .map(|(_, word)| word.to_owned())
 }
 
+/// The end of an error message that suggests the [`nearest`] legal word; empty if there is none.
+pub fn did_you_mean<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> String {
+    nearest(found, legal).map_or_else(String::new, |word| format!("; did you mean `{word}`?"))
+}
+
 /// Insertions, deletions, replacements and swaps of neighbours that turn one word into another.
 fn edit_distance(from: &str, to: &str) -> usize {
     let from: Vec<char> = from.chars().collect();

@@ -18,7 +18,7 @@ pub mod steps;
 pub mod value;
 
 pub use ast::Script;
-pub use error::{Problem, SyntaxError, nearest};
+pub use error::{Problem, SyntaxError, did_you_mean, nearest};
 pub use idle::refuse_idle;
 pub use needs::{Need, needs, statement_needs};
 pub use parser::{CLASSES, CRASH_TRIGGER_WORDS, CRASH_TRIGGERS, USUAL, Vocabulary, parse};

@@ -27,9 +27,6 @@ const READY: &str = "ready to serve client requests";
 /// Where servers find their certificates.
 const CERTIFICATES: &str = "etc/etcd";
 
-/// The exit code of a process that was killed.
-const KILLED: i32 = 137;
-
 /// What the world knows of a member's host, beyond the kernel.
 #[derive(Debug, Default)]
 pub struct Member {
@@ -169,7 +166,7 @@ impl Hosts for SandboxWorld {
         let is_plain = !text.contains(|it: char| it.is_control() || "\"\\<>&".contains(it));
         let has =
             |line: &str| if is_plain { line.contains(text) } else { log::contains(line, text) };
-        self.members[member].log.of_last_process().any(has)
+        self.members[member].log.lines.of_last_process().map(String::as_str).any(has)
     }
 
     fn free_members(&mut self) {
@@ -215,7 +212,7 @@ impl SandboxWorld {
         let process = process.map_err(|unavailable| cannot(unavailable.0))?;
         let host = &mut self.members[member];
         host.running = Some(Running { process, monitor, role: None, is_stopping: false });
-        host.log.begin_process();
+        host.log.lines.begin_process();
         host.output.clear();
         Ok(())
     }
@@ -228,7 +225,7 @@ impl SandboxWorld {
             let reason = if host.crashes_without_power { "power loss" } else { "signal: killed" };
             self.fact(("crash point", member));
             self.reap(member);
-            self.members[member].exit = Some(Exit { code: KILLED, reason: reason.to_owned() });
+            self.members[member].exit = Some(hosts::killed(reason));
             return self.happened.push_back(WorldEvent::Crashed { member });
         }
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
@@ -292,14 +289,15 @@ impl SandboxWorld {
                 self.roles.push(*next);
             }
         }
-        host.log.push(now, line);
+        host.log.lines.write(now, line);
     }
 
     fn exited(&mut self, member: MemberIndex, status: Result<i32, u32>) {
         self.kernel.kill(host_of(member));
         let is_tool = self.reap(member);
         let host = &mut self.members[member];
-        let printed = host.log.of_last_process().collect::<Vec<_>>().join("\n");
+        let printed =
+            host.log.lines.of_last_process().map(String::as_str).collect::<Vec<_>>().join("\n");
         let exit = match status {
             Ok(code) if is_tool => Exit { code, reason: tool::exit_reason(printed.as_bytes()) },
             Ok(code) => Exit { code, reason: log::exit_reason(&printed) },
@@ -316,7 +314,7 @@ impl SandboxWorld {
 
     /// Ends the real process of a guest that a fault has ended in the kernel.
     pub(super) fn killed(&mut self, member: MemberIndex, reason: &str) {
-        let exit = Exit { code: KILLED, reason: reason.to_owned() };
+        let exit = hosts::killed(reason);
         if self.reap(member) {
             self.happened.push_back(WorldEvent::Restored { member, result: Err(exit) });
         } else {

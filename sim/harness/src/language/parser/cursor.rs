@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::super::error::{Problem, nearest};
+use super::super::error::{Problem, did_you_mean, nearest};
 use super::super::lexer::{Token, TokenKind};
 use super::super::value::{Parameter, Settings, Value, ValueType};
 
@@ -254,6 +254,5 @@ impl Cursor {
 /// Suggests a correction for the first illegal word of a list.
 fn meant(value: &str, legal: &[&str]) -> String {
     let wrong = value.split(',').find(|word| !legal.contains(word)).unwrap_or_default();
-    nearest(wrong, legal.iter().copied())
-        .map_or_else(String::new, |word| format!("; did you mean `{word}`?"))
+    did_you_mean(wrong, legal.iter().copied())
 }

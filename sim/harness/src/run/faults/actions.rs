@@ -225,7 +225,7 @@ impl Runner<'_> {
                     }
                     Ok(true)
                 })?
-                .map(|targets| Action::Stall(targets, stall.clone())),
+                .map(|targets| action.clone().aimed_at(targets)),
             other => unreachable!("`{other}` is not about hosts"),
         })
     }
@@ -607,6 +607,7 @@ impl Action {
             Action::Clock(_, fault) => Action::Clock(targets, fault),
             Action::KillAt(_, crash_point) => Action::KillAt(targets, crash_point),
             Action::Processor(_, step) => Action::Processor(targets, step),
+            Action::Stall(_, stall) => Action::Stall(targets, stall),
             other => other,
         }
     }

@@ -123,6 +123,9 @@ impl Database {
     }
 
     fn commit(&mut self, writes: &[DatabaseWrite]) -> DatabaseReceipt {
+        for two in writes.windows(2) {
+            assert_eq!(two[0].number.0 + 1, two[1].number.0, "no write is left out");
+        }
         for write in writes {
             self.image.apply(&write.changes);
             assert_eq!(self.mark().index, write.consistent.0);

@@ -29,6 +29,12 @@ pub const fn host_at(end: End) -> HostId {
     }
 }
 
+/// Converts a configured path to one relative to the disk's root.
+pub fn path(dir: &str) -> String {
+    let parts = dir.split('/').filter(|part| !matches!(*part, "" | "." | ".."));
+    parts.collect::<Vec<_>>().join("/")
+}
+
 /// The exit status of a process that was killed, as a shell reports `SIGKILL`.
 pub fn killed(reason: &str) -> Exit {
     Exit { code: 137, reason: reason.to_owned() }

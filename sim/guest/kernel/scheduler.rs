@@ -29,9 +29,9 @@ const WAKE_UP_NS: (u64, u64) = (2_000, 28_000);
 /// Linux's default timer slack.
 const SLACK_NS: u64 = 50_000;
 
-/// When nothing else happens, a sleep may last this many times as long, within a limit. That is
-/// timer coalescing, and spares a turn for each 20 µs sleep of Go's system monitor.
-const COALESCING: (u64, u64) = (50, 2_000_000);
+/// A timeout that no turn covers is late by this much at most, as under a kernel that ticks at
+/// 1000 Hz. Go waits for each timer in up to four steps, which so share one turn.
+const TICK_NS: u64 = 1_000_000;
 
 /// What wakes a thread, besides its deadline.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -79,8 +79,6 @@ pub struct Thread {
     /// It can run from this virtual time on, or from the monotonic time `deadline`.
     ready: u64,
     deadline: u64,
-    /// By how much the deadline may be missed while no other thread runs.
-    leeway: u64,
 }
 
 #[derive(Default)]
@@ -234,11 +232,10 @@ impl Kernel {
                 return (thread.channel, thread.ready, thread.deadline) = (Channel::None, 0, NEVER);
             }
             let earliest = |time: fn(&Thread) -> u64| all.iter().map(time).min().unwrap_or(NEVER);
-            let (ready, deadline) =
-                (earliest(|it| it.ready), earliest(|it| it.deadline.saturating_add(it.leeway)));
+            let (ready, deadline) = (earliest(|it| it.ready), earliest(|it| it.deadline));
             match ready.min(self.clock.when(deadline)) {
                 next if next < self.clock.horizon => self.clock.now = next,
-                _ => self.end_turn(ready, deadline),
+                _ => self.end_turn(ready, deadline.saturating_add(TICK_NS)),
             }
         }
     }
@@ -262,10 +259,7 @@ impl Kernel {
         } else if self.has_signal() {
             return Err(EINTR.into());
         }
-        let leeway = timeout.filter(|_| channel == Channel::Sleep).unwrap_or(0);
-        let thread = self.threads.current();
-        (thread.deadline, thread.leeway) =
-            (deadline, leeway.saturating_mul(COALESCING.0).min(COALESCING.1));
+        self.threads.current().deadline = deadline;
         self.block(channel)
     }
 

@@ -18,6 +18,9 @@ pub const LOAD_BIAS: u64 = 0x1000_0000;
 /// A time that never comes.
 pub const NEVER: u64 = u64::MAX;
 
+/// As the offset of a write: wherever the file ends when the disk takes it.
+pub const AT_END: u64 = u64::MAX;
+
 /// A value in a message.
 pub trait Field: Sized {
     /// Appends the value.
@@ -198,7 +201,7 @@ messages! {
         pub inode: u64,
         /// Of `Open` and `Stat`: it is a directory.
         pub is_directory: bool,
-        /// Of `Open` and `Stat`: the file's length.
+        /// Of `Open` and `Stat`: the file's length. Of `Write`: the offset after its bytes.
         pub length: u64,
         /// Of `Read` and `Load`.
         pub bytes: Vec<u8>,

@@ -17,11 +17,11 @@ use detcd::storage::bolt::BoltOptions;
 use detcd::storage::disk::Disk;
 use detsim_record::{Imported, MemberIndex, Outcome};
 
-use super::guest::path;
 use super::process::{Process, parse};
 use super::{LoopWorld, host_of};
 use crate::backup::{assemble, corrupt_backup, disk_with, import, put_file};
 use crate::fault::BackupDamage;
+use crate::hosts::path;
 use crate::world::{BackupStatus, Backups, Exit, Restore, WorldError};
 
 fn location(name: &str) -> NamedPath {

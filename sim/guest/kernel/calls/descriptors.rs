@@ -122,7 +122,7 @@ impl Buffers {
         Buffers::of_message(header)
     }
 
-    fn slices<'a>(self) -> impl Iterator<Item = &'a mut [u8]> {
+    pub fn slices<'a>(self) -> impl Iterator<Item = &'a mut [u8]> {
         let count = if let Buffers::Many(_, count) = self { count } else { 1 };
         (0..count).map(move |index| match self {
             Buffers::One(address, length) => user::bytes(address, length),

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::descriptors::{Buffers, Object};
 use crate::abi::{EAGAIN, EBADF, EINVAL, ENODEV, EOPNOTSUPP, ESPIPE, O_ACCMODE, O_APPEND};
 use crate::machine::host;
-use crate::protocol::{Call, FileOperation, Reply};
+use crate::protocol::{AT_END, Call, FileOperation, Reply};
 use crate::scheduler::Channel;
 use crate::{Kernel, Outcome};
 
@@ -50,10 +50,14 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn opened(&mut self, reply: &Reply) -> OpenFile {
-        let inode = self.inodes.entry(reply.inode).or_default();
+    pub fn opened(&mut self, reply: &Reply, truncates: bool) -> OpenFile {
+        // The length of a file that is open already may have changed since the reply was made.
+        let new = || Inode { length: reply.length, ..Inode::default() };
+        let inode = self.inodes.entry(reply.inode).or_insert_with(new);
         inode.openings += 1;
-        inode.set_length(reply.length);
+        if truncates {
+            inode.set_length(0);
+        }
         OpenFile { handle: reply.handle, inode: reply.inode, offset: 0 }
     }
 
@@ -118,18 +122,23 @@ impl Kernel {
 
     pub fn write_file(&mut self, descriptor: u64, from: Buffers, at: Option<u64>) -> Outcome {
         let (file, flags) = self.writable(descriptor)?;
-        let end = (flags & O_APPEND != 0).then(|| self.files.length(&file));
-        let (handle, offset, count) =
-            (file.handle, end.or(at).unwrap_or(file.offset), from.length());
+        let offset = if flags & O_APPEND != 0 { AT_END } else { at.unwrap_or(file.offset) };
+        let (handle, count) = (file.handle, from.length());
         if count == 0 {
             return Ok(0);
         }
-        self.on_disk(|| FileOperation::Write { handle, offset, bytes: from.gather(usize::MAX) })?;
+        let write = || FileOperation::Write { handle, offset, bytes: from.gather(usize::MAX) };
+        let end = self.on_disk(write)?.length;
         let inode = self.files.inode(&file);
-        inode.set_length(inode.length.max(offset + count));
-        inode.page_cache.iter().for_each(|it| it.write_at(offset, &from.gather(usize::MAX)));
+        inode.set_length(inode.length.max(end));
+        if let Some(cache) = &inode.page_cache {
+            from.slices().fold(end - count, |offset, slice| {
+                cache.write_at(offset, slice);
+                offset + slice.len() as u64
+            });
+        }
         if at.is_none() {
-            self.file(descriptor)?.offset = offset + count;
+            self.file(descriptor)?.offset = end;
         }
         Ok(count)
     }

@@ -108,7 +108,7 @@ impl Kernel {
             true if flags & O_ACCMODE != 0 => return Err(EISDIR.into()),
             true => Object::Directory(Directory { path, inode: reply.inode, unread: None }),
             false if flags & O_DIRECTORY != 0 => return Err(ENOTDIR.into()),
-            false => Object::File(self.files.opened(&reply)),
+            false => Object::File(self.files.opened(&reply, truncates)),
         };
         self.descriptors.open(object, status)
     }

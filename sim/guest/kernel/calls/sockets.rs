@@ -264,15 +264,15 @@ impl Kernel {
         if stream.is_shut {
             return Err(stream.error.take().unwrap_or(EPIPE).into());
         }
-        let bytes = from.gather(WRITE_BYTES_MAX);
-        let count = bytes.len() as u64;
+        let (bytes, count) =
+            (|| from.gather(WRITE_BYTES_MAX), from.length().min(WRITE_BYTES_MAX as u64));
         match stream.peer {
             Peer::None | Peer::Listener(..) | Peer::Local(None) => return Err(EPIPE.into()),
             _ if !stream.is_connected || stream.is_full => return self.await_change(id, flags),
             _ if count == 0 => {}
-            Peer::Remote(socket) => self.tell(&Call::Send { socket, bytes }),
+            Peer::Remote(socket) => self.tell(&Call::Send { socket, bytes: bytes() }),
             Peer::Local(Some(other)) => {
-                self.stream_of(other).input.extend(bytes);
+                self.stream_of(other).input.extend(bytes());
                 self.changed(other);
             }
         }

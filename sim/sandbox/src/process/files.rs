@@ -43,7 +43,6 @@ pub struct Files {
 fn errno(error: &io::Error) -> i32 {
     match error.kind() {
         ErrorKind::NotFound => 2,
-
         ErrorKind::AlreadyExists => 17,
         ErrorKind::NotADirectory => 20,
         ErrorKind::IsADirectory => 21,
@@ -203,7 +202,10 @@ impl Files {
                 return self.read(handle, 0, used);
             }
             FileOperation::Write { handle, offset, bytes } => {
-                self.file(handle)?.write_at(offset, &bytes)?
+                let file = self.file(handle)?;
+                let offset = if offset == protocol::AT_END { file.len()? } else { offset };
+                file.write_at(offset, &bytes)?;
+                return Ok(Reply { length: offset + bytes.len() as u64, ..Reply::default() });
             }
             FileOperation::SetLength { handle, length } => self.file(handle)?.set_len(length)?,
             FileOperation::Sync { handle } => self.file(handle)?.sync_data()?,

@@ -85,6 +85,25 @@ static void files(void) {
     for (struct dirent *entry; (entry = readdir(root));) printf("%s %d\n", entry->d_name, entry->d_type == DT_DIR);
 }
 
+static void *appender(void *name) {
+    for (int i = 0; i < 200; i++) {
+        int file = open("log", O_WRONLY | O_CREAT | O_APPEND, 0600);
+        write(file, name, 1);
+        close(file);
+    }
+    return 0;
+}
+
+// Threads open one file and append to it at once, while it stays open here.
+static void append(void) {
+    int file = open("log", O_RDONLY | O_CREAT, 0600);
+    pthread_t threads[3];
+    for (int i = 0; i < 3; i++) pthread_create(&threads[i], 0, appender, &"abc"[i]);
+    for (int i = 0; i < 3; i++) pthread_join(threads[i], 0);
+    char bytes[1000];
+    write(1, bytes, read(file, bytes, sizeof bytes));
+}
+
 // A private mapping follows its file until a page is copied, or the mapping replaced.
 static void private(void) {
     int file = open("a", O_RDWR | O_CREAT, 0600);
@@ -160,6 +179,7 @@ int main(int count, char **arguments) {
     CASE("sleep", sleeper());
     CASE("signals", signals());
     CASE("files", files());
+    CASE("append", append());
     CASE("private", private());
     CASE("synced", logger(1));
     CASE("unsynced", logger(0));

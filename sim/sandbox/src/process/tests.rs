@@ -168,6 +168,13 @@ fn signals_reach_their_handlers_or_end_the_program() {
 }
 
 #[test]
+fn concurrent_appends_do_not_overwrite_each_other() {
+    need_sandbox!();
+    let appended = output("append");
+    assert_eq!(['a', 'b', 'c'].map(|name| appended.matches(name).count()), [200; 3]);
+}
+
+#[test]
 fn mappings_show_writes_and_locks_belong_to_open_files() {
     need_sandbox!();
     let expected = "one two 8195\nResource temporarily unavailable\nok\nFile exists\n\

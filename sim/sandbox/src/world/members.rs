@@ -57,11 +57,6 @@ pub struct Running {
     pub is_stopping: bool,
 }
 
-/// A path as the disk names it.
-fn from_root(path: &str) -> String {
-    path.split('/').filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/")
-}
-
 impl Hosts for SandboxWorld {
     fn members(&self) -> &[MemberName] {
         &self.names
@@ -118,8 +113,8 @@ impl Hosts for SandboxWorld {
         let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
         let endpoint =
             hosts::address(&url.replace("//0.0.0.0:", &format!("//{}:", host_address(member))));
-        let inside = |dir: &str| from_root(&format!("{}/member/{dir}", flag("data-dir")));
-        let wal = Some(from_root(flag("wal-dir"))).filter(|dir| !dir.is_empty());
+        let inside = |dir: &str| hosts::path(&format!("{}/member/{dir}", flag("data-dir")));
+        let wal = Some(hosts::path(flag("wal-dir"))).filter(|dir| !dir.is_empty());
         let host = &mut self.members[member];
         (host.dirs, host.exit) = ((wal.unwrap_or_else(|| inside("wal")), inside("snap")), None);
         if !host.servers.contains(&server.version) {

@@ -58,7 +58,8 @@ impl SandboxWorld {
     /// Tells a member's server, if it runs, which stalls it has.
     pub(super) fn apply_stall(&mut self, member: MemberIndex) -> Result<(), WorldError> {
         let host = &mut self.members[member];
-        let Some(running) = &mut host.running else { return Ok(()) };
+        let server = host.running.as_mut().filter(|it| it.monitor.is_some());
+        let Some(running) = server else { return Ok(()) };
         let stalls = match &host.stall {
             Some(stall) => translate(stall, &Symbols::of(&running.process.program))?,
             None => Stalls::default(),

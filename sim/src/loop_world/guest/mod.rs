@@ -25,7 +25,6 @@ use self::sockets::Sockets;
 pub use self::sockets::{CLIENT_PORT, PEER_PORT};
 use self::tap::Tap;
 use self::typed::TypedClients;
-pub use self::workers::path;
 use self::workers::{Job, Workers};
 use super::observer::Probe;
 use super::{Frame, Kernel, Shared, Task, host_of};

@@ -18,6 +18,7 @@ use detsim_record::{DiskTransition, FileStats, MemberIndex, Time};
 use super::super::observer::Transitions;
 use super::super::{Shared, host_of};
 use crate::disk::VirtualDisk;
+use crate::hosts::path;
 
 /// The message that storage logs after truncating a torn log tail.
 const REPAIRED: &str = "repaired WAL";
@@ -57,12 +58,6 @@ pub(super) struct Workers {
     pub files: FileStats,
     /// The index of the newest snapshot at the last purge.
     newest: u64,
-}
-
-/// Converts a configured path to one relative to the disk's root.
-pub fn path(dir: &str) -> String {
-    let parts = dir.split('/').filter(|part| !matches!(*part, "" | "." | ".."));
-    parts.collect::<Vec<_>>().join("/")
 }
 
 impl Workers {

@@ -14,7 +14,7 @@ const REPEATED: [&str; 3] =
 /// The groups of a full run, for every server. The others simulate hours, or heavy loads.
 const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];
 
-/// Has a row for each bug: its issue, scenario, release, finding, and a release with the fix.
+/// Has a row for each bug: its name, scenario, release, finding, and a release with the fix, if any.
 const TRACK_RECORD: &str = "scenarios/etcd/README.md";
 
 fn run(root: &Path, scope: Scope, server: &str) -> Command {
@@ -35,7 +35,7 @@ pub fn add(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
         minors.filter_map(|minor| Some((*minor, format!("etcd={}", etcd(root, minor)?))));
     for (name, server) in [("detcd", detcd())].into_iter().chain(releases) {
         let mut twice = run(root, scope, &server);
-        twice.args(["--check-determinism", "--seed", "1"]).args(REPEATED);
+        twice.args(["--strict", "--check-determinism", "--seed", "1"]).args(REPEATED);
         stages.command(&format!("sandbox {name} twice"), &mut twice);
         // Older releases lack what some of these scenarios are about.
         let all: &[&str] =
@@ -56,7 +56,8 @@ pub fn add(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
 /// Each bug must show on its release in one of three seeds, and in none where it is fixed.
 fn track_record(root: &Path) -> Ending {
     let table = std::fs::read_to_string(root.join(TRACK_RECORD)).unwrap_or_default();
-    let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| #")).collect();
+    let is_row = |line: &&str| line.starts_with("| #") || line.starts_with("| `");
+    let rows: Vec<&str> = table.lines().filter(is_row).collect();
     let mut wrong = Vec::new();
     for row in &rows {
         let cells: Vec<&str> = row.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
@@ -74,7 +75,7 @@ fn track_record(root: &Path) -> Ending {
         if !lines(broken).contains(&format!("\"signature\":\"{finding}")) {
             wrong.push(format!("{issue} does not show on {broken}"));
         }
-        if lines(fixed).matches("\"verdict\":\"passed\"").count() < 3 {
+        if !fixed.is_empty() && lines(fixed).matches("\"verdict\":\"passed\"").count() < 3 {
             wrong.push(format!("{issue} does not pass on {fixed}"));
         }
     }

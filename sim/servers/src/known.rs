@@ -73,7 +73,6 @@ const REPEATED_EVENTS: &[&str] = &[
     "informers/went-back",
 ];
 
-const SLOW_DISK: Trigger = Trigger::Fault(&[FaultKind::Hang, FaultKind::Disk]);
 /// What can leave a member so far behind that it needs a snapshot, while it keeps its watches.
 const FALLS_BEHIND: Trigger = {
     use FaultKind::{Cut, Disk, HalfOpen, Hang, Link, Pause, Processor, Stall};
@@ -121,21 +120,13 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "15247",
-        what: "a leader whose disk stalled revokes leases which its successor keeps \
-               (etcd-io/etcd#15247)",
-        releases: &[fixed(4, 0, 31), fixed(5, 0, 13)],
-        fix: "#17465, #17425",
-        bypasses: &[Allow(Symptoms { findings: &["leases/expired-early"], after: &[SLOW_DISK] })],
-    },
-    Defect {
-        name: "15247",
-        what: "a leader that was paused revokes leases which its successor keeps \
-               (etcd-io/etcd#15247)",
+        what: "a leader that was paused, or whose disk stalled, revokes leases which its successor \
+               keeps (etcd-io/etcd#15247)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
-        fix: "only for leaders whose clock has not ticked again",
+        fix: "#17465 and #17425, only for leaders whose clock has not ticked again",
         bypasses: &[Allow(Symptoms {
             findings: &["leases/expired-early"],
-            after: &[Trigger::Fault(&[FaultKind::Pause])],
+            after: &[Trigger::Fault(&[FaultKind::Pause, FaultKind::Hang, FaultKind::Disk])],
         })],
     },
     Defect {
@@ -249,6 +240,14 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         bypasses: &[Avoid("compact-zero")],
+    },
+    Defect {
+        name: "quiet-watch",
+        what: "a watch that has missed nothing is cancelled as compacted when its member is sent \
+               a snapshot",
+        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[Allow(Symptoms { findings: &["watch/cancel-reason"], after: &[FALLS_BEHIND] })],
     },
     Defect {
         name: "previous",

@@ -25,20 +25,18 @@ fn has_text(value: &Value, text: &str) -> bool {
     }
 }
 
-/// Why the process exited. In order of preference: the `error` field or message of the last fatal
+/// Why the process exited. In order of preference: the `error` field or message of the first fatal
 /// line, the panic message, the last error, the last warning with an error, the line before a usage
 /// text, the last line.
 pub fn exit_reason(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let parsed: Vec<Value> =
         lines.iter().filter_map(|line| serde_json::from_str(line).ok()).collect();
-    let last = |levels: &[&str], must_carry_error: bool| {
-        parsed.iter().rev().find_map(|line| {
-            let is_level = line["level"].as_str().is_some_and(|level| levels.contains(&level));
-            let error = line["error"].as_str();
-            let given = if must_carry_error { error } else { error.or(line["msg"].as_str()) };
-            given.filter(|_| is_level).map(str::to_owned)
-        })
+    let at_level = |levels: &'static [&str]| {
+        parsed.iter().filter(move |line| levels.iter().any(|level| line["level"] == *level))
+    };
+    let field = |line: &Value, names: &[&str]| {
+        names.iter().find_map(|name| line[name].as_str()).map(str::to_owned)
     };
     let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
     // What Go cannot recover from, it calls a fatal error. That of a bad access is only "fault".
@@ -46,10 +44,12 @@ pub fn exit_reason(log: &str) -> String {
     let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
     let panicked =
         || after("panic: ").or(of_rust).or(fault).or(after("fatal error: ")).map(str::to_owned);
-    last(&["fatal", "panic"], false)
+    // etcd's job scheduler recovers from a panic, and logs it in a fatal line of its own.
+    at_level(&["fatal", "panic"])
+        .find_map(|line| field(line, &["error", "panic", "msg"]))
         .or_else(panicked)
-        .or_else(|| last(&["error"], false))
-        .or_else(|| last(&["warn"], true))
+        .or_else(|| at_level(&["error"]).rev().find_map(|line| field(line, &["error", "msg"])))
+        .or_else(|| at_level(&["warn"]).rev().find_map(|line| field(line, &["error"])))
         .or_else(|| lines.windows(2).find(|two| two[1] == "Usage:").map(|two| two[0].to_owned()))
         .or_else(|| lines.last().map(|line| (*line).to_owned()))
         .unwrap_or_default()
@@ -172,6 +172,14 @@ mod tests {
             exit_reason("{\"level\":\"panic\",\"msg\":\"tocommit(8)\"}\npanic: x\n"),
             "tocommit(8)"
         );
+    }
+
+    #[test]
+    fn a_panic_in_a_job_has_its_own_reason() {
+        let job = r#"{"level":"panic","msg":"execute job failed","panic":"failed to save"}"#;
+        assert_eq!(exit_reason(job), "failed to save");
+        let cause = r#"{"level":"panic","msg":"failed to save","error":"read-only file system"}"#;
+        assert_eq!(exit_reason(&format!("{cause}\n{job}")), "read-only file system");
     }
 
     #[test]

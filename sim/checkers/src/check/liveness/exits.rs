@@ -16,7 +16,7 @@ const JOIN_ERRORS: [&str; 3] = [
 ];
 
 /// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
-const STORAGE_ERRORS: [&str; 16] = [
+const STORAGE_ERRORS: [&str; 17] = [
     "wal",
     "walpb",
     "unexpected eof",
@@ -31,6 +31,7 @@ const STORAGE_ERRORS: [&str; 16] = [
     "file size too small",
     "page",
     "pages",
+    "pgid",
     "bucket",
     "unexpected fault address",
 ];

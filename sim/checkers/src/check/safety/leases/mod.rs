@@ -154,7 +154,8 @@ fn resurrected(life: &Life<'_>, terms: &Terms, health: &Health<'_>, report: &mut
                 < sign.operation.invoked
         });
         let rule = if sign.is_of_key { "keys-outlive-lease" } else { "resurrected" };
-        if !report.is_owed(rule, terms.stale.filter(|_| is_renewal && !has_applied)) {
+        let may_be_stale = is_renewal || Terms::is_deposed(sign.operation, end.operation);
+        if !report.is_owed(rule, terms.stale.filter(|_| may_be_stale && !has_applied)) {
             continue;
         }
         let text = format!(

@@ -50,6 +50,11 @@ impl Terms {
         !is_alone || self.stale.is_none() || self.is_in(renewal, term(answer))
     }
 
+    /// Whether `answer` reports a TTL in an earlier term than that of a lease's `end`.
+    pub fn is_deposed(answer: &Operation, end: &Operation) -> bool {
+        matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(end)
+    }
+
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply
     /// carries the term in which the request arrived, although a later leader may have served it.
     fn is_in(&self, renewal: &Operation, latest: u64) -> bool {

@@ -331,6 +331,18 @@ fn a_deposed_leader_does_not_know_the_renewals_of_later_terms() {
 }
 
 #[test]
+fn a_deposed_leader_does_not_know_the_revokes_of_later_terms() {
+    let mut script = granted();
+    let end = revoke(&mut script, 2 * S, 1);
+    look(&mut script, 2 * S + 2 * MS, 3);
+    assert_eq!(rules(&script), ["resurrected"]);
+    if let Some(Outcome::Ok(reply)) = &mut script.history.operations[end.0 as usize].outcome {
+        reply.header.raft_term = 3;
+    }
+    assert_eq!(rules(&script), NOTHING);
+}
+
+#[test]
 fn only_keys_that_were_attached_are_named() {
     let mut script = granted();
     attach(&mut script, S, "a", 2);

@@ -55,8 +55,8 @@ impl Symbols {
 
 /// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
 pub fn is_etcds(name: &str) -> bool {
-    let package = name.split(".(").next().unwrap_or(name);
-    name.starts_with("go.etcd.io/") && !package.ends_with("pb") && !package.contains("pb.")
+    let package = name.strip_prefix("go.etcd.io/").and_then(|rest| rest.split(".(").next());
+    package.is_some_and(|it| !it.ends_with("pb") && !it.contains("pb."))
 }
 
 /// Reads the table whose layouts Go's `debug/gosym` describes: those of Go 1.2, 1.16 and 1.18 on.

@@ -160,8 +160,21 @@ pub fn hash_memory() -> u64 {
             host::is_for_program(it.start, it.end - it.start) && !STUBS.contains(&it.start)
         })
     };
+    // Allocators reserve gigabytes. Anonymous pages that are neither present nor swapped are zero.
+    let pagemap = host::File::open("/proc/self/pagemap").ok();
+    let pages = |line: &str| {
+        let (range, is_anonymous) = (range(line)?, line.split(' ').nth(4) == Some("0"));
+        let mut entries = alloc::vec![0xff; ((range.end - range.start) / PAGE * 8) as usize];
+        if let Some(pagemap) = pagemap.as_ref().filter(|_| is_anonymous) {
+            pagemap.read_at(range.start / PAGE * 8, &mut entries);
+        }
+        let is_touched =
+            move |page: &u64| entries[((page - range.start) / PAGE * 8) as usize + 7] >> 6 != 0;
+        Some((range.start..range.end).step_by(PAGE as usize).filter(is_touched))
+    };
     let text = String::from_utf8_lossy(&text);
-    let addresses = text.lines().filter_map(range).flat_map(|range| range.step_by(8));
+    let pages = text.lines().filter_map(pages).flatten();
+    let addresses = pages.flat_map(|page| (page..page + PAGE).step_by(8));
     addresses.fold(0, |hash, address| match user::load_or_zero(address) {
         0 => hash,
         word => mix(hash, word ^ address),

@@ -19,7 +19,7 @@ use crate::symbols::{Symbols, is_etcds};
 fn is_sampled(name: &str, one_in: u32, salt: u64) -> bool {
     let mut hasher = TraceHasher::default();
     (salt, short(name)).hash(&mut hasher);
-    is_etcds(name) && hasher.finish().is_multiple_of(one_in.into())
+    hasher.finish().is_multiple_of(one_in.into())
 }
 
 /// A Go function's name without the directories of its package.
@@ -41,7 +41,8 @@ fn translate(stall: &Stall, symbols: &Symbols) -> Result<Stalls, WorldError> {
         StallSites::All => Stalls { sites_one_in: 1, ..stalls },
         StallSites::Sample { one_in, salt } => Stalls { sites_one_in: one_in, salt, ..stalls },
         StallSites::Functions { one_in, salt } => {
-            Stalls { functions: functions(&|name| is_sampled(name, one_in, salt)), ..stalls }
+            let is_chosen = |name: &str| is_etcds(name) && is_sampled(name, one_in, salt);
+            Stalls { functions: functions(&is_chosen), ..stalls }
         }
         StallSites::Named(ref end) => match functions(&|name| name.ends_with(end)) {
             none if none.is_empty() => {

@@ -41,7 +41,8 @@ impl Compactor {
             0 => self.compacted + stream.below((newest + 5 - self.compacted).max(1) as u64) as i64,
             _ => newest - 20 - stream.below(180) as i64,
         };
-        Call::Compact { revision: revision.max(0), physical: stream.below(4) == 0 }
+        // Revision 0 is left to `mixed`, which can avoid what it does to etcd.
+        Call::Compact { revision: revision.max(1), physical: stream.below(4) == 0 }
     }
 
     /// Processes an outcome. Returns the bounds of the delay before the next request.

@@ -6,7 +6,8 @@
 #       --bless records the hashes anew, after a change that is meant to alter runs
 #
 # The server is conda-forge's etcd 3.4.16, which is linked statically. It is installed with
-# micromamba into $XDG_CACHE_HOME/detcd-tools, unless it is there.
+# micromamba into $XDG_CACHE_HOME/detcd-tools, unless it is there. Exit code 77 means that
+# this machine cannot make the comparison.
 set -euo pipefail
 
 bless=
@@ -15,15 +16,17 @@ detsim=$(realpath "${1:?usage: scripts/pinned-plans.sh [--bless] DETSIM}")
 cd "$(dirname "$0")/../tests/fixtures/sandbox"
 
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/detcd-tools/etcd-3.4.16
-[ -x "$tools/bin/etcd" ] ||
+skip() { echo "pinned-plans: skipped, because $1" && exit 77; }
+if [ ! -x "$tools/bin/etcd" ]; then
+    command -v micromamba >/dev/null || skip "micromamba is needed to install etcd 3.4.16"
     micromamba create --quiet --yes --prefix "$tools" -c conda-forge etcd=3.4.16=ha8f183a_0
+fi
 
 found=
 for plan in *.plan; do
     said=$("$detsim" replay "$plan" --server "etcd=$tools/bin/etcd" --hash-memory 2>&1) || true
     if grep -q 'cannot be the same run.*host-' <<<"$said"; then
-        echo "pinned-plans: skipped, because this processor cannot hide its features from guests"
-        exit 0
+        skip "this processor cannot hide its features from guests"
     fi
     found+="$plan $(tail -n 1 <<<"$said")"$'\n'
 done

@@ -90,9 +90,7 @@ fn down(position: usize, event: &NemesisEvent, lives: &MemberTimelines) -> Optio
     let ups: Option<Vec<u64>> =
         members.iter().map(|member| lives.up_after(*member, from)).collect();
     let to = ups.and_then(|ups| ups.into_iter().max());
-    // A restart that takes no time shows nothing, unless the host lost power in it.
-    let has_lost_power = event.fault_events.iter().any(|it| matches!(it, FaultEvent::PowerLost(_)));
-    if members.is_empty() || to == Some(from) && !has_lost_power {
+    if members.is_empty() {
         return None;
     }
     let ended_by = if to.is_some() { "started again".to_owned() } else { String::new() };

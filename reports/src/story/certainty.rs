@@ -17,6 +17,9 @@ const KINDS: [(&str, &str); 5] = [
 
 /// Certainty this close to the failure is reported as not certain in advance; in nanoseconds.
 const AT_ONCE_NS: u64 = 20_000_000;
+/// Fewer branches than this prove no certainty. A search that has the time runs as many from each
+/// moment.
+const BRANCHES_MIN: u32 = 8;
 /// Maximum number of events listed around the decisive moment.
 const AROUND_MAX: usize = 12;
 /// The window before and after that moment, in nanoseconds.
@@ -39,6 +42,14 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
     let Some(from) = certainty.certain_from().and_then(find) else {
         return vec!["It never became certain: the last requests and faults decided it.".into()];
     };
+    if from.runs < BRANCHES_MIN {
+        return vec![format!(
+            "Time ran out before it was known when it became certain: {} branches from {} fail \
+             the same way, which may be chance.",
+            share(from),
+            at(from)
+        )];
+    }
     let first = certainty.moments.first().copied().unwrap_or_default();
     if from == first {
         return vec![format!(
@@ -244,6 +255,12 @@ mod tests {
             rendered[0].starts_with("It was certain from the beginning: 8 of 8"),
             "{rendered:?}"
         );
+    }
+
+    #[test]
+    fn two_branches_prove_no_certainty() {
+        let rendered = verdict(&of(&[odds(0, 0, 2), odds(4_000, 2, 2)], &[]));
+        assert!(rendered[0].starts_with("Time ran out"), "{rendered:?}");
     }
 
     #[test]

@@ -23,6 +23,17 @@ fn a_story_lists_faults_elections_and_the_first_finding_in_time_order() {
 }
 
 #[test]
+fn a_kill_is_told_even_if_the_member_starts_at_once() {
+    let mut history = History::new(1);
+    history.starts(0, &[0], "start n1");
+    history.marked(1_000, &[0], "kill n1", vec![FaultEvent::Ended(MemberIndex(0))]);
+    history.starts(1_000, &[0], "start n1");
+    history.nemesis_event(2_000, &[], "heal");
+    let lines = rendered(&history.run);
+    assert!(lines.iter().any(|line| line.starts_with("1000 kill n1")), "{lines:#?}");
+}
+
+#[test]
 fn events_relevant_to_the_first_finding_are_selected() {
     let mut run = stale_read();
     let mut history = History::new(3);

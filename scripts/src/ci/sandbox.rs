@@ -48,8 +48,17 @@ pub fn add(root: &Path, scope: Scope, peers: Peers, stages: &mut Stages) {
     }
     if scope == Scope::Full && peers == Peers::Needed {
         stages.function("track record", || track_record(root));
-        let mut pinned = Command::new(root.join("scripts/pinned-plans.sh"));
-        stages.command("pinned plans", pinned.arg(scenarios::built("detsim")));
+        stages.function("pinned plans", || pinned_plans(root));
+    }
+}
+
+fn pinned_plans(root: &Path) -> Ending {
+    let mut script = Command::new(root.join("scripts/pinned-plans.sh"));
+    match script.arg(scenarios::built("detsim")).status() {
+        Ok(status) if status.success() => Ending::Passed,
+        Ok(status) if status.code() == Some(77) => Ending::Skipped("not on this machine".into()),
+        Ok(status) => Ending::Failed(status.to_string()),
+        Err(error) => Ending::Failed(error.to_string()),
     }
 }
 

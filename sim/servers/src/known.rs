@@ -138,6 +138,14 @@ pub const DEFECTS: &[Defect] = &[
         bypasses: &[Allow(Symptoms { findings: REPEATED_EVENTS, after: &[FALLS_BEHIND] })],
     },
     Defect {
+        name: "17506",
+        what: "a leader that is being deposed reports a lease's TTL as endless \
+               (etcd-io/etcd#17506)",
+        releases: &[fixed(4, 0, 32), fixed(5, 0, 14)],
+        fix: "#17705, #17704",
+        bypasses: &[Allow(Symptoms { findings: &["leases/ttl-too-long"], after: &[] })],
+    },
+    Defect {
         name: "17529",
         what: "a starved watch stream skips compacted events (etcd-io/etcd#17529)",
         releases: &[fixed(4, 0, 31), fixed(5, 0, 13)],
@@ -248,6 +256,14 @@ pub const DEFECTS: &[Defect] = &[
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         bypasses: &[Allow(Symptoms { findings: &["watch/cancel-reason"], after: &[FALLS_BEHIND] })],
+    },
+    Defect {
+        name: "empty-hash",
+        what: "a member refuses to start over a hash that differs, if it has missed the \
+               compaction of a revision that deletes the last key",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[Exit("found data inconsistency with peers")],
     },
     Defect {
         name: "previous",

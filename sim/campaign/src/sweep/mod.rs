@@ -156,7 +156,7 @@ pub fn sweep(command: &Sweep) -> Result<u8, Usage> {
     let (recorder, interrupt) = execute(command, &suite)?;
     let code = recorder.conclude(&command.report);
     if interrupt.is_requested() {
-        eprintln!("interrupted: not all seeds were run; continue with `--resume`");
+        eprintln!("interrupted: not all seeds were run; add `--resume` to the command to go on");
     }
     Ok(interrupt.code(code))
 }

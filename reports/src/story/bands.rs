@@ -1,6 +1,6 @@
 //! Faults as time intervals, each with its cause, members, end and effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::timelines::MemberTimelines;
 use detsim_record::{Effect, Fault, FaultEvent, FaultKind, MemberIndex, NemesisEvent, RunRecord};
@@ -31,6 +31,8 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
     let mut bands = Vec::new();
     // Band indices of the active faults, by fault ID.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
+    // The members that were asked to stop, and have not yet.
+    let mut stopping: BTreeSet<MemberIndex> = BTreeSet::new();
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
         for fault_event in &event.fault_events {
             match fault_event {
@@ -39,6 +41,7 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
                     bands.push(band(position, event, fault));
                 }
                 FaultEvent::Happens { fault, effect } => {
+                    stopping.extend(fault.members.iter().filter(|_| fault.kind == FaultKind::Stop));
                     let (to, effect) = (Some(event.at.0), effect.clone());
                     bands.push(Band { to, effect, ..band(position, event, fault) });
                 }
@@ -52,7 +55,12 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
                 _ => {}
             }
         }
-        bands.extend(down(position, event, lives));
+        let Some(down) = down(position, event, lives) else { continue };
+        let asked = down.members.iter().filter(|member| stopping.remove(member)).count();
+        // A graceful restart that takes no time has its band already.
+        if asked < down.members.len() || down.to != Some(down.from) {
+            bands.push(down);
+        }
     }
     for (fault, effect) in &run.history.unended {
         if let Some(index) = open.get(fault) {

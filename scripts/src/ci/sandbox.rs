@@ -14,7 +14,7 @@ const REPEATED: [&str; 3] =
 /// The groups of a full run, for every server. The others simulate hours, or heavy loads.
 const GROUPS: [&str; 5] = ["auth", "crash", "disaster", "names", "runbooks"];
 
-/// Has a row for each bug: its name, scenario, release, finding, and a release with the fix, if any.
+/// Has a row for each bug: its name, scenario, release, finding, and any release with the fix.
 const TRACK_RECORD: &str = "scenarios/etcd/README.md";
 
 fn run(root: &Path, scope: Scope, server: &str) -> Command {

@@ -261,7 +261,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "empty-hash",
         what: "a member refuses to start over a hash that differs, if it has missed the \
                compaction of a revision that deletes the last key",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: &[unfixed(6), unfixed(7)],
         fix: "",
         bypasses: &[Exit("found data inconsistency with peers")],
     },

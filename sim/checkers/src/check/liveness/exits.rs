@@ -70,12 +70,13 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
     let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
     let reason = format!(" {reason} ");
     let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));
-    let of_disk = |error| (Exemption::DiskError, says(&[error, EARLIER_ERROR]));
+    let of_disk = |errors| (Exemption::DiskError, says(errors) || says(&[EARLIER_ERROR]));
     exit.causes.iter().find_map(|cause| {
         let (exemption, is_explained) = match cause {
-            ExitCause::IoError => of_disk("input/output error"),
-            ExitCause::NoSpace => of_disk("no space left on device"),
-            ExitCause::ReadOnly => of_disk("read-only"),
+            // The bbolt of etcd 3.5.0 has no other words for a meta page that it cannot read.
+            ExitCause::IoError => of_disk(&["input/output error", "invalid database"]),
+            ExitCause::NoSpace => of_disk(&["no space left on device"]),
+            ExitCause::ReadOnly => of_disk(&["read-only"]),
             ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
             ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
             ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),

@@ -63,11 +63,17 @@ impl Hosts {
 
     fn start_command(&mut self, arguments: &str, command: Command) -> HostId {
         let host = self.kernel.add_host(&self.guests.len().to_string(), |_| LinkQuality::LAN);
+        self.guests.push(Guest::default());
+        self.start_on(host, arguments, command);
+        host
+    }
+
+    /// Starts the next program of a host, which finds the disk as the last has left it.
+    fn start_on(&mut self, host: HostId, arguments: &str, command: Command) {
         let command =
             Command { arguments: arguments.split(' ').map(str::to_owned).collect(), ..command };
         let process = Some(Process::start(&mut self.kernel, host, command, self.seed).unwrap());
-        self.guests.push(Guest { process, ..Guest::default() });
-        host
+        self.guests[host.0] = Guest { process, ..Guest::default() };
     }
 
     fn notify(&mut self, host: HostId, event: &protocol::Event) {
@@ -132,6 +138,47 @@ fn a_seed_decides_the_order_of_threads_and_all_else_down_to_memory() {
         assert!(order.0 != other_order.0 && order.1 != other_order.1);
         assert!(one.1 != other.1 && one.2 != other.2);
     }
+}
+
+#[test]
+fn etcds_own_tools_save_and_restore_a_backup_from_a_seed() {
+    need_sandbox!();
+    let release = scripts::peers::minor();
+    let find = |name| scripts::peers::tool("tools as guests", name, &release);
+    let Some((etcd, (etcdctl, etcdutl))) = find("etcd").zip(find("etcdctl").zip(find("etcdutl")))
+    else {
+        return;
+    };
+    let of = |program: &Path| Command { program: program.to_owned(), ..Command::default() };
+    let story = |seed| {
+        let mut hosts = Hosts::new(seed);
+        let serve = |host: HostId| {
+            let url = format!("http://{}:2379", address_of(host));
+            let peer = format!("--listen-peer-urls=http://{}:2380", address_of(host));
+            format!(
+                "--data-dir=data {peer} --listen-client-urls={url} --advertise-client-urls={url}"
+            )
+        };
+        let run = |hosts: &mut Hosts, host, program: &Path, arguments: String| {
+            hosts.start_on(host, &arguments, of(program));
+            hosts.pass(3 * SECOND);
+            hosts.guests[host.0].printed.clone()
+        };
+        let [old, new, client] = [(); 3].map(|()| hosts.start_command("version", of(&etcdctl)));
+        hosts.pass(SECOND);
+        let at = |host, request: &str| format!("--endpoints={}:2379 {request}", address_of(host));
+        run(&mut hosts, old, &etcd, serve(old));
+        run(&mut hosts, client, &etcdctl, at(old, "put secret saved"));
+        run(&mut hosts, new, &etcdctl, at(old, "snapshot save backup.db"));
+        run(&mut hosts, client, &etcdctl, at(old, "put secret later"));
+        run(&mut hosts, new, &etcdutl, "snapshot restore backup.db --data-dir=data".to_owned());
+        run(&mut hosts, new, &etcd, serve(new));
+        (run(&mut hosts, client, &etcdctl, at(new, "get secret")), hosts.kernel.hash())
+    };
+    let (one, other) = (story(1), story(2));
+    assert_eq!(one.0, "secret\nsaved\n");
+    assert_eq!(one, story(1));
+    assert_ne!(one.1, other.1);
 }
 
 #[test]

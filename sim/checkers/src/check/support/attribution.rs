@@ -122,9 +122,11 @@ impl Matching<'_> {
         let Command::Client(call) = &entry.command else { return None };
         let equal = self.free.iter().enumerate().filter(|(_, it)| is_same_request(call, &it.call));
         let rank = |(at, it): (usize, &&Operation)| {
-            Some((self.rank(it, entry, call, result.as_ref())?, it.completed, at))
+            // A grant that leaves the ID to the server can still take an entry with any ID.
+            let is_open = it.call != *call;
+            Some((self.rank(it, entry, call, result.as_ref())?, is_open, it.completed, at))
         };
-        let (_, _, at) = equal.filter_map(rank).min()?;
+        let (.., at) = equal.filter_map(rank).min()?;
         let operation = self.free.remove(at);
         if completion(operation) == Completion::Failed {
             self.model.undo(mark);
@@ -204,6 +206,17 @@ mod tests {
         assert_eq!(check(&mut script, &log, Checker::Log), [""; 0]);
         let ops: Vec<_> = script.internals.committed.iter().map(|entry| entry.op).collect();
         assert_eq!(ops, [early, unknown, late].map(Some));
+    }
+
+    #[test]
+    fn a_grant_that_names_its_id_takes_its_entry_before_one_that_does_not() {
+        let mut script = Script::new();
+        let grant = |id| Call::LeaseGrant { id, ttl_s: 5 };
+        for (at, id) in [(1, 0), (2, 7)] {
+            let op = script.invoke(at, grant(id));
+            script.unknown(op, at + 5);
+        }
+        assert_eq!(check(&mut script, &[(20, grant(7)), (30, grant(99))], Checker::Log), [""; 0]);
     }
 
     #[test]

@@ -278,9 +278,10 @@ impl<'a> Pass<'a> {
             && is_write(call)
             && !matches!(call, Call::Compact { .. })
         {
-            let text =
+            let explanation =
                 format!("entry {} ({}) belongs to no operation", entry.index, describe::call(call));
-            self.violate("unowed-write", &[], text);
+            let evidence = Evidence::internal(Vec::new(), entry.at);
+            self.violations.push(Violation { rule: "unowed-write", evidence, explanation });
         }
         self.timeline.note(self.earliest, self.earliest);
     }

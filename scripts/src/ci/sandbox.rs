@@ -62,7 +62,7 @@ fn pinned_plans(root: &Path) -> Ending {
     }
 }
 
-/// Each bug must show on its release in one of three seeds, and in none where it is fixed.
+/// Each bug must show on its release in one of ten seeds, and in none where it is fixed.
 fn track_record(root: &Path) -> Ending {
     let table = std::fs::read_to_string(root.join(TRACK_RECORD)).unwrap_or_default();
     let is_row = |line: &&str| line.starts_with("| #") || line.starts_with("| `");
@@ -75,7 +75,7 @@ fn track_record(root: &Path) -> Ending {
         };
         let lines = |release: &str| {
             let mut run = run(root, Scope::Full, &format!("etcd={release}"));
-            run.args(["--json", "--seeds", "1..3", &format!("etcd/{scenario}")])
+            run.args(["--json", "--seeds", "1..10", &format!("etcd/{scenario}")])
                 .stderr(Stdio::null());
             run.output()
                 .map(|it| String::from_utf8_lossy(&it.stdout).into_owned())
@@ -84,7 +84,7 @@ fn track_record(root: &Path) -> Ending {
         if !lines(broken).contains(&format!("\"signature\":\"{finding}")) {
             wrong.push(format!("{issue} does not show on {broken}"));
         }
-        if !fixed.is_empty() && lines(fixed).matches("\"verdict\":\"passed\"").count() < 3 {
+        if !fixed.is_empty() && lines(fixed).matches("\"verdict\":\"passed\"").count() < 10 {
             wrong.push(format!("{issue} does not pass on {fixed}"));
         }
     }

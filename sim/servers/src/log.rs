@@ -105,6 +105,13 @@ fn time_of_day(text: &str) -> Option<i64> {
     Some((seconds * 1e9).round() as i64)
 }
 
+/// The index of a leader's snapshot, if the line says that one has been applied.
+pub fn installed_snapshot(line: &str) -> Option<u64> {
+    let event = line.contains("\"applied snapshot\"").then(|| parse(line))?;
+    let (_, index) = event.fields.iter().find(|it| it.0 == "incoming-leader-snapshot-index")?;
+    index.parse().ok()
+}
+
 /// The last raft state that the log of one process tells.
 pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
     let changes = log.lines().filter(|line| line.contains(" at term "));
@@ -211,6 +218,13 @@ mod tests {
         assert!(contains(JOIN, "no \"peer\" urls"));
         assert!(contains(JOIN, "discovery failed"));
         assert!(!contains(JOIN, "member count"));
+    }
+
+    #[test]
+    fn a_snapshot_counts_once_it_is_applied() {
+        let line = r#"{"msg":"applied snapshot","incoming-leader-snapshot-index":110}"#;
+        assert_eq!(installed_snapshot(line), Some(110));
+        assert_eq!(installed_snapshot(&line.replace("applied", "applying")), None);
     }
 
     #[test]

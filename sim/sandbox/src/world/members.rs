@@ -275,6 +275,8 @@ impl SandboxWorld {
                 monitor.seen.is_ready = true;
                 self.observer.serves(now, member);
                 monitor.changed(&mut self.kernel);
+            } else if let Some(index) = log::installed_snapshot(&line) {
+                monitor.installed(index);
             } else if line.contains(" at term ")
                 && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
             {

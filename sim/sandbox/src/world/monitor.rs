@@ -74,6 +74,12 @@ impl Monitor {
         self.awaited = self.awaited.and(Some(false));
     }
 
+    /// Notes that the server has installed a snapshot. etcd's Status goes on telling the old
+    /// applied index until another entry follows.
+    pub fn installed(&mut self, index: u64) {
+        self.seen.applied = self.seen.applied.max(index);
+    }
+
     /// Notes that the server has changed.
     pub fn changed(&mut self, kernel: &mut Kernel) {
         self.is_due = true;
@@ -129,7 +135,7 @@ impl Monitor {
         let seen = &mut self.seen;
         (seen.is_ready, seen.identity) = (true, Some(header.member_id));
         seen.cluster = header.cluster_id;
-        (seen.applied, seen.revision) = (*raft_applied_index, header.revision);
+        (seen.applied, seen.revision) = (seen.applied.max(*raft_applied_index), header.revision);
         if is_latest {
             (seen.leader, seen.term) = (*leader, header.raft_term);
         }

@@ -19,7 +19,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::capability::Capabilities;
+use crate::capability::{Capabilities, Capability};
 use crate::language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
@@ -120,16 +120,18 @@ impl Swarm {
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
         let flags = self.flags(streams, &timing, &given.flags);
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
+        let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
         if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
-            let recovery = Value::Duration(timing.recovery() + timing.corruption_check_delay(size));
-            statements.push(option("recovery", recovery));
+            // etcd answers no peer during its own check, so if all start at once, none does.
+            let is_detcd = self.capabilities.has(Capability::Detcd);
+            let silent = if is_detcd { size / 2 } else { size + spares - 1 };
+            let recovery = timing.recovery() + timing.corruption_check_delay(silent);
+            statements.push(option("recovery", Value::Duration(recovery)));
         }
         // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
         let spare = |name| Statement::Member { name, flags: flags.clone() };
-        let hosts: Vec<Statement> = match nemeses.iter().any(|it| it.kind == "membership") {
-            true => names(size + 1..=size + SPARE).into_iter().map(spare).collect(),
-            false => Vec::new(),
-        };
+        let hosts: Vec<Statement> =
+            names(size + 1..=size + spares).into_iter().map(spare).collect();
         statements.push(Statement::Cluster { members, sizes: Vec::new(), flags });
         statements.extend(hosts);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
@@ -358,9 +360,9 @@ impl Timing {
 
     /// Extra recovery time for the initial corruption check, in which a starting member waits for
     /// each unresponsive peer in turn.
-    fn corruption_check_delay(&self, members: usize) -> Duration {
+    fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
         let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
-        each * (members / 2) as u32
+        each * unresponsive as u32
     }
 
     fn options(&self, wire: &str) -> Settings {

@@ -85,7 +85,7 @@ impl Cluster {
             WorldEvent::Watched { message, .. } => self.watched.push(message),
             WorldEvent::Exited { member, exit } => self.exits.push((member, exit)),
             WorldEvent::Failed(error) => panic!("{error}"),
-            WorldEvent::Restored { .. } | WorldEvent::Crashed { .. } | WorldEvent::Reached => {}
+            _ => {}
         }
         None
     }

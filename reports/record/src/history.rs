@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, WatchMessage,
+    App, Call, Effect, FaultEvent, FaultKind, MemberIndex, NemesisEvent, Outcome, WatchMessage,
 };
 
 /// Nanoseconds since the run began.
@@ -196,6 +196,9 @@ pub struct QuietPeriod {
 pub struct History {
     /// Member names, by member index.
     pub members: Vec<MemberName>,
+    /// The applications.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<App>,
     /// Operations by number.
     pub operations: Vec<Operation>,
     /// Watch messages in the order received.

@@ -4,6 +4,7 @@
 //! `diagnosis` ranks a run's findings and says them in a sentence, with `names` and `words`.
 
 mod api;
+mod app;
 mod blob;
 mod certainty;
 mod check;
@@ -24,6 +25,7 @@ mod source;
 pub mod words;
 
 pub use api::*;
+pub use app::*;
 pub use blob::*;
 pub use certainty::*;
 pub use check::*;

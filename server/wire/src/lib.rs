@@ -1,6 +1,7 @@
 //! A member's wire protocols, without I/O: decodes received bytes into member inputs and encodes
 //! member outputs. The real process and the simulator share this implementation.
 
+pub mod capture;
 pub mod client;
 pub mod grpc;
 pub mod h1;

@@ -159,6 +159,24 @@ pub struct Exit {
     pub reason: String,
 }
 
+/// Names a call of an application, until the runner has given it an [`OpId`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub u64);
+
+/// What an application has done. It takes place when [`World::advance`] returns it, so a request
+/// must not have reached its member by then.
+#[derive(Clone, Debug, PartialEq)]
+pub enum AppEvent {
+    /// It has sent a request to a member.
+    Invoked(CallId, MemberIndex, Call),
+    /// A call is over.
+    Completed(CallId, Outcome),
+    /// A call is a watch, and has received a message.
+    Watched(CallId, detsim_record::WatchMessage),
+    /// Some of its calls go unrecorded, for this reason: `it uses TLS`.
+    Unread(String),
+}
+
 /// An event returned by [`World::advance`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum WorldEvent {
@@ -175,6 +193,13 @@ pub enum WorldEvent {
         op: OpId,
         /// The message.
         message: detsim_record::WatchMessage,
+    },
+    /// An application has done something.
+    App {
+        /// Its host; `None` for a program that the world has not started.
+        host: Option<MemberIndex>,
+        /// What it has done.
+        event: AppEvent,
     },
     /// A member's process exited.
     Exited {

@@ -153,6 +153,6 @@ impl Codec {
 }
 
 /// Parses the message of a gRPC status.
-fn error(text: String) -> CallError {
+pub(super) fn error(text: String) -> CallError {
     ApiError::from_text(&text).map_or(CallError::Disk(text), CallError::Api)
 }

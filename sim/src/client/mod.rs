@@ -7,6 +7,7 @@
 mod frame;
 pub mod grpc;
 mod pool;
+pub mod tap;
 mod watches;
 
 use std::cmp::Reverse;
@@ -124,22 +125,36 @@ pub struct Clients {
 impl Pending {
     /// The outcome if no response arrives.
     fn unanswered(&self, why: &str) -> Outcome {
-        let is_definite = self.is_read || self.unsent.is_some();
-        if is_definite { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
+        unanswered(self.is_read || self.unsent.is_some(), why)
     }
 
     /// The outcome if the member returns `error`.
     fn refused(&self, error: &CallError) -> Outcome {
-        if error.api().is_some_and(is_definite) {
-            Outcome::Fail(error.text().to_owned())
-        } else {
-            self.unanswered(error.text())
-        }
+        refused(self.is_read || self.unsent.is_some(), error)
     }
 
     fn answered(&self, response: Response) -> Outcome {
         let wrong = || self.unanswered("a response of the wrong type");
         convert::reply(response).map_or_else(wrong, Outcome::Ok)
+    }
+}
+
+/// The outcome of an operation without a response.
+fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
+    if has_no_effect { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
+}
+
+/// The outcome of an operation for which the member returns `error`.
+fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
+    unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
+}
+
+/// Adds a chunk to a streamed range. The last one has the header, `more` and `count`.
+fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamResponse) {
+    if let Some(chunk) = chunk.range_response {
+        let all = all.get_or_insert_default();
+        all.kvs.extend(chunk.kvs);
+        (all.header, all.more, all.count) = (chunk.header, chunk.more, chunk.count);
     }
 }
 
@@ -344,13 +359,8 @@ impl Clients {
                 chunks.push(chunk);
                 self.consumed(sockets, name, bytes);
             }
-            // The last chunk has the header, `more` and `count`.
             (StreamItem::Range(chunk), Some(Awaited::Range(all))) => {
-                if let Some(chunk) = chunk.range_response {
-                    let all = all.get_or_insert_default();
-                    all.kvs.extend(chunk.kvs);
-                    (all.header, all.more, all.count) = (chunk.header, chunk.more, chunk.count);
-                }
+                merge_chunk(all, chunk);
                 self.consumed(sockets, name, bytes);
             }
             (item, awaited) => assert!(awaited.is_none(), "{item:?} does not answer {awaited:?}"),

@@ -14,7 +14,7 @@ use super::{Awaited, ClientEvent, ClientFrame, Clients, Sockets, Timer};
 use crate::convert::{self, Shape};
 
 /// The watch ID of responses that apply to all watches of a stream.
-const TO_ALL: i64 = -1;
+pub(super) const TO_ALL: i64 = -1;
 
 #[derive(Debug)]
 pub(super) struct WatchState {

@@ -2,14 +2,11 @@
 
 use bytes::Bytes;
 use detcd::proto::{etcdserverpb as pb, raftpb, v2pb};
-use detsim_record::{
-    AlarmEntry, Blob, Call, Command, Compare, DeleteRange, MemberEntry, MembershipChange, Operator,
-    Put, Range, SortOrder, SortTarget, Target, Txn, TxnOp,
-};
+use detsim_record::{Call, Command, MemberEntry, MembershipChange};
 use prost::Message as _;
 use serde::Deserialize;
 
-use super::reply::alarm;
+use super::call::{alarm_call, delete_call, put_call, range_call, txn_call};
 
 /// A decoded entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -161,19 +158,6 @@ fn command(request: pb::InternalRaftRequest) -> Command {
     Command::Internal { what: internal(&request) }
 }
 
-fn alarm_call(request: &pb::AlarmRequest) -> Option<Call> {
-    use pb::alarm_request::AlarmAction;
-    let entry = || {
-        let alarm = alarm(request.alarm())?;
-        Some(AlarmEntry { member: request.member_id, alarm })
-    };
-    match request.action() {
-        AlarmAction::Get => Some(Call::AlarmList),
-        AlarmAction::Activate => entry().map(Call::AlarmRaise),
-        AlarmAction::Deactivate => entry().map(Call::AlarmDisarm),
-    }
-}
-
 fn internal(request: &pb::InternalRaftRequest) -> String {
     if let Some(version) = &request.cluster_version_set {
         return format!("cluster version {}", version.ver);
@@ -189,92 +173,4 @@ fn internal(request: &pb::InternalRaftRequest) -> String {
         return format!("checkpoint of {} leases", checkpoint.checkpoints.len());
     }
     "request of another service".to_owned()
-}
-
-fn put_call(put: pb::PutRequest) -> Put {
-    Put {
-        key: Blob(put.key.into()),
-        value: Blob(put.value.into()),
-        lease: put.lease,
-        prev_kv: put.prev_kv,
-        ignore_value: put.ignore_value,
-        ignore_lease: put.ignore_lease,
-    }
-}
-
-fn delete_call(delete: pb::DeleteRangeRequest) -> DeleteRange {
-    DeleteRange {
-        key: Blob(delete.key.into()),
-        range_end: Blob(delete.range_end.into()),
-        prev_kv: delete.prev_kv,
-    }
-}
-
-fn range_call(range: pb::RangeRequest) -> Range {
-    use pb::range_request as wire;
-    let sort_order = match range.sort_order() {
-        wire::SortOrder::None => SortOrder::None,
-        wire::SortOrder::Ascend => SortOrder::Ascend,
-        wire::SortOrder::Descend => SortOrder::Descend,
-    };
-    let sort_target = match range.sort_target() {
-        wire::SortTarget::Key => SortTarget::Key,
-        wire::SortTarget::Version => SortTarget::Version,
-        wire::SortTarget::Create => SortTarget::Create,
-        wire::SortTarget::Mod => SortTarget::Mod,
-        wire::SortTarget::Value => SortTarget::Value,
-    };
-    Range {
-        key: Blob(range.key.into()),
-        range_end: Blob(range.range_end.into()),
-        limit: range.limit,
-        revision: range.revision,
-        sort_order,
-        sort_target,
-        serializable: range.serializable,
-        keys_only: range.keys_only,
-        count_only: range.count_only,
-        min_mod_revision: range.min_mod_revision,
-        max_mod_revision: range.max_mod_revision,
-        min_create_revision: range.min_create_revision,
-        max_create_revision: range.max_create_revision,
-        streamed: false,
-    }
-}
-
-fn txn_call(txn: pb::TxnRequest) -> Txn {
-    Txn {
-        compare: txn.compare.into_iter().filter_map(compare).collect(),
-        success: txn.success.into_iter().filter_map(txn_op).collect(),
-        failure: txn.failure.into_iter().filter_map(txn_op).collect(),
-    }
-}
-
-fn txn_op(op: pb::RequestOp) -> Option<TxnOp> {
-    use pb::request_op::Request as Wire;
-    Some(match op.request? {
-        Wire::RequestRange(range) => TxnOp::Range(range_call(range)),
-        Wire::RequestPut(put) => TxnOp::Put(put_call(put)),
-        Wire::RequestDeleteRange(delete) => TxnOp::DeleteRange(delete_call(delete)),
-        Wire::RequestTxn(txn) => TxnOp::Txn(txn_call(*txn)),
-    })
-}
-
-fn compare(compare: pb::Compare) -> Option<Compare> {
-    use pb::compare::{CompareResult, TargetUnion};
-    let operator = match compare.result() {
-        CompareResult::Equal => Operator::Equal,
-        CompareResult::Greater => Operator::Greater,
-        CompareResult::Less => Operator::Less,
-        CompareResult::NotEqual => Operator::NotEqual,
-    };
-    let target = match compare.target_union? {
-        TargetUnion::Version(version) => Target::Version(version),
-        TargetUnion::CreateRevision(revision) => Target::Create(revision),
-        TargetUnion::ModRevision(revision) => Target::Mod(revision),
-        TargetUnion::Value(value) => Target::Value(Blob(value.into())),
-        TargetUnion::Lease(lease) => Target::Lease(lease),
-    };
-    let (key, range_end) = (Blob(compare.key.into()), Blob(compare.range_end.into()));
-    Some(Compare { key, range_end, operator, target })
 }

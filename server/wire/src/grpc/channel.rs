@@ -168,15 +168,11 @@ impl Channel {
                     }
                 }
                 Answer::Fields { stream, fields, is_last: true } => {
-                    self.end(stream, ending(&fields)?, received);
+                    self.end(stream, Ending::of_trailers(&fields)?, received);
                 }
                 Answer::Fields { .. } => {}
-                Answer::Reset { stream, code: REFUSED } => {
-                    self.end(stream, Ending::Unprocessed, received)
-                }
                 Answer::Reset { stream, code } => {
-                    let text = format!("stream terminated by RST_STREAM with error code: {code}");
-                    self.end(stream, Ending::Failed(text), received);
+                    self.end(stream, Ending::of_reset(code), received)
                 }
                 Answer::GoAway { last } => {
                     self.is_ready = false;
@@ -232,15 +228,25 @@ const MESSAGE_MAX: usize = i32::MAX as usize;
 /// `REFUSED_STREAM` (RFC 9113, section 7): the request was not processed.
 const REFUSED: u32 = 7;
 
-/// Reads the outcome of a call from its trailers.
-fn ending(fields: &[Field]) -> Result<Ending, Broken> {
-    let field = |name: &str| fields.iter().find(|field| field.name == name.as_bytes());
-    let code = field("grpc-status").ok_or(Broken("a call has no status"))?;
-    if &*code.value == b"0" {
-        return Ok(Ending::Done);
+impl Ending {
+    /// Reads the outcome of a call from its trailers.
+    pub(crate) fn of_trailers(fields: &[Field]) -> Result<Ending, Broken> {
+        let field = |name: &str| fields.iter().find(|field| field.name == name.as_bytes());
+        let code = field("grpc-status").ok_or(Broken("a call has no status"))?;
+        if &*code.value == b"0" {
+            return Ok(Ending::Done);
+        }
+        let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
+        Ok(Ending::Failed(unescaped(text)))
     }
-    let text = field("grpc-message").map_or(&b""[..], |field| &field.value);
-    Ok(Ending::Failed(unescaped(text)))
+
+    /// The outcome of a call whose stream the server has reset with this error code.
+    pub(crate) fn of_reset(code: u32) -> Ending {
+        match code {
+            REFUSED => Ending::Unprocessed,
+            _ => Ending::Failed(format!("stream terminated by RST_STREAM with error code: {code}")),
+        }
+    }
 }
 
 /// Decodes a percent-encoded string.

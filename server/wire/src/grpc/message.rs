@@ -63,7 +63,7 @@ impl From<Bytes> for Framed {
 
 /// Reassembles messages from received chunks.
 #[derive(Debug, Default)]
-pub(super) struct Messages {
+pub(crate) struct Messages {
     parts: BytesMut,
 }
 

@@ -36,6 +36,7 @@ pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
 use self::message::Framed;
+pub(crate) use self::message::Messages;
 pub use self::methods::{
     EncodedRequest, Method, Streaming, UnknownMethod, encode_message, find as find_method,
     method_paths, question, read_item,

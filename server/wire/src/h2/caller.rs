@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 use super::connection::PREFACE;
-use super::frame::{ErrorCode, HEAD_BYTES, Head, Kind, PAYLOAD_MAX, WINDOW, flag, write};
-use super::hpack::{Decoder, Encoder, Field, Fields};
+use super::frame::{ErrorCode, Kind, PAYLOAD_MAX, WINDOW, flag, write};
+use super::frames::{Broken, Frame, Frames};
+use super::hpack::{Encoder, Field, Fields};
 
 /// A connection-level window update is sent after receiving this many bytes.
 const WINDOW_UPDATE_THRESHOLD: u32 = WINDOW as u32 / 4;
@@ -49,11 +50,6 @@ pub enum Answer {
     },
 }
 
-/// A description of a protocol violation by the server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Broken(pub(crate) &'static str);
-
 /// A request whose response is not complete.
 #[derive(Debug)]
 struct OpenRequest {
@@ -67,14 +63,11 @@ struct OpenRequest {
 /// A client's connection.
 #[derive(Debug)]
 pub struct Caller {
-    decoder: Decoder,
+    frames: Frames,
     encoder: Encoder,
-    input: BytesMut,
     output: Vec<u8>,
     /// The server's SETTINGS have arrived.
     is_ready: bool,
-    /// An incomplete header block: stream id, END_STREAM flag and bytes so far.
-    block: Option<(u32, bool, Vec<u8>)>,
     requests: BTreeMap<u32, OpenRequest>,
     next: u32,
     window: i64,
@@ -92,12 +85,10 @@ impl Caller {
         settings.extend_from_slice(&window_bytes.to_be_bytes());
         write(&mut output, Kind::Settings, 0, 0, &settings);
         Caller {
-            decoder: Decoder::default(),
+            frames: Frames::default(),
             encoder: Encoder::default(),
-            input: BytesMut::new(),
             output,
             is_ready: false,
-            block: None,
             requests: BTreeMap::new(),
             next: 1,
             window: WINDOW,
@@ -159,75 +150,49 @@ impl Caller {
     ///
     /// If the server violates HTTP/2; the connection is then unusable.
     pub fn receive(&mut self, bytes: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        self.input.extend_from_slice(bytes);
-        while let Some(head) = self.input.first_chunk::<HEAD_BYTES>() {
-            let head = Head::read(head);
-            if head.length > PAYLOAD_MAX {
-                return Err(Broken("a frame is too long"));
-            }
-            if self.input.len() < HEAD_BYTES + head.length {
-                break;
-            }
-            self.input.advance(HEAD_BYTES);
-            let payload = self.input.split_to(head.length).freeze();
-            self.frame(head, payload, answers)?;
+        self.frames.input.extend_from_slice(bytes);
+        while let Some(frame) = self.frames.next()? {
+            self.frame(frame, answers)?;
         }
         Ok(())
     }
 
-    fn frame(
-        &mut self,
-        head: Head,
-        payload: Bytes,
-        answers: &mut Vec<Answer>,
-    ) -> Result<(), Broken> {
-        let (id, is_last) = (head.stream, head.has(flag::END_STREAM));
+    fn frame(&mut self, frame: Frame, answers: &mut Vec<Answer>) -> Result<(), Broken> {
+        let (head, id, is_last) = (frame.head, frame.head.stream, frame.is_last());
         if !self.is_ready && head.kind != Some(Kind::Settings) {
             return Err(Broken("the first frame is not SETTINGS"));
         }
-        if self.block.is_some() != (head.kind == Some(Kind::Continuation)) {
-            return Err(Broken("a header block is interrupted"));
-        }
         match head.kind {
-            Some(Kind::Data) => self.data(id, payload, is_last, answers),
-            Some(Kind::Headers) => {
-                self.block = Some((id, is_last, payload.to_vec()));
-                if head.has(flag::END_HEADERS) { self.fields(answers) } else { Ok(()) }
-            }
-            Some(Kind::Continuation) => {
-                let block = self.block.as_mut().expect("it was looked for");
-                block.2.extend_from_slice(&payload);
-                if head.has(flag::END_HEADERS) { self.fields(answers) } else { Ok(()) }
+            Some(Kind::Data) => self.data(id, frame.payload, is_last, answers)?,
+            Some(Kind::Headers) if self.is_awaited(id, is_last) => {
+                answers.push(Answer::Fields { stream: id, fields: frame.fields, is_last });
             }
             Some(Kind::ResetStream) => {
-                let code = number(&payload)?;
+                let code = frame.number()?;
                 if self.requests.remove(&id).is_some() {
                     answers.push(Answer::Reset { stream: id, code });
                 }
-                Ok(())
             }
-            Some(Kind::Settings) if !head.has(flag::ACK) => self.settings(&payload, answers),
+            Some(Kind::Settings) if !head.has(flag::ACK) => {
+                self.settings(&frame.payload, answers)?
+            }
             Some(Kind::Ping) if !head.has(flag::ACK) => {
-                write(&mut self.output, Kind::Ping, flag::ACK, 0, &payload);
-                Ok(())
+                write(&mut self.output, Kind::Ping, flag::ACK, 0, &frame.payload);
             }
-            Some(Kind::GoAway) => {
-                answers.push(Answer::GoAway { last: number(&payload)? });
-                Ok(())
-            }
+            Some(Kind::GoAway) => answers.push(Answer::GoAway { last: frame.number()? }),
             Some(Kind::WindowUpdate) => {
-                let more = i64::from(number(&payload)?);
+                let more = i64::from(frame.number()?);
                 match self.requests.get_mut(&id) {
                     Some(request) => request.window += more,
                     None if id == 0 => self.window += more,
                     None => {}
                 }
                 self.flush();
-                Ok(())
             }
-            Some(Kind::PushPromise) => Err(Broken("unexpected PUSH_PROMISE")),
-            Some(Kind::Settings | Kind::Ping | Kind::Priority) | None => Ok(()),
+            Some(Kind::PushPromise) => return Err(Broken("unexpected PUSH_PROMISE")),
+            _ => {}
         }
+        Ok(())
     }
 
     fn data(
@@ -254,17 +219,6 @@ impl Caller {
     /// Whether a stream is still open. Removes it if `is_last` is set.
     fn is_awaited(&mut self, id: u32, is_last: bool) -> bool {
         if is_last { self.requests.remove(&id).is_some() } else { self.requests.contains_key(&id) }
-    }
-
-    fn fields(&mut self, answers: &mut Vec<Answer>) -> Result<(), Broken> {
-        let (stream, is_last, block) = self.block.take().expect("a header block has just ended");
-        let mut fields = Vec::new();
-        let read = self.decoder.decode(&block, usize::MAX, &mut fields);
-        read.map_err(|_| Broken("header fields cannot be read"))?;
-        if self.is_awaited(stream, is_last) {
-            answers.push(Answer::Fields { stream, fields, is_last });
-        }
-        Ok(())
     }
 
     fn settings(&mut self, payload: &[u8], answers: &mut Vec<Answer>) -> Result<(), Broken> {
@@ -311,10 +265,4 @@ impl Caller {
             }
         }
     }
-}
-
-/// Reads the 31-bit integer at the start of a payload.
-fn number(payload: &[u8]) -> Result<u32, Broken> {
-    let number = payload.first_chunk().ok_or(Broken("a frame is too short"))?;
-    Ok(u32::from_be_bytes(*number) & 0x7fff_ffff)
 }

@@ -79,7 +79,7 @@ pub(crate) mod flag {
 
 /// A frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(crate) struct Head {
     pub length: usize,
     /// `None` for unknown frame types, which are ignored.
     pub kind: Option<Kind>,

@@ -7,6 +7,7 @@ mod caller;
 mod connection;
 mod event;
 mod frame;
+mod frames;
 mod hpack;
 mod huffman;
 mod request;
@@ -17,9 +18,12 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{Answer, Broken, Caller};
+pub use caller::{Answer, Caller};
 pub use connection::{Connection, PREFACE};
 pub use event::{Event, Limits};
 pub use frame::ErrorCode;
+pub(crate) use frame::Kind;
+pub use frames::Broken;
+pub(crate) use frames::{Frame, Frames};
 pub use hpack::{Field, Fields};
 pub use request::Head;

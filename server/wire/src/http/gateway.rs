@@ -24,7 +24,7 @@ const MESSAGES_MAX: usize = 10_000;
 
 /// A method exposed by the gateway.
 #[derive(Clone, Debug)]
-pub(super) struct Gateway {
+pub(crate) struct Gateway {
     /// The gRPC method path.
     pub method: &'static str,
     input: MessageDescriptor,
@@ -50,16 +50,13 @@ impl Gateway {
     pub fn read(&self, body: &[u8]) -> Result<Vec<Bytes>, Status> {
         let refuse =
             |error: serde_json::Error| Status::new(Code::InvalidArgument, error.to_string());
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
         let mut messages = Vec::new();
         for value in serde_json::Deserializer::from_slice(body).into_iter::<Value>() {
             let value = value.map_err(refuse)?;
             if messages.len() == MESSAGES_MAX {
                 return Err(Status::new(Code::InvalidArgument, "too many messages in a body"));
             }
-            let message =
-                DynamicMessage::deserialize_with_options(self.input.clone(), value, &options);
-            messages.push(message.map_err(refuse)?.encode_to_vec().into());
+            messages.push(self.request(value).map_err(refuse)?);
         }
         if messages.is_empty() {
             messages.push(Bytes::new());
@@ -67,10 +64,26 @@ impl Gateway {
         Ok(messages)
     }
 
+    /// Converts a JSON request to protobuf.
+    pub(crate) fn request(&self, value: Value) -> serde_json::Result<Bytes> {
+        protobuf(&self.input, value)
+    }
+
+    /// Converts a JSON response to protobuf.
+    pub(crate) fn response(&self, value: Value) -> serde_json::Result<Bytes> {
+        protobuf(&self.output, value)
+    }
+
     /// Converts a protobuf response to JSON.
     pub fn write(&self, message: Bytes) -> String {
         json(&self.output, message)
     }
+}
+
+fn protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
+    let message = DynamicMessage::deserialize_with_options(kind.clone(), value, &options)?;
+    Ok(message.encode_to_vec().into())
 }
 
 /// Converts a protobuf message of type `kind` to JSON.

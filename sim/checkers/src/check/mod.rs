@@ -142,12 +142,17 @@ impl Cluster {
     ) -> Cluster {
         let health = Health::of(own.0, own.1, selection.withheld());
         let mut cluster = Cluster { linear: OnceCell::new(), reports: BTreeMap::new() };
+        let unread = own.0.apps.iter().find_map(|app| {
+            let (name, why) = (own.0.app_name(app), app.unread.as_ref()?);
+            Some(format!("anything, since a connection of {name} cannot be read: {why}"))
+        });
+        let unknown = unread.or(unknown.map(|why| format!("its initial state: {why}")));
         for checker in Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)) {
-            let report = match unknown.filter(|_| checker.needs_initial_state()) {
+            let report = match unknown.as_ref().filter(|_| checker.needs_all_writes()) {
                 None => cluster.judge(checker, (own, whole), selection, &health),
                 Some(why) => {
                     let mut report = Report::new(checker);
-                    report.not_checked(format!("its initial state: {why}"));
+                    report.not_checked(why);
                     Some(report.finish())
                 }
             };

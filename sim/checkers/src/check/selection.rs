@@ -82,8 +82,9 @@ impl Checker {
         matches!(self, Log | Responsiveness | Raft | Membership | Resources)
     }
 
-    /// Whether the checker needs a restored cluster's initial state.
-    pub(super) fn needs_initial_state(self) -> bool {
+    /// Whether the checker must know every write: those that a restored cluster has inherited, and
+    /// those of applications.
+    pub(super) fn needs_all_writes(self) -> bool {
         !matches!(
             self,
             Checker::Headers

@@ -4,6 +4,7 @@
 //! A run is a function of (world, script, seed): all randomness comes from the seed's named
 //! streams, and the runner reads only the world's clock.
 
+mod apps;
 mod branches;
 mod converge;
 mod exits;

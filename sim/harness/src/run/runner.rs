@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use detsim_record::{Finding, History, MemberIndex, MemberName, OpId, Severity, Time};
 
+use super::apps::AppCalls;
 use super::faults::actions::Faults;
 use super::faults::active_faults::ActiveFaults;
 use super::faults::detached::PendingRequest;
@@ -97,6 +98,7 @@ pub struct Runner<'w> {
     pub(super) is_config_doubtful: bool,
     pub(super) history: History,
     pub(super) traffic: Traffic,
+    pub(super) app_calls: AppCalls,
     /// The key prefixes of the workloads that write each element once.
     prefixes: BTreeSet<String>,
     pub(super) faults: Faults,
@@ -135,7 +137,7 @@ pub struct Runner<'w> {
     pub(super) checked: Vec<String>,
     pub(super) not_checked: Vec<String>,
     /// How much the run keeps in memory.
-    kept: MemoryUsage,
+    pub(super) kept: MemoryUsage,
 }
 
 impl<'w> Runner<'w> {
@@ -156,6 +158,7 @@ impl<'w> Runner<'w> {
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
             branches: Vec::new(),
             traffic: Traffic::new(options.client_timeout()),
+            app_calls: AppCalls::default(),
             prefixes: BTreeSet::new(),
             options,
             streams_ranges: false,
@@ -485,6 +488,7 @@ impl<'w> Runner<'w> {
                 let (traffic, mut context) = self.traffic();
                 traffic.watched(op, message, &mut context);
             }
+            WorldEvent::App { host, event } => self.app_event(host, event),
             WorldEvent::Exited { member, exit } => self.exited(member, &exit)?,
             WorldEvent::Restored { member, result } => self.restored(member, result),
             WorldEvent::Crashed { member } if self.restore_crashed(member) => {}

@@ -153,6 +153,11 @@ impl Traffic {
         invoke(&mut self.client_table, context, Owner::Fault, client, member, call, timeout)
     }
 
+    /// A client that no operation has had.
+    pub fn new_client(&mut self) -> ClientId {
+        self.client_table.new_client()
+    }
+
     /// Gives the script a new client id.
     pub fn renew_script(&mut self) {
         self.script = self.client_table.new_client();

@@ -1,4 +1,5 @@
-//! Which operation proposed each entry of a log that was read from real servers' WALs.
+//! Which operation proposed each entry of a log that was read from real servers' WALs, and in any
+//! log, which entries are those of applications.
 //!
 //! Clients never learn their requests' IDs, so entries are matched by content. Among equal requests
 //! that were invoked in time, an entry goes to one whose outcome is the model's: the one that
@@ -16,13 +17,16 @@ use super::generations::{Owners, origin};
 use super::replay::Replay;
 use crate::model::{Answer, Model, Refusal};
 
-/// Gives the entries of an inferred log their operations, and tells expiries from revocations.
+/// Gives entries the operations that the world could not, and tells expiries from revocations.
 pub fn attribute_entries(history: &History, internals: &mut Internals) {
-    if !internals.is_inferred {
+    if !internals.is_inferred && history.apps.is_empty() {
         return;
     }
     let mut logs: BTreeMap<(usize, u64), Vec<Committed>> = BTreeMap::new();
-    for entry in std::mem::take(&mut internals.committed) {
+    for mut entry in std::mem::take(&mut internals.committed) {
+        if let Command::LeaseExpired { id } = entry.command {
+            entry.command = Command::Client(Call::LeaseRevoke { id });
+        }
         logs.entry((entry.generation, entry.cluster)).or_default().push(entry);
     }
     let owners = Owners::of(history, None);
@@ -38,6 +42,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         let is_candidate = |it: &&Operation| {
             let is_own = |at| owners.member(it.member, at) == generation;
             is_logged(&it.call)
+                && is_unattributed(history, internals, it)
                 && !taken.contains(&it.id)
                 && (is_own(it.invoked) || is_own(it.completed))
         };
@@ -46,7 +51,7 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             matching
                 .free
                 .extend(std::iter::from_fn(|| coming.next_if(|it| it.invoked <= entry.at)));
-            entry.op = matching.apply(entry);
+            entry.op = matching.apply(entry).or(entry.op);
         }
         log.iter_mut().filter(|it| it.op.is_none()).for_each(|it| matching.settle(it));
         taken.extend(log.iter().filter_map(|entry| entry.op));
@@ -54,13 +59,18 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
     }
 }
 
-/// Why an inferred log may contradict a correct history, if it may.
+/// Whether the world cannot tell which entry is an operation's.
+fn is_unattributed(history: &History, internals: &Internals, operation: &Operation) -> bool {
+    internals.is_inferred || history.app_of(operation.client).is_some()
+}
+
+/// Why entries that were matched by content may contradict a correct history, if they may.
 pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
-    if !internals.is_inferred {
-        None
-    } else if uses_authentication(history) {
+    let mut matched =
+        history.operations.iter().filter(|it| is_unattributed(history, internals, it));
+    if matched.clone().next().is_some() && uses_authentication(history) {
         Some("no WAL shows which entries were denied permission")
-    } else if history.operations.iter().any(|it| concurrency::requested(it).is_some()) {
+    } else if matched.any(|it| concurrency::requested(it).is_some()) {
         Some("no WAL shows for whom the lock and election services wrote")
     } else {
         None
@@ -119,7 +129,7 @@ impl Matching<'_> {
     fn apply(&mut self, entry: &Committed) -> Option<OpId> {
         let mark = self.model.mark();
         let result = self.replay.apply(&mut self.model, entry);
-        let Command::Client(call) = &entry.command else { return None };
+        let (Command::Client(call), None) = (&entry.command, entry.op) else { return None };
         let equal = self.free.iter().enumerate().filter(|(_, it)| is_same_request(call, &it.call));
         let rank = |(at, it): (usize, &&Operation)| {
             // A grant that leaves the ID to the server can still take an entry with any ID.

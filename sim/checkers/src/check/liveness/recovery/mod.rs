@@ -87,7 +87,7 @@ fn operations(
     // Computed only after a quota error, because it scans the whole history.
     let space = LazyCell::new(|| SpaceEstimate::of(history, internals));
     let may_be_full = |at: Time| space.bytes_at(at) >= history.settings.quota_bytes;
-    for operation in &history.operations {
+    for operation in history.own_operations() {
         let Operation { call, invoked, completed, .. } = operation;
         let (Some(outcome), Some(_)) = (&operation.outcome, health.bounds.response(call)) else {
             continue;
@@ -162,7 +162,7 @@ impl Recovery<'_> {
     /// end within the period.
     fn unanswered(&self, report: &mut Report) {
         let (QuietPeriod { healed, until, .. }, bounds) = (self.period, &self.health.bounds);
-        for operation in &self.history.operations {
+        for operation in self.history.own_operations() {
             let Operation { call, invoked, completed, member, .. } = operation;
             let is_early = *invoked < self.due;
             let is_open = if is_early { completed > until } else { invoked <= until };
@@ -190,7 +190,7 @@ impl Recovery<'_> {
 
     /// Notes the survivors that nobody asked anything.
     fn unasked(&self, report: &mut Report) {
-        let operations = self.history.operations.iter();
+        let operations = self.history.own_operations();
         let due = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
         let requested: BTreeSet<MemberIndex> = due.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {

@@ -33,6 +33,12 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Responsiveness);
     refusals(history, health, &mut report);
+    if !history.apps.is_empty() {
+        report.not_checked(
+            "how soon applications get answers and events: they set their own deadlines, and read \
+             at their own pace",
+        );
+    }
     let Some(internals) = internals else {
         report.not_checked("answers: who leads, because the world shows no internals");
         return report.finish();
@@ -41,7 +47,7 @@ pub(in crate::check) fn check(
         report.not_checked("answers: who votes, because the WALs show no single, complete log");
         return report.finish();
     }
-    for operation in &history.operations {
+    for operation in history.own_operations() {
         let Some(usual) = health.bounds.response(&operation.call) else { continue };
         let (due, cause) = deadline(operation, usual, health);
         let ended = operation.completed.min(history.ended);

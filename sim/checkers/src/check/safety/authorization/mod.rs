@@ -52,13 +52,15 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         return report.finish();
     }
     let authorization = Authorization::of(history, health);
-    history.operations.iter().for_each(|operation| authorization.judge(operation, &mut report));
+    history.own_operations().for_each(|operation| authorization.judge(operation, &mut report));
     for watched in &history.watched {
-        authorization.judge_cancellation(
-            &history.operations[watched.op.0 as usize],
-            watched,
-            &mut report,
-        );
+        let watch = &history.operations[watched.op.0 as usize];
+        if history.app_of(watch.client).is_none() {
+            authorization.judge_cancellation(watch, watched, &mut report);
+        }
+    }
+    if !history.apps.is_empty() {
+        report.not_checked("permissions of applications: the history does not have their tokens");
     }
     report.summarize("not-allowed", "served operations checked against their users' permissions");
     report.summarize("denied", "denials checked against their users' permissions");

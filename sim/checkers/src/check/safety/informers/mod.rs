@@ -79,10 +79,10 @@ fn is_certain(timeline: &Timeline, history: &History) -> bool {
     }
 }
 
-/// The operations of each client that watches.
+/// The operations of each client that watches. An application's do not tell its caches apart.
 fn informers(history: &History) -> BTreeMap<ClientId, Vec<&Operation>> {
     let watches = |operation: &&Operation| matches!(operation.call, Call::Watch(_));
-    let watching = history.operations.iter().filter(watches).map(|operation| operation.client);
+    let watching = history.own_operations().filter(watches).map(|operation| operation.client);
     let mut by_client: BTreeMap<ClientId, Vec<&Operation>> =
         watching.map(|client| (client, Vec::new())).collect();
     for operation in &history.operations {

@@ -22,6 +22,7 @@ pub(in crate::check) struct Due {
 
 /// The deadlines of a history's watches.
 pub(in crate::check) struct Deliveries<'a> {
+    history: &'a History,
     health: &'a Health<'a>,
     acknowledged: Acknowledged,
     /// The watches of each shared stream, by member and stream.
@@ -37,19 +38,22 @@ struct Stream {
 }
 
 impl<'a> Deliveries<'a> {
-    pub fn of(history: &History, health: &'a Health<'a>) -> Deliveries<'a> {
+    pub fn of(history: &'a History, health: &'a Health<'a>) -> Deliveries<'a> {
         let mut streams: BTreeMap<(MemberIndex, u32), Stream> = BTreeMap::new();
         for (operation, watch) in watches(history).filter(|(_, watch)| watch.stream > 0) {
             let stream = streams.entry((operation.member, watch.stream)).or_default();
             stream.is_slow |= watch.drain_bytes_per_s > 0;
             stream.start_revision = stream.start_revision.max(watch.start_revision);
         }
-        Deliveries { health, acknowledged: Acknowledged::of(history), streams }
+        Deliveries { history, health, acknowledged: Acknowledged::of(history), streams }
     }
 
     /// A watch's deadline in each quiet period in which it was open for a whole recovery bound, or
-    /// why it has none. There is at least one item.
+    /// why it has none. Only the watch of an application has no item.
     pub fn of_watch(&self, operation: &Operation, watch: &Watch) -> Vec<Result<Due, Exemption>> {
+        if self.history.app_of(operation.client).is_some() {
+            return Vec::new();
+        }
         let within = self.health.bounds.recovery();
         let due = |period: &QuietPeriod| {
             let until = operation.completed.min(period.until);

@@ -82,7 +82,8 @@ pub(in crate::check) fn check(
         let slow = deliveries.slow_reader(operation, watch);
         let has_ended =
             |leaders: &Leaders<'_>| leaders.check((operation, watch), received, slow, &mut report);
-        ended += usize::from(leaders.as_ref().is_some_and(has_ended));
+        let is_own = history.app_of(operation.client).is_none();
+        ended += usize::from(is_own && leaders.as_ref().is_some_and(has_ended));
     }
     report.checked(rules::WATCHES, watches.len(), "watches");
     let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();

@@ -1,0 +1,151 @@
+//! The JSON gateway over HTTP/1. Calls are numbered in the order of their requests, and are
+//! answered in that order.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, Bytes, BytesMut};
+use detcd::config::CompatVersion;
+use serde_json::Value;
+
+use super::{Captured, Events, Opaque};
+use crate::grpc::{Ending, find_method};
+use crate::h1::{Head, Reader, Start};
+use crate::http::Gateway;
+
+#[derive(Debug)]
+pub struct GatewayCapture {
+    requests: Direction,
+    responses: Direction,
+    /// The requests whose responses are not complete.
+    unanswered: VecDeque<Call>,
+    /// The last request, and whether its body has had a message.
+    last: (Call, bool),
+    /// The status of the current response.
+    status: u16,
+}
+
+/// A request with its number, and its method unless it is for something like `/health`.
+#[derive(Clone, Debug, Default)]
+struct Call(u32, Option<Gateway>);
+
+#[derive(Debug)]
+struct Direction {
+    reader: Reader,
+    input: BytesMut,
+    /// What has come of the current body, less its complete JSON values.
+    body: BytesMut,
+}
+
+impl Default for GatewayCapture {
+    fn default() -> GatewayCapture {
+        let of = |reader| Direction { reader, input: BytesMut::new(), body: BytesMut::new() };
+        let (requests, responses) = (of(Reader::of_requests()), of(Reader::of_responses()));
+        let (unanswered, last, status) = Default::default();
+        GatewayCapture { requests, responses, unanswered, last, status }
+    }
+}
+
+impl Direction {
+    /// The JSON values that have come of a body, and whether that has ended. What is not JSON, such
+    /// as the text of a refusal, stays in `body`.
+    fn values(&mut self) -> Result<(Vec<Value>, bool), Opaque> {
+        let (part, is_whole) = self.reader.part(&mut self.input)?;
+        self.body.extend_from_slice(&part);
+        let mut stream = serde_json::Deserializer::from_slice(&self.body).into_iter::<Value>();
+        let values = stream.by_ref().map_while(Result::ok).collect();
+        let read = stream.byte_offset();
+        self.body.advance(read);
+        Ok((values, is_whole))
+    }
+
+    /// The head of the next message, if the last one is over and that has come.
+    fn head(&mut self) -> Result<Option<Head>, Opaque> {
+        self.body.clear();
+        Ok(self.reader.begun(&mut self.input)?.cloned())
+    }
+}
+
+impl GatewayCapture {
+    pub fn sent(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
+        self.requests.input.extend_from_slice(bytes);
+        loop {
+            if !self.requests.reader.is_in_body() {
+                let Some(head) = self.requests.head()? else { return Ok(()) };
+                self.begin(&head, events)?;
+            }
+            let (values, is_whole) = self.requests.values()?;
+            if let (Call(number, Some(gateway)), has_message) = &mut self.last {
+                for value in values {
+                    events.push((*number, Captured::Request(decoded(gateway.request(value))?)));
+                    *has_message = true;
+                }
+                if is_whole && !*has_message && self.requests.body.trim_ascii().is_empty() {
+                    events.push((*number, Captured::Request(Bytes::new())));
+                }
+            }
+            if !is_whole {
+                return Ok(());
+            }
+        }
+    }
+
+    fn begin(&mut self, head: &Head, events: &mut Events) -> Result<(), Opaque> {
+        if head.websocket_key().is_some() {
+            return Err(Opaque::WebSocket);
+        }
+        let call = Call(self.last.0.0 + 1, Gateway::find(head.path()));
+        if let Some(Ok(method)) =
+            call.1.as_ref().map(|it| find_method(it.method, CompatVersion::V3_7))
+        {
+            let requires_leader = head.field("grpc-metadata-hasleader") == Some("true");
+            events.push((call.0, Captured::Began(method, requires_leader)));
+        }
+        self.unanswered.push_back(call.clone());
+        self.last = (call, false);
+        Ok(())
+    }
+
+    pub fn received(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
+        self.responses.input.extend_from_slice(bytes);
+        loop {
+            if !self.responses.reader.is_in_body() {
+                let Some(head) = self.responses.head()? else { return Ok(()) };
+                let Start::Response { status } = head.start else { unreachable!("it reads those") };
+                self.status = status;
+            }
+            let (values, is_whole) = self.responses.values()?;
+            if let Some(Call(number, Some(gateway))) = self.unanswered.front() {
+                for value in values {
+                    events.push((*number, answer(gateway, self.status, value)?));
+                }
+            }
+            if !is_whole {
+                return Ok(());
+            }
+            if let Some(Call(number, _)) = self.unanswered.pop_front_if(|_| self.status >= 200) {
+                let ending = match self.status {
+                    200 => Ending::Done,
+                    status => Ending::Failed(format!("HTTP status {status}")),
+                };
+                events.push((number, Captured::Ended(ending)));
+            }
+        }
+    }
+}
+
+/// A JSON value of a response: a message or an error, which streams wrap in another object.
+fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, Opaque> {
+    let error = if status == 200 { &value["error"]["message"] } else { &value["message"] };
+    if let Some(text) = error.as_str().or(value["error"]["message"].as_str()) {
+        return Ok(Captured::Ended(Ending::Failed(text.to_owned())));
+    }
+    if status != 200 {
+        return Ok(Captured::Ended(Ending::Failed(value.to_string())));
+    }
+    let message = value.get_mut("result").map(Value::take).unwrap_or(value);
+    decoded(gateway.response(message)).map(Captured::Response)
+}
+
+fn decoded(message: serde_json::Result<Bytes>) -> Result<Bytes, Opaque> {
+    message.map_err(|error| Opaque::Message(error.to_string()))
+}

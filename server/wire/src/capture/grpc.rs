@@ -1,0 +1,92 @@
+//! gRPC over HTTP/2. A call's number is that of its stream.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use detcd::config::CompatVersion;
+
+use super::{Captured, Events, Opaque};
+use crate::grpc::{Ending, Messages, find_method, method_for_path};
+use crate::h2::{Frame, Frames, Kind};
+
+#[derive(Debug, Default)]
+pub struct GrpcCapture {
+    requests: Frames,
+    responses: Frames,
+    /// The incomplete request and response of each open call.
+    calls: BTreeMap<u32, (Messages, Messages)>,
+}
+
+impl GrpcCapture {
+    pub fn sent(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
+        self.requests.input.extend_from_slice(bytes);
+        while let Some(frame) = self.requests.next()? {
+            let stream = frame.head.stream;
+            match (frame.head.kind, self.calls.get_mut(&stream)) {
+                (Some(Kind::Headers), None) => self.begin(&frame, events)?,
+                (Some(Kind::Data), Some((messages, _))) => {
+                    let each = |message| (stream, Captured::Request(message));
+                    events.extend(whole(messages, frame.payload)?.into_iter().map(each));
+                }
+                (Some(Kind::ResetStream), Some(_)) => self.end(stream, Captured::Cancelled, events),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, frame: &Frame, events: &mut Events) -> Result<(), Opaque> {
+        let field = |name: &str| frame.fields.iter().find(|it| it.name == name.as_bytes());
+        let text = |name| field(name).and_then(|it| str::from_utf8(&it.value).ok());
+        let path = text(":path").unwrap_or_default();
+        if method_for_path(path).is_some() {
+            return Err(Opaque::JsonOverHttp2);
+        }
+        if let Ok(method) = find_method(path, CompatVersion::V3_7) {
+            let requires_leader = text("hasleader") == Some("true");
+            self.calls.insert(frame.head.stream, Default::default());
+            events.push((frame.head.stream, Captured::Began(method, requires_leader)));
+        }
+        Ok(())
+    }
+
+    pub fn received(&mut self, bytes: &[u8], events: &mut Events) -> Result<(), Opaque> {
+        self.responses.input.extend_from_slice(bytes);
+        while let Some(frame) = self.responses.next()? {
+            let stream = frame.head.stream;
+            match (frame.head.kind, self.calls.get_mut(&stream)) {
+                (Some(Kind::Headers), Some(_)) if frame.is_last() => {
+                    self.end(stream, Captured::Ended(Ending::of_trailers(&frame.fields)?), events);
+                }
+                (Some(Kind::Data), Some((_, messages))) => {
+                    let each = |message| (stream, Captured::Response(message));
+                    events.extend(whole(messages, frame.payload)?.into_iter().map(each));
+                }
+                (Some(Kind::ResetStream), Some(_)) => {
+                    self.end(stream, Captured::Ended(Ending::of_reset(frame.number()?)), events);
+                }
+                (Some(Kind::GoAway), _) => {
+                    let unheard = self.calls.split_off(&(frame.number()? + 1)).into_keys();
+                    events.extend(unheard.map(|it| (it, Captured::Ended(Ending::Unprocessed))));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, stream: u32, how: Captured, events: &mut Events) {
+        self.calls.remove(&stream);
+        events.push((stream, how));
+    }
+}
+
+/// The messages that a frame's data completes.
+fn whole(messages: &mut Messages, data: Bytes) -> Result<Vec<Bytes>, Opaque> {
+    let mut all = Vec::from_iter(messages.push(data));
+    let unreadable = |status: crate::grpc::Status| Opaque::Message(status.message.into());
+    while let Some(message) = messages.next(i32::MAX as usize).map_err(unreadable)? {
+        all.push(message);
+    }
+    Ok(all)
+}

@@ -1,0 +1,85 @@
+//! Splits one direction of a connection into frames, and decodes its header blocks.
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::frame::{HEAD_BYTES, Head, Kind, PAYLOAD_MAX, flag};
+use super::hpack::{Decoder, Field};
+
+/// The stream dependency and the weight in a HEADERS frame (section 6.2).
+const PRIORITY_BYTES: usize = 5;
+
+/// A description of a protocol violation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Broken(pub(crate) &'static str);
+
+/// A frame without its padding. That of a header block has the head of its HEADERS frame.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub head: Head,
+    pub payload: Bytes,
+    pub fields: Vec<Field>,
+}
+
+impl Frame {
+    /// Whether a frame of data or of headers ends its stream.
+    pub fn is_last(&self) -> bool {
+        self.head.has(flag::END_STREAM)
+    }
+
+    /// The 31-bit integer at the start of the payload.
+    pub fn number(&self) -> Result<u32, Broken> {
+        let number = self.payload.first_chunk().ok_or(Broken("a frame is too short"))?;
+        Ok(u32::from_be_bytes(*number) & 0x7fff_ffff)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Frames {
+    /// Bytes that are not yet part of a frame.
+    pub input: BytesMut,
+    decoder: Decoder,
+    /// An incomplete header block.
+    block: Option<(Head, Vec<u8>)>,
+}
+
+impl Frames {
+    /// The next frame or whole header block, if the input has it.
+    pub fn next(&mut self) -> Result<Option<Frame>, Broken> {
+        while let Some(head) = self.input.first_chunk::<HEAD_BYTES>().map(Head::read) {
+            if head.length > PAYLOAD_MAX {
+                return Err(Broken("a frame is too long"));
+            }
+            if self.input.len() < HEAD_BYTES + head.length {
+                break;
+            }
+            self.input.advance(HEAD_BYTES);
+            let payload = content(head, self.input.split_to(head.length).freeze());
+            let payload = payload.ok_or(Broken("a frame is too short"))?;
+            if self.block.is_some() != (head.kind == Some(Kind::Continuation)) {
+                return Err(Broken("a header block is interrupted"));
+            }
+            if !matches!(head.kind, Some(Kind::Headers | Kind::Continuation)) {
+                return Ok(Some(Frame { head, payload, fields: Vec::new() }));
+            }
+            self.block.get_or_insert((head, Vec::new())).1.extend_from_slice(&payload);
+            if let Some((head, block)) = self.block.take_if(|_| head.has(flag::END_HEADERS)) {
+                let mut fields = Vec::new();
+                let read = self.decoder.decode(&block, usize::MAX, &mut fields);
+                read.map_err(|_| Broken("header fields cannot be read"))?;
+                return Ok(Some(Frame { head, payload: Bytes::new(), fields }));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A payload without its padding and its priority; `None` if it is too short for them.
+fn content(head: Head, payload: Bytes) -> Option<Bytes> {
+    let is_headers = head.kind == Some(Kind::Headers);
+    let is_padded = head.has(flag::PADDED) && (is_headers || head.kind == Some(Kind::Data));
+    let priority = if is_headers && head.has(flag::PRIORITY) { PRIORITY_BYTES } else { 0 };
+    let padding = if is_padded { usize::from(*payload.first()?) } else { 0 };
+    let (start, end) = (usize::from(is_padded) + priority, payload.len().checked_sub(padding)?);
+    (start <= end).then(|| payload.slice(start..end))
+}

@@ -1,0 +1,59 @@
+//! Applications: enters their calls into the history.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{App, ClientId, MemberIndex, OpId, Operation, Outcome, Time, Watched};
+
+use super::runner::Runner;
+use crate::world::{AppEvent, CallId};
+
+/// The calls of applications that are under way.
+#[derive(Debug, Default)]
+pub struct AppCalls {
+    open: BTreeMap<CallId, OpId>,
+    /// The clients that have no operation, by their index in `History::apps`. A client is
+    /// sequential, and is retired after an unknown outcome.
+    idle: BTreeMap<usize, BTreeSet<ClientId>>,
+}
+
+impl Runner<'_> {
+    /// The index in `History::apps` of the application on a host.
+    pub(super) fn app_index(&mut self, host: Option<MemberIndex>) -> usize {
+        let apps = &mut self.history.apps;
+        apps.iter().position(|app| app.host == host).unwrap_or_else(|| {
+            apps.push(App { host, ..App::default() });
+            apps.len() - 1
+        })
+    }
+
+    pub(super) fn app_event(&mut self, host: Option<MemberIndex>, event: AppEvent) {
+        let (index, now) = (self.app_index(host), self.world.now());
+        let (history, AppCalls { open, idle }) = (&mut self.history, &mut self.app_calls);
+        let (app, idle) = (&mut history.apps[index], idle.entry(index).or_default());
+        match event {
+            AppEvent::Invoked(name, member, call) => {
+                let client = idle.pop_first().unwrap_or_else(|| self.traffic.new_client());
+                app.clients.insert(client);
+                let id = OpId(history.operations.len().try_into().expect("fewer than 4 billion"));
+                let (invoked, completed, outcome) = (now, Time::NEVER, None);
+                let operation = Operation { id, client, member, invoked, call, completed, outcome };
+                history.operations.push(operation);
+                open.insert(name, id);
+            }
+            AppEvent::Completed(name, outcome) => {
+                let op = open.remove(&name).expect("a call completes once");
+                let operation = &mut history.operations[op.0 as usize];
+                if !matches!(outcome, Outcome::Unknown(_)) {
+                    idle.insert(operation.client);
+                }
+                self.kept.answered(&outcome);
+                (operation.completed, operation.outcome) = (now, Some(outcome));
+            }
+            AppEvent::Watched(name, message) => {
+                self.kept.watched(&message);
+                history.watched.push(Watched { op: open[&name], at: now, message });
+            }
+            AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
+        }
+    }
+}

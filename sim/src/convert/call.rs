@@ -1,0 +1,250 @@
+//! Converts etcd requests to calls.
+
+use detcd::api::{AuthRequest, Request};
+use detcd::proto::authpb::permission::Type;
+use detcd::proto::{etcdserverpb as pb, v3electionpb};
+use detsim_record::{
+    AlarmEntry, AuthCall, Blob, Call, Compare, ConcurrencyCall, Contender, DeleteRange,
+    DowngradeAction, Operator, Put, Range, Right, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
+};
+
+use super::reply::alarm;
+
+/// A request may change the cluster's state, and no [`Call`] stands for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it {0}")]
+pub struct Inexpressible(&'static str);
+
+/// The call that a unary request makes; `None` for a read that no checker knows.
+///
+/// # Errors
+///
+/// If it is a write that a history cannot hold.
+pub fn call(request: Request) -> Result<Option<Call>, Inexpressible> {
+    let concurrency = |call| Call::Concurrency(Box::new(call));
+    Ok(Some(match request {
+        Request::Range(range) => Call::Range(range_call(range)),
+        Request::Put(put) => Call::Put(put_call(put)),
+        Request::DeleteRange(delete) => Call::DeleteRange(delete_call(delete)),
+        Request::Txn(txn) => Call::Txn(Box::new(txn_call(txn))),
+        Request::Compact(it) => Call::Compact { revision: it.revision, physical: it.physical },
+        Request::LeaseGrant(it) => Call::LeaseGrant { id: it.id, ttl_s: it.ttl },
+        Request::LeaseRevoke(it) => Call::LeaseRevoke { id: it.id },
+        Request::LeaseTimeToLive(it) => Call::LeaseTimeToLive { id: it.id, keys: it.keys },
+        Request::LeaseLeases(_) => Call::LeaseLeases,
+        Request::MemberAdd(it) => {
+            Call::MemberAdd { peer_urls: it.peer_ur_ls, is_learner: it.is_learner }
+        }
+        Request::MemberRemove(it) => Call::MemberRemove { id: it.id },
+        Request::MemberUpdate(it) => Call::MemberUpdate { id: it.id, peer_urls: it.peer_ur_ls },
+        Request::MemberPromote(it) => Call::MemberPromote { id: it.id },
+        Request::MemberList(it) => Call::MemberList { linearizable: it.linearizable },
+        Request::MoveLeader(it) => Call::MoveLeader { target: it.target_id },
+        Request::Status(_) => Call::Status,
+        Request::HashKv(it) => Call::HashKv { revision: it.revision },
+        Request::Hash(_) => return Ok(None),
+        Request::Alarm(it) => return Ok(alarm_call(&it)),
+        Request::Defragment(_) => Call::Defragment,
+        Request::Downgrade(it) => {
+            use DowngradeAction::{Cancel, Enable, Validate};
+            let action = [Enable, Cancel].into_iter().find(|known| *known as i32 == it.action);
+            Call::Downgrade { action: action.unwrap_or(Validate), version: it.version }
+        }
+        Request::Authenticate(it) => Call::Authenticate { user: it.name, password: it.password },
+        Request::Auth(it) => return Ok(auth_call(*it).map(|call| Call::Auth(Box::new(call)))),
+        Request::Lock(it) => concurrency(ConcurrencyCall::Lock(contender(it.name, it.lease)?)),
+        Request::Unlock(it) => concurrency(ConcurrencyCall::Unlock(owner_of(it.key)?)),
+        Request::Campaign(it) => {
+            let (contender, value) = (contender(it.name, it.lease)?, Blob(it.value.into()));
+            concurrency(ConcurrencyCall::Campaign { contender, value })
+        }
+        Request::Proclaim(it) => {
+            let ((contender, create_revision), value) = (leader(it.leader)?, Blob(it.value.into()));
+            concurrency(ConcurrencyCall::Proclaim { contender, create_revision, value })
+        }
+        Request::Resign(it) => {
+            let (contender, create_revision) = leader(it.leader)?;
+            concurrency(ConcurrencyCall::Resign { contender, create_revision })
+        }
+        Request::Leader(it) => concurrency(ConcurrencyCall::Leader { name: Blob(it.name.into()) }),
+    }))
+}
+
+fn contender(name: bytes::Bytes, lease: i64) -> Result<Contender, Inexpressible> {
+    let contender = Some(Contender { name: Blob(name.into()), lease }).filter(|_| lease != 0);
+    contender.ok_or(Inexpressible("leaves the lease of a lock or an election to the server"))
+}
+
+/// The contender whose key this is.
+fn owner_of(key: bytes::Bytes) -> Result<Contender, Inexpressible> {
+    let owner = key.iter().rposition(|byte| *byte == b'/').and_then(|slash| {
+        let lease = i64::from_str_radix(str::from_utf8(&key[slash + 1..]).ok()?, 16).ok()?;
+        contender(key.slice(..slash), lease).ok().filter(|it| *it.key().0 == *key)
+    });
+    owner
+        .ok_or(Inexpressible("gives the lock or the election service a key that is no contender's"))
+}
+
+fn leader(key: Option<v3electionpb::LeaderKey>) -> Result<(Contender, i64), Inexpressible> {
+    let key = key.unwrap_or_default();
+    Ok((owner_of(key.key)?, key.rev))
+}
+
+fn auth_call(request: AuthRequest) -> Option<AuthCall> {
+    Some(match request {
+        AuthRequest::Enable(_) => AuthCall::Enable,
+        AuthRequest::Disable(_) => AuthCall::Disable,
+        AuthRequest::Status(_) => AuthCall::Status,
+        AuthRequest::UserAdd(it) => AuthCall::UserAdd { user: it.name, password: it.password },
+        AuthRequest::UserDelete(it) => AuthCall::UserDelete { user: it.name },
+        AuthRequest::UserChangePassword(it) => {
+            AuthCall::UserPassword { user: it.name, password: it.password }
+        }
+        AuthRequest::UserGrantRole(it) => AuthCall::UserGrant { user: it.user, role: it.role },
+        AuthRequest::UserRevokeRole(it) => AuthCall::UserRevoke { user: it.name, role: it.role },
+        AuthRequest::RoleAdd(it) => AuthCall::RoleAdd { role: it.name },
+        AuthRequest::RoleDelete(it) => AuthCall::RoleDelete { role: it.role },
+        AuthRequest::RoleGrantPermission(it) => {
+            let granted = it.perm?;
+            let right = match granted.perm_type() {
+                Type::Read => Right::Read,
+                Type::Write => Right::Write,
+                Type::Readwrite => Right::ReadWrite,
+            };
+            let (key, range_end) = (Blob(granted.key.into()), Blob(granted.range_end.into()));
+            AuthCall::RoleGrant { role: it.name, right, key, range_end }
+        }
+        AuthRequest::RoleRevokePermission(it) => {
+            let (key, range_end) = (Blob(it.key.into()), Blob(it.range_end.into()));
+            AuthCall::RoleRevoke { role: it.role, key, range_end }
+        }
+        AuthRequest::UserGet(_)
+        | AuthRequest::UserList(_)
+        | AuthRequest::RoleGet(_)
+        | AuthRequest::RoleList(_) => return None,
+    })
+}
+
+/// The watch that a request creates, on a stream of its own.
+pub fn watch_call(create: pb::WatchCreateRequest) -> Watch {
+    use pb::watch_create_request::FilterType;
+    Watch {
+        no_put: create.filters.contains(&(FilterType::Noput as i32)),
+        no_delete: create.filters.contains(&(FilterType::Nodelete as i32)),
+        key: Blob(create.key.into()),
+        range_end: Blob(create.range_end.into()),
+        start_revision: create.start_revision,
+        progress_notify: create.progress_notify,
+        prev_kv: create.prev_kv,
+        fragment: create.fragment,
+        ..Watch::default()
+    }
+}
+
+pub(super) fn alarm_call(request: &pb::AlarmRequest) -> Option<Call> {
+    use pb::alarm_request::AlarmAction;
+    let entry = || {
+        let alarm = alarm(request.alarm())?;
+        Some(AlarmEntry { member: request.member_id, alarm })
+    };
+    match request.action() {
+        AlarmAction::Get => Some(Call::AlarmList),
+        AlarmAction::Activate => entry().map(Call::AlarmRaise),
+        AlarmAction::Deactivate => entry().map(Call::AlarmDisarm),
+    }
+}
+
+pub(super) fn put_call(put: pb::PutRequest) -> Put {
+    Put {
+        key: Blob(put.key.into()),
+        value: Blob(put.value.into()),
+        lease: put.lease,
+        prev_kv: put.prev_kv,
+        ignore_value: put.ignore_value,
+        ignore_lease: put.ignore_lease,
+    }
+}
+
+pub(super) fn delete_call(delete: pb::DeleteRangeRequest) -> DeleteRange {
+    DeleteRange {
+        key: Blob(delete.key.into()),
+        range_end: Blob(delete.range_end.into()),
+        prev_kv: delete.prev_kv,
+    }
+}
+
+/// The range that a request reads.
+pub fn range_call(range: pb::RangeRequest) -> Range {
+    use pb::range_request as wire;
+    let sort_order = match range.sort_order() {
+        wire::SortOrder::None => SortOrder::None,
+        wire::SortOrder::Ascend => SortOrder::Ascend,
+        wire::SortOrder::Descend => SortOrder::Descend,
+    };
+    let sort_target = match range.sort_target() {
+        wire::SortTarget::Key => SortTarget::Key,
+        wire::SortTarget::Version => SortTarget::Version,
+        wire::SortTarget::Create => SortTarget::Create,
+        wire::SortTarget::Mod => SortTarget::Mod,
+        wire::SortTarget::Value => SortTarget::Value,
+    };
+    Range {
+        key: Blob(range.key.into()),
+        range_end: Blob(range.range_end.into()),
+        limit: range.limit,
+        revision: range.revision,
+        sort_order,
+        sort_target,
+        serializable: range.serializable,
+        keys_only: range.keys_only,
+        count_only: range.count_only,
+        min_mod_revision: range.min_mod_revision,
+        max_mod_revision: range.max_mod_revision,
+        min_create_revision: range.min_create_revision,
+        max_create_revision: range.max_create_revision,
+        streamed: false,
+    }
+}
+
+pub(super) fn txn_call(txn: pb::TxnRequest) -> Txn {
+    Txn {
+        compare: txn.compare.into_iter().map(compare).collect(),
+        success: txn.success.into_iter().filter_map(txn_op).collect(),
+        failure: txn.failure.into_iter().filter_map(txn_op).collect(),
+    }
+}
+
+fn txn_op(op: pb::RequestOp) -> Option<TxnOp> {
+    use pb::request_op::Request as Wire;
+    Some(match op.request? {
+        Wire::RequestRange(range) => TxnOp::Range(range_call(range)),
+        Wire::RequestPut(put) => TxnOp::Put(put_call(put)),
+        Wire::RequestDeleteRange(delete) => TxnOp::DeleteRange(delete_call(delete)),
+        Wire::RequestTxn(txn) => TxnOp::Txn(txn_call(*txn)),
+    })
+}
+
+fn compare(compare: pb::Compare) -> Compare {
+    use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+    let operator = match compare.result() {
+        CompareResult::Equal => Operator::Equal,
+        CompareResult::Greater => Operator::Greater,
+        CompareResult::Less => Operator::Less,
+        CompareResult::NotEqual => Operator::NotEqual,
+    };
+    // etcd compares with zero where the operand is missing, or is of another target.
+    let target = match (compare.target(), compare.target_union) {
+        (CompareTarget::Version, Some(TargetUnion::Version(it))) => Target::Version(it),
+        (CompareTarget::Create, Some(TargetUnion::CreateRevision(it))) => Target::Create(it),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(it))) => Target::Mod(it),
+        (CompareTarget::Value, Some(TargetUnion::Value(it))) => Target::Value(Blob(it.into())),
+        (CompareTarget::Lease, Some(TargetUnion::Lease(it))) => Target::Lease(it),
+        (CompareTarget::Version, _) => Target::Version(0),
+        (CompareTarget::Create, _) => Target::Create(0),
+        (CompareTarget::Mod, _) => Target::Mod(0),
+        (CompareTarget::Value, _) => Target::Value(Blob::default()),
+        (CompareTarget::Lease, _) => Target::Lease(0),
+    };
+    let (key, range_end) = (Blob(compare.key.into()), Blob(compare.range_end.into()));
+    Compare { key, range_end, operator, target }
+}

@@ -85,7 +85,10 @@ impl Cluster {
             WorldEvent::Watched { message, .. } => self.watched.push(message),
             WorldEvent::Exited { member, exit } => self.exits.push((member, exit)),
             WorldEvent::Failed(error) => panic!("{error}"),
-            _ => {}
+            WorldEvent::App { .. }
+            | WorldEvent::Restored { .. }
+            | WorldEvent::Crashed { .. }
+            | WorldEvent::Reached => {}
         }
         None
     }

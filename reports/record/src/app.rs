@@ -29,13 +29,8 @@ impl History {
         app.host.map_or("the application", |host| &self.members[host.0].0)
     }
 
-    /// Whether a host runs an application, and no member.
-    pub fn is_app(&self, host: MemberIndex) -> bool {
-        self.apps.iter().any(|app| app.host == Some(host))
-    }
-
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.
-    pub fn own_operations(&self) -> impl Iterator<Item = &Operation> + Clone {
+    pub fn own_operations(&self) -> impl Iterator<Item = &Operation> {
         self.operations.iter().filter(|it| self.app_of(it.client).is_none())
     }
 }

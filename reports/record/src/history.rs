@@ -238,6 +238,11 @@ pub struct History {
 }
 
 impl History {
+    /// The number of the operation that is invoked next.
+    pub fn next_op(&self) -> OpId {
+        OpId(u32::try_from(self.operations.len()).expect("fewer than four billion"))
+    }
+
     /// Whether, between two times, the cluster lost what raft needs to keep acknowledged writes:
     /// one member was forced to be a new cluster, or most of those that had run lost synced data or
     /// got another data directory (wiped, restored, copied or moved).

@@ -135,8 +135,8 @@ impl GatewayCapture {
 
 /// A JSON value of a response: a message or an error, which streams wrap in another object.
 fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, Opaque> {
-    let error = if status == 200 { &value["error"]["message"] } else { &value["message"] };
-    if let Some(text) = error.as_str().or(value["error"]["message"].as_str()) {
+    let refusal = value["message"].as_str().filter(|_| status != 200);
+    if let Some(text) = refusal.or(value["error"]["message"].as_str()) {
         return Ok(Captured::Ended(Ending::Failed(text.to_owned())));
     }
     if status != 200 {

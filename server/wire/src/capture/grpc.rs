@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use detcd::config::CompatVersion;
 
 use super::{Captured, Events, Opaque};
-use crate::grpc::{Ending, Messages, find_method, method_for_path};
+use crate::grpc::{Ending, Messages, Status, find_method, method_for_path};
 use crate::h2::{Frame, Frames, Kind};
 
 #[derive(Debug, Default)]
@@ -25,8 +24,8 @@ impl GrpcCapture {
             match (frame.head.kind, self.calls.get_mut(&stream)) {
                 (Some(Kind::Headers), None) => self.begin(&frame, events)?,
                 (Some(Kind::Data), Some((messages, _))) => {
-                    let each = |message| (stream, Captured::Request(message));
-                    events.extend(whole(messages, frame.payload)?.into_iter().map(each));
+                    let each = |message| events.push((stream, Captured::Request(message)));
+                    messages.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => self.end(stream, Captured::Cancelled, events),
                 _ => {}
@@ -59,8 +58,8 @@ impl GrpcCapture {
                     self.end(stream, Captured::Ended(Ending::of_trailers(&frame.fields)?), events);
                 }
                 (Some(Kind::Data), Some((_, messages))) => {
-                    let each = |message| (stream, Captured::Response(message));
-                    events.extend(whole(messages, frame.payload)?.into_iter().map(each));
+                    let each = |message| events.push((stream, Captured::Response(message)));
+                    messages.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => {
                     self.end(stream, Captured::Ended(Ending::of_reset(frame.number()?)), events);
@@ -81,12 +80,6 @@ impl GrpcCapture {
     }
 }
 
-/// The messages that a frame's data completes.
-fn whole(messages: &mut Messages, data: Bytes) -> Result<Vec<Bytes>, Opaque> {
-    let mut all = Vec::from_iter(messages.push(data));
-    let unreadable = |status: crate::grpc::Status| Opaque::Message(status.message.into());
-    while let Some(message) = messages.next(i32::MAX as usize).map_err(unreadable)? {
-        all.push(message);
-    }
-    Ok(all)
+fn unreadable(status: Status) -> Opaque {
+    Opaque::Message(status.message.into())
 }

@@ -202,28 +202,17 @@ impl Channel {
         let Some(call) = self.calls.get_mut(&stream) else { return Ok(()) };
         let window = call.window.checked_sub(data.len() as u32);
         call.window = window.ok_or(Broken("the flow-control window was exceeded"))?;
-        let mut next = call.messages.push(data);
-        loop {
-            let message = match next.take() {
-                Some(message) => message,
-                None => match call.messages.next(MESSAGE_MAX) {
-                    Ok(Some(message)) => message,
-                    Ok(None) => break,
-                    Err(_) => return Err(Broken("a message cannot be read")),
-                },
-            };
+        let fed = call.messages.feed(data, |message| {
             let bytes = (PREFIX_BYTES + message.len()) as u32;
             call.untaken += bytes;
             received.push(ChannelEvent::Message { stream, message, bytes });
-        }
+        });
+        fed.map_err(|_| Broken("a message cannot be read"))?;
         let more = call.window_increment(self.window_bytes);
         self.caller.send_window_update(stream, more);
         Ok(())
     }
 }
-
-/// The largest response, as for etcd's clients.
-const MESSAGE_MAX: usize = i32::MAX as usize;
 
 /// `REFUSED_STREAM` (RFC 9113, section 7): the request was not processed.
 const REFUSED: u32 = 7;

@@ -17,6 +17,9 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 /// The size of the message prefix.
 pub(super) const PREFIX_BYTES: usize = 5;
 
+/// The largest response, as for etcd's clients.
+const MESSAGE_MAX: usize = i32::MAX as usize;
+
 /// Values of at least this size are sent from the member's buffers without copying.
 pub(super) const SHARED_BYTES: usize = 4 << 10;
 
@@ -109,6 +112,20 @@ impl Messages {
                 Err(Status::new(Code::Internal, text))
             }
         }
+    }
+
+    /// Adds a chunk, and hands over each message that it completes, of any size that etcd's clients
+    /// take.
+    ///
+    /// # Errors
+    ///
+    /// As [`Messages::next`].
+    pub fn feed(&mut self, part: Bytes, mut each: impl FnMut(Bytes)) -> Result<(), Status> {
+        self.push(part).into_iter().for_each(&mut each);
+        while let Some(message) = self.next(MESSAGE_MAX)? {
+            each(message);
+        }
+        Ok(())
     }
 
     /// Buffered bytes of an incomplete message.

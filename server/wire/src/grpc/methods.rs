@@ -30,6 +30,8 @@ pub struct Unary {
     pub path: &'static str,
     /// Decodes the request.
     pub decode: fn(Bytes) -> Result<Request, DecodeError>,
+    /// Decodes the response.
+    pub read: fn(Bytes) -> Result<Response, DecodeError>,
 }
 
 /// A method that streams requests or responses.
@@ -102,13 +104,16 @@ fn done(answer: pb::AuthEnableResponse) -> AuthResponse {
 const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 
-/// The response variant has the request's name unless a constructor is given.
-macro_rules! answer_of {
+/// A response's decoder. Its variant has the request's name unless a constructor is given.
+macro_rules! reader {
     ($request:ident) => {
-        Response::$request
+        |bytes| Message::decode(bytes).map(Response::$request)
     };
     ($request:ident $answer:ident) => {
-        $answer
+        |bytes| Message::decode(bytes).map($answer)
+    };
+    (auth: $answer:expr) => {
+        |bytes| Message::decode(bytes).map($answer).map(Response::Auth)
     };
 }
 
@@ -118,6 +123,7 @@ macro_rules! unary {
         pub const UNARY: &[Unary] = &[$(Unary {
             path: $path,
             decode: |bytes| <$message>::decode(bytes).map(Request::$request),
+            read: reader!($request $($answer)?),
         },)*];
 
         /// Encodes a request on the client side.
@@ -126,7 +132,7 @@ macro_rules! unary {
                 $(Request::$request(message) => EncodedRequest {
                     path: $path,
                     message: frame(message, false),
-                    read: |bytes| Ok(answer_of!($request $($answer)?)(Message::decode(bytes)?)),
+                    read: reader!($request $($answer)?),
                 },)*
                 Request::Auth(request) => encode_auth_request(request),
             }
@@ -142,6 +148,7 @@ macro_rules! auth {
                 let request = AuthRequest::$request(Message::decode(bytes)?);
                 Ok(Request::Auth(Box::new(request)))
             },
+            read: reader!(auth: $answer),
         },)*];
 
         fn encode_auth_request(request: &AuthRequest) -> EncodedRequest {
@@ -149,7 +156,7 @@ macro_rules! auth {
                 $(AuthRequest::$request(message) => EncodedRequest {
                     path: concat!("/etcdserverpb.Auth/", $method),
                     message: frame(message, false),
-                    read: |bytes| Ok(Response::Auth($answer(Message::decode(bytes)?))),
+                    read: reader!(auth: $answer),
                 },)*
             }
         }

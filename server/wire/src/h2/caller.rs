@@ -190,7 +190,8 @@ impl Caller {
                 self.flush();
             }
             Some(Kind::PushPromise) => return Err(Broken("unexpected PUSH_PROMISE")),
-            _ => {}
+            Some(Kind::Continuation) => unreachable!("it is part of a header block"),
+            Some(Kind::Headers | Kind::Settings | Kind::Ping | Kind::Priority) | None => {}
         }
         Ok(())
     }

@@ -598,15 +598,9 @@ fn depends_on(priority: &[u8; 5]) -> u32 {
 }
 
 /// A payload without its padding.
-fn unpad(head: FrameHead, mut payload: Bytes) -> Checked<Bytes> {
+fn unpad(head: FrameHead, payload: Bytes) -> Checked<Bytes> {
     if head.stream == 0 {
         return Err(PROTOCOL);
     }
-    if head.has(flag::PADDED) {
-        let padding = usize::from(*payload.first().ok_or(PROTOCOL)?);
-        payload.advance(1);
-        let length = payload.len().checked_sub(padding).ok_or(PROTOCOL)?;
-        payload.truncate(length);
-    }
-    Ok(payload)
+    head.unpad(payload).ok_or(PROTOCOL)
 }

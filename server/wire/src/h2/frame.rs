@@ -1,5 +1,7 @@
 //! Frames and their codes (RFC 9113, sections 4.1, 6 and 7).
 
+use bytes::{Buf, Bytes};
+
 /// The size of a frame header.
 pub(super) const HEAD_BYTES: usize = 9;
 
@@ -100,6 +102,16 @@ impl Head {
 
     pub fn has(&self, flag: u8) -> bool {
         self.flags & flag != 0
+    }
+
+    /// The payload of a DATA or HEADERS frame without its padding; `None` if it is too short.
+    pub fn unpad(&self, mut payload: Bytes) -> Option<Bytes> {
+        if self.has(flag::PADDED) {
+            let padding = usize::from(*payload.first()?);
+            payload.advance(1);
+            payload.truncate(payload.len().checked_sub(padding)?);
+        }
+        Some(payload)
     }
 }
 

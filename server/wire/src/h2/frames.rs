@@ -76,10 +76,12 @@ impl Frames {
 
 /// A payload without its padding and its priority; `None` if it is too short for them.
 fn content(head: Head, payload: Bytes) -> Option<Bytes> {
-    let is_headers = head.kind == Some(Kind::Headers);
-    let is_padded = head.has(flag::PADDED) && (is_headers || head.kind == Some(Kind::Data));
-    let priority = if is_headers && head.has(flag::PRIORITY) { PRIORITY_BYTES } else { 0 };
-    let padding = if is_padded { usize::from(*payload.first()?) } else { 0 };
-    let (start, end) = (usize::from(is_padded) + priority, payload.len().checked_sub(padding)?);
-    (start <= end).then(|| payload.slice(start..end))
+    match head.kind {
+        Some(Kind::Headers) if head.has(flag::PRIORITY) => {
+            let block = head.unpad(payload)?;
+            (block.len() >= PRIORITY_BYTES).then(|| block.slice(PRIORITY_BYTES..))
+        }
+        Some(Kind::Headers | Kind::Data) => head.unpad(payload),
+        _ => Some(payload),
+    }
 }

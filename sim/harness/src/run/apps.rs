@@ -18,7 +18,7 @@ pub struct AppCalls {
 
 impl Runner<'_> {
     /// The index in `History::apps` of the application on a host.
-    pub(super) fn app_index(&mut self, host: Option<MemberIndex>) -> usize {
+    fn app_index(&mut self, host: Option<MemberIndex>) -> usize {
         let apps = &mut self.history.apps;
         apps.iter().position(|app| app.host == host).unwrap_or_else(|| {
             apps.push(App { host, ..App::default() });
@@ -34,7 +34,7 @@ impl Runner<'_> {
             AppEvent::Invoked(name, member, call) => {
                 let client = idle.pop_first().unwrap_or_else(|| self.traffic.new_client());
                 app.clients.insert(client);
-                let id = OpId(history.operations.len().try_into().expect("fewer than 4 billion"));
+                let id = history.next_op();
                 let (invoked, completed, outcome) = (now, Time::NEVER, None);
                 let operation = Operation { id, client, member, invoked, call, completed, outcome };
                 history.operations.push(operation);

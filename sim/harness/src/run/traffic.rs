@@ -269,9 +269,9 @@ impl Traffic {
 
     /// Records a synthetic successful operation of the script's client.
     pub fn note(&mut self, call: Call, at: Time, body: Body, context: ClientContext<'_>) {
-        let operations = &mut context.history.operations;
-        operations.push(Operation {
-            id: OpId(u32::try_from(operations.len()).expect("fewer than four billion")),
+        let id = context.history.next_op();
+        context.history.operations.push(Operation {
+            id,
             client: self.script,
             member: MemberIndex(0),
             invoked: at,
@@ -358,8 +358,7 @@ fn invoke(
     call: Call,
     timeout: Duration,
 ) -> OpId {
-    let id =
-        OpId(u32::try_from(context.history.operations.len()).expect("fewer than four billion"));
+    let id = context.history.next_op();
     client_table.pending.insert(id, owner);
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);

@@ -7,6 +7,7 @@ use detcd::api::Response;
 use detcd::member::io::{StreamItem, StreamKind, StreamMessage};
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{self, Ending, Method};
 use detsim_record::{Body, Call, Header, Outcome, Range, Reply, Watch};
 use prost::DecodeError;
@@ -23,8 +24,6 @@ pub(super) struct Rpc {
     requires_leader: bool,
     /// The operations that wait for one response each, oldest first.
     waiting: VecDeque<Open>,
-    /// Decodes the response of a unary method.
-    read: Option<fn(Bytes) -> Result<Response, DecodeError>>,
     /// The chunks of a streamed range so far.
     range: Option<Box<pb::RangeResponse>>,
     /// The number of the stream, once it has had a watch.
@@ -50,7 +49,7 @@ impl OpenWatch {
 }
 
 pub(super) fn undecodable(error: DecodeError) -> String {
-    format!("it has a message that cannot be decoded: {error}")
+    Opaque::Message(error.to_string()).to_string()
 }
 
 impl Rpc {
@@ -62,8 +61,8 @@ impl Rpc {
             Method::Streaming(it) => matches!(it.kind, Watch | KeepAlive | Range),
             Method::HealthCheck | Method::HealthWatch => false,
         };
-        let (waiting, read, range, stream, watches) = Default::default();
-        is_known.then_some(Rpc { method, requires_leader, waiting, read, range, stream, watches })
+        let (waiting, range, stream, watches) = Default::default();
+        is_known.then_some(Rpc { method, requires_leader, waiting, range, stream, watches })
     }
 
     /// Takes a message of the client. Fails with the reason if a history cannot hold it.
@@ -71,7 +70,6 @@ impl Rpc {
         let call = match self.method {
             Method::Unary(method) => {
                 let request = (method.decode)(message).map_err(undecodable)?;
-                self.read = Some(grpc::question(&request).read);
                 convert::call(request).map_err(|it| it.to_string())?
             }
             Method::Streaming(method) => match (method.decode)(message).map_err(undecodable)? {
@@ -111,8 +109,8 @@ impl Rpc {
 
     /// Takes a message of the member.
     pub fn response(&mut self, message: Bytes, to: &mut Recorder<'_>) -> Result<(), DecodeError> {
-        let reply = match (self.method, self.read) {
-            (Method::Streaming(method), _) => match grpc::read_item(method.kind, message)? {
+        let reply = match self.method {
+            Method::Streaming(method) => match grpc::read_item(method.kind, message)? {
                 StreamItem::KeepAlive(response) => Some(convert::keep_alive(&response)),
                 StreamItem::Range(chunk) => {
                     merge_chunk(&mut self.range, chunk);
@@ -124,8 +122,8 @@ impl Rpc {
                 }
                 StreamItem::Snapshot(_) | StreamItem::Observe(_) => None,
             },
-            (_, Some(read)) => convert::reply(read(message)?),
-            (_, None) => None,
+            Method::Unary(method) => convert::reply((method.read)(message)?),
+            Method::HealthCheck | Method::HealthWatch => None,
         };
         if let Some((reply, open)) = reply.and_then(|it| Some((it, self.waiting.pop_front()?))) {
             to.complete(open, Outcome::Ok(reply));

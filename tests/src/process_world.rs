@@ -86,6 +86,8 @@ impl Cluster {
             WorldEvent::Exited { member, exit } => self.exits.push((member, exit)),
             WorldEvent::Failed(error) => panic!("{error}"),
             WorldEvent::App { .. }
+            | WorldEvent::Asked(_)
+            | WorldEvent::Found(_)
             | WorldEvent::Restored { .. }
             | WorldEvent::Crashed { .. }
             | WorldEvent::Reached => {}

@@ -12,12 +12,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Evidence, FaultKind, Imported, Internals, MemberIndex, MemberName, OpId, Outcome, Time,
+    Call, Evidence, FaultKind, Finding, Imported, Internals, MemberIndex, MemberName, OpId,
+    Outcome, Time,
 };
 use thiserror::Error;
 
 use crate::capability::{Capabilities, Capability};
 use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality};
+use crate::language::ast::Action;
 use crate::seed::RandomSource;
 
 /// A world cannot do what a scenario asks.
@@ -220,6 +222,10 @@ pub enum WorldEvent {
         /// The tool's exit status, if it failed.
         result: Result<(), Exit>,
     },
+    /// An application asks for what an `at` line could do now.
+    Asked(Box<Action>),
+    /// An application has failed, which ends the script.
+    Found(Box<Finding>),
     /// The world cannot go on, as when a guest makes a system call that it lacks. The run ends at
     /// once, and the world is not advanced again.
     Failed(WorldError),

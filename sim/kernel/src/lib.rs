@@ -104,6 +104,8 @@ pub enum Event<M, T> {
 enum Scheduled<M, T> {
     /// A segment reaches the host of a socket.
     Segment(SocketId, Segment<M>),
+    /// A carrier has brought a segment there.
+    Carried(SocketId, Segment<M>),
     /// A socket sends or repeats its SYN; the first was sent at this time.
     Syn(SocketId, u64),
     Deadline(HostId),
@@ -209,7 +211,11 @@ impl<M, T> Kernel<M, T> {
 
     fn happen(&mut self, scheduled: Scheduled<M, T>) -> Option<(HostId, Event<M, T>)> {
         let (host, event) = match scheduled {
-            Scheduled::Segment(socket, segment) => self.arrive(socket, segment)?,
+            Scheduled::Segment(socket, segment) => {
+                let segment = self.hand_to_carrier(socket, segment)?;
+                self.arrive(socket, segment)?
+            }
+            Scheduled::Carried(socket, segment) => self.arrive(socket, segment)?,
             Scheduled::Syn(socket, since) => self.try_connect(socket, since)?,
             Scheduled::Deadline(host) => (host, self.deadline(host)?),
             Scheduled::Task(host, incarnation, task) => {

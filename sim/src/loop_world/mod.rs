@@ -12,6 +12,7 @@ mod interner;
 mod log;
 mod logical;
 mod observer;
+mod outside;
 mod process;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ use self::interner::Interner;
 use self::log::HostLog;
 use self::logical::LogicalEngine;
 use self::observer::Observer;
+use self::outside::Outside;
 use self::process::Process;
 use crate::capability::{Capabilities, Capability};
 use crate::client::{self, ClientFrame, Clients, ServerFrame};
@@ -223,6 +225,7 @@ pub struct LoopWorld {
     backups: MemoryDisk,
     /// External snapshots, by name. Disks and members share their bytes.
     imports: BTreeMap<String, bytes::Bytes>,
+    outside: Outside,
     /// Events that `advance` has not returned yet.
     happened: VecDeque<WorldEvent>,
 }
@@ -230,11 +233,23 @@ pub struct LoopWorld {
 /// A fresh loop world for a script's options and a seed.
 pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
     let options = crate::run::Options::of(script, seed);
+    with_wire(&options, seed, options.wire())
+}
+
+/// Like [`loop_world`], but the bytes between hosts arrive only if the caller carries them, with
+/// [`LoopWorld::take_parcels`]. So all links carry bytes, whatever `option wire=` says.
+pub fn carried(script: &Script, seed: u64) -> LoopWorld {
+    let mut world = with_wire(&crate::run::Options::of(script, seed), seed, Wire::Bytes);
+    world.shared.kernel.use_carrier();
+    world
+}
+
+fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld {
     let mut settings = Options::new(seed);
     settings.peers.latency = options.latency();
     settings.clients.latency = options.latency();
     settings.client_window_bytes = options.client_window();
-    settings.wire = options.wire();
+    settings.wire = wire;
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
     settings.direct_follower_reads = options.direct_follower_reads();
@@ -327,6 +342,7 @@ impl LoopWorld {
             processes,
             backups,
             imports,
+            outside: Outside::default(),
             happened,
         }
     }

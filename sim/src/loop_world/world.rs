@@ -36,6 +36,9 @@ impl World for LoopWorld {
             }
             match self.shared.kernel.next(detsim_kernel::Time(until.0)) {
                 None => return WorldEvent::Reached,
+                Some((CLIENTS, event)) if let Some(socket) = self.outside.socket_of(&event) => {
+                    self.handle_outside(socket, event);
+                }
                 Some((CLIENTS, event)) => {
                     let handled = self.with_clients(|clients, host| host.handle(clients, event));
                     if let Err((member, unreadable)) = handled {

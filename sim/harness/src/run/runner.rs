@@ -493,6 +493,11 @@ impl<'w> Runner<'w> {
             WorldEvent::Restored { member, result } => self.restored(member, result),
             WorldEvent::Crashed { member } if self.restore_crashed(member) => {}
             WorldEvent::Crashed { member } => self.crashed(member),
+            WorldEvent::Asked(action) => self.do_asked(&action)?,
+            WorldEvent::Found(finding) => {
+                self.findings.push(*finding);
+                return Err(Stop::Failed);
+            }
             WorldEvent::Failed(error) => return Err(error.into()),
             WorldEvent::Reached => {}
         }

@@ -128,7 +128,8 @@ pub const GOALS: &[Goal] = &[
 pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     let evidence = Evidence::new(run);
     let is_opaque = run.internals.is_inferred
-        || run.environment.is_some() && run.internals.committed.is_empty();
+        || run.environment.as_ref().is_some_and(|it| !it.servers.is_empty())
+            && run.internals.committed.is_empty();
     let visible =
         GOALS.iter().filter(|it| !(is_opaque && it.needs.contains(&Capability::Internals)));
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()

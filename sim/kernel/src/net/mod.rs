@@ -1,11 +1,13 @@
 //! The network: links between hosts, addresses and names, and TCP connections over them.
 
+mod carrier;
 mod link;
 mod tcp;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+pub use self::carrier::{Cargo, Parcel};
 pub use self::link::LinkQuality;
 use self::link::Links;
 use self::tcp::Connections;
@@ -36,6 +38,8 @@ pub(crate) struct Network<M> {
     names: BTreeMap<String, IpAddr>,
     /// Decides where writes are split into segments.
     splits: Stream,
+    /// What waits for the carrier, if there is one.
+    parcels: Option<Vec<Parcel>>,
 }
 
 impl<M> Network<M> {
@@ -46,6 +50,7 @@ impl<M> Network<M> {
             bindings: BTreeMap::new(),
             names: BTreeMap::new(),
             splits: streams.stream("network/splits"),
+            parcels: None,
         }
     }
 

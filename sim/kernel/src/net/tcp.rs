@@ -86,6 +86,8 @@ struct Socket<M> {
     token: u32,
     /// Its process has made it, or has been told of it.
     is_known: bool,
+    /// It has dialed a connection that no carrier takes.
+    bypasses_carrier: bool,
     /// What a connecting socket dials.
     address: String,
     /// When the last segment that it sent arrives.
@@ -107,6 +109,7 @@ impl<M> Socket<M> {
             state,
             token: 0,
             is_known: state == TcpState::SynSent,
+            bypasses_carrier: false,
             address: String::new(),
             last_arrival: 0,
             unconsumed: 0,
@@ -206,6 +209,12 @@ impl<M> Connections<M> {
         (to.generation == id.generation).then_some((from.host, to.host))
     }
 
+    /// The link over which segments reach a socket, if a carrier would take them.
+    pub fn carried_link(&self, id: SocketId) -> Option<(HostId, HostId)> {
+        let dialer = &self.sockets[id.index as usize & !1];
+        self.link_to(id).filter(|(from, to)| from != to && !dialer.bypasses_carrier)
+    }
+
     /// Notes that all segments on a link arrive `by` a time.
     pub fn expedite(&mut self, link: (HostId, HostId), by: u64) {
         for id in self.select(|socket, peer| (socket.host, peer.host) == link) {
@@ -228,6 +237,11 @@ impl<M, T> Kernel<M, T> {
         let since = self.departure(host);
         self.queue.push(since, Scheduled::Syn(id, since));
         id
+    }
+
+    /// Keeps a connection that the process has just dialed from the carrier.
+    pub fn bypass_carrier(&mut self, id: SocketId) {
+        self.network.connections.owned(id)[0].bypasses_carrier = true;
     }
 
     /// The process's own number for a socket, like epoll's user data.

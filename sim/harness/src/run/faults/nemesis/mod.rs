@@ -162,6 +162,19 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Performs an action that an application has asked for. Only a repair may be needless.
+    pub(in crate::run) fn do_asked(&mut self, action: &Action) -> Result<(), Stop> {
+        let (now, asked) = (self.world.now(), Statement::Do(action.clone()));
+        let given = Statement::At(now.since(self.schedule.began), action.clone());
+        let is_repair = matches!(action, Action::Heal(_) | Action::Start(_) | Action::Resume(_));
+        let why = match now < self.schedule.ends {
+            true if self.do_fault(now, action, given)? || is_repair => return Ok(()),
+            true => "which found nobody to act on",
+            false => "while the scenario was not in a `run`",
+        };
+        Err(self.unmet("possible", format!("the application asked for `{asked}`, {why}")))
+    }
+
     /// Performs an action that `given` has scheduled. Returns whether it had any effect.
     fn do_fault(&mut self, at: Time, action: &Action, given: Statement) -> Result<bool, Stop> {
         self.in_fault = true;

@@ -1,0 +1,80 @@
+//! A second network below the kernel's links, such as another simulator's. With a *carrier*, what a
+//! link has let through does not arrive yet: the owner takes it, and hands it in at the other host.
+//!
+//! Only bytes and the ends of connections are carried. Handshakes and window updates are not.
+
+use bytes::Bytes;
+
+use super::{Segment, SocketId};
+use crate::{HostId, Kernel, Scheduled};
+
+/// What a carrier takes to a socket.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Cargo {
+    /// Data, which the carrier may split and join.
+    Bytes(Bytes),
+    /// The sender has closed the connection.
+    Fin,
+    /// The connection is reset.
+    Rst,
+}
+
+/// Cargo with its destination. Parcels for one socket must be delivered in order.
+#[derive(Debug)]
+pub struct Parcel {
+    /// The sending and the receiving host, which differ.
+    pub link: (HostId, HostId),
+    /// The receiving socket.
+    pub socket: SocketId,
+    /// The content.
+    pub cargo: Cargo,
+}
+
+/// The calls of a carrier.
+impl<M, T> Kernel<M, T> {
+    /// Leaves all connections between different hosts to a carrier from now on.
+    pub fn use_carrier(&mut self) {
+        self.network.parcels.get_or_insert_default();
+    }
+
+    /// Takes the parcels that have passed their links so far, oldest first.
+    pub fn take_parcels(&mut self) -> Vec<Parcel> {
+        self.network.parcels.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Lets cargo arrive now. It is dropped if both ends of its connection are closed.
+    pub fn deliver_cargo(&mut self, socket: SocketId, cargo: Cargo) {
+        let segment = match cargo {
+            Cargo::Bytes(bytes) => Segment::Bytes(bytes),
+            Cargo::Fin => Segment::Fin,
+            Cargo::Rst => Segment::Rst,
+        };
+        self.queue.push(self.now, Scheduled::Carried(socket, segment));
+    }
+
+    /// Whether either end of a socket's connection is still open.
+    pub fn has_connection(&self, socket: SocketId) -> bool {
+        self.network.connections.link_to(socket).is_some()
+    }
+
+    /// Keeps a segment for the carrier, or else returns it.
+    #[inline]
+    pub(crate) fn hand_to_carrier(
+        &mut self,
+        socket: SocketId,
+        segment: Segment<M>,
+    ) -> Option<Segment<M>> {
+        let Some(parcels) = &mut self.network.parcels else { return Some(segment) };
+        let Some(link) = self.network.connections.carried_link(socket) else {
+            return Some(segment);
+        };
+        let cargo = match segment {
+            Segment::Bytes(bytes) => Cargo::Bytes(bytes),
+            Segment::Fin => Cargo::Fin,
+            Segment::Rst => Cargo::Rst,
+            other => return Some(other),
+        };
+        parcels.push(Parcel { link, socket, cargo });
+        None
+    }
+}

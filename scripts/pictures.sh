@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Regenerates docs/pictures: screenshots of the pages of the scenarios and histories that the README
 # and the guides show. A picture NAME.png comes from the fence `text file=NAME.scenario`, with seed
-# 1, or from `text file=NAME.edn`.
+# 1, from `text file=NAME.edn`, or else from the example on turmoil whose test has that name.
 #
 #   scripts/pictures.sh [FOLDER-WITH-DETSIM]      default: target/debug
 #
@@ -27,8 +27,11 @@ page() {
     elif [ -s "$1.edn" ]; then
         detsim check "$1.edn" --out "$1" >/dev/null || true
         cp "$1"/*.html "$1.html"
+    else
+        "$root/sim/hosted/cargo.sh" test --quiet --test on_turmoil -- --nocapture "$1" |
+            grep '\.html$' | xargs -r -I{} cp {} "$1.html"
     fi
-    [ -s "$1.html" ] || { echo "$2: no scenario or history gives the picture $1" >&2 && exit 1; }
+    [ -s "$1.html" ] || { echo "$2: nothing gives the picture $1" >&2 && exit 1; }
 }
 
 mkdir -p "$root/docs/pictures"

@@ -41,7 +41,4 @@ mod scenarios;
 mod tidy;
 
 #[cfg(test)]
-mod turmoil;
-
-#[cfg(test)]
 mod wal;

@@ -1,6 +1,7 @@
 //! The CI pipeline. Each stage is timed, and a failure does not stop later stages. A final summary
 //! lists the stages' outcomes and the test counts.
 
+mod hosted;
 mod sandbox;
 mod scenarios;
 mod stage;
@@ -162,9 +163,7 @@ fn without_processes(root: &Path, options: Options<'_>, stages: &mut Stages) {
     scenarios::in_the_loop(root, Scope::Full, stages);
     in_a_browser(root, stages);
     stages.command("fuzz targets", &mut fuzz(root));
-    // Run in its directory, whose cargo configuration sets the compiler flags.
-    let mut madsim = cargo(&root.join("tests/madsim"));
-    stages.command("madsim", madsim.args(["test", "--locked"]));
+    hosted::add(root, stages);
     // Not run for every change, because a new advisory would fail unrelated changes.
     let left_out = || Ending::Skipped("WITHOUT ADVISORIES".to_owned());
     match options.without.contains(&ADVISORIES) {

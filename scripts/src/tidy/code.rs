@@ -17,7 +17,8 @@ struct Ban {
 const EVERYWHERE: &[&str] = &[""];
 
 /// Code that may use real time: the production shell, the process world, the command line's
-/// progress output, the scripts, and their tests.
+/// progress output, the scripts, and their tests. Other simulators put their clocks behind the same
+/// types; there clippy holds each use to a reason.
 const REAL: &[&str] = &[
     "server/shell/",
     "server/os/",
@@ -25,6 +26,9 @@ const REAL: &[&str] = &[
     "sim/servers/",
     "sim/campaign/",
     "sim/cli/",
+    "sim/hosted/",
+    "sim/madsim/",
+    "sim/turmoil/",
     "scripts/",
     "tests/",
 ];

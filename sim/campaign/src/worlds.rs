@@ -1,10 +1,11 @@
 //! The worlds, and the choice of one with its servers.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use detsim::capability::Capability;
+use detsim::language::Script;
 use detsim::language::ast::Flag;
 use detsim::language::flags::long;
 use detsim::loop_world;
@@ -27,26 +28,61 @@ pub struct WorldKind {
     pub name: &'static str,
     /// What it can do at best.
     pub capabilities: &'static [Capability],
-    /// Why it cannot work on this machine, or else the CPU features that it shows to servers.
-    probe: fn() -> Result<Option<String>, Usage>,
+    /// Given its name: why it cannot work here, or else the CPU features that it shows to servers.
+    probe: fn(&'static str) -> Result<Option<String>, Usage>,
     make: Make,
+}
+
+/// Makes a world on another simulator, for a script and a seed.
+pub type MakeHosted = fn(&Script, u64) -> Box<dyn World>;
+
+/// Finds the world on another simulator that has this name, or says why it cannot.
+pub type Provider = fn(&'static str) -> Result<MakeHosted, Usage>;
+
+static PROVIDER: OnceLock<Provider> = OnceLock::new();
+
+/// Says where the worlds `turmoil` and `madsim` come from. This crate links neither simulator.
+///
+/// # Panics
+///
+/// If it is called twice.
+pub fn provide(provider: Provider) {
+    assert!(PROVIDER.set(provider).is_ok(), "a process has one provider of worlds");
+}
+
+fn provided(name: &'static str) -> Result<MakeHosted, Usage> {
+    let lacking = || Usage(format!("this program has no {name} world: see `worlds::provide`"));
+    PROVIDER.get().ok_or_else(lacking)?(name)
+}
+
+/// The loop world's members on the network of another simulator.
+const fn hosted(name: &'static str) -> WorldKind {
+    WorldKind {
+        name,
+        capabilities: loop_world::CAPABILITIES,
+        probe: |name| provided(name).map(|_| None),
+        make: |choice, scenario, _, seed| {
+            let make = provided(choice.kind.name).map_err(|it| WorldError::Harness(it.0))?;
+            Ok(make(&scenario.script, seed))
+        },
+    }
 }
 
 /// Makes a world for a scenario, the capabilities that are asked of it, and a seed.
 type Make = fn(&Choice, &Loaded, &[Capability], u64) -> Result<Box<dyn World>, WorldError>;
 
 /// All worlds. The first is the default.
-pub static WORLDS: [WorldKind; 3] = [
+pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: "loop",
         capabilities: loop_world::CAPABILITIES,
-        probe: || Ok(None),
+        probe: |_| Ok(None),
         make: |_, scenario, _, seed| Ok(Box::new(loop_world(&scenario.script, seed))),
     },
     WorldKind {
         name: detsim_sandbox::NAME,
         capabilities: detsim_sandbox::CAPABILITIES,
-        probe: || match detsim_sandbox::probe() {
+        probe: |_| match detsim_sandbox::probe() {
             Ok(cpu) => Ok(Some(cpu.to_string())),
             Err(unavailable) => Err(Usage(unavailable.to_string())),
         },
@@ -59,7 +95,7 @@ pub static WORLDS: [WorldKind; 3] = [
     WorldKind {
         name: "process",
         capabilities: detsim_process::CAPABILITIES,
-        probe: || Ok(None),
+        probe: |_| Ok(None),
         make: |choice, _, needs, _| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
             let mut world = ProcessWorld::new(&programs, needs)?;
@@ -67,6 +103,8 @@ pub static WORLDS: [WorldKind; 3] = [
             Ok(Box::new(world))
         },
     },
+    hosted("turmoil"),
+    hosted("madsim"),
 ];
 
 impl WorldKind {
@@ -109,16 +147,17 @@ impl WorldKind {
     }
 }
 
-/// The names of some worlds: `loop or process`.
+/// The names of some worlds: `loop, sandbox or process`.
 fn names(is_meant: fn(&WorldKind) -> bool) -> String {
-    let names: Vec<&str> = WORLDS.iter().filter(|it| is_meant(it)).map(|it| it.name).collect();
-    names.join(" or ")
+    let names = WORLDS.iter().filter(|it| is_meant(it)).map(|it| it.name.to_owned());
+    detsim_record::words::and(names.collect()).replace(" and ", " or ")
 }
 
 /// Options that select the world.
 #[derive(Args, Clone, Debug, Default)]
 pub struct WorldArgs {
-    /// The world: loop, sandbox or process. Default: loop; for one plan or record, its own.
+    /// The world: loop, sandbox, process, turmoil or madsim. Default: loop; for one plan or record,
+    /// its own.
     #[arg(long, value_name = "WORLD")]
     pub world: Option<String>,
     /// The binary for a world of real servers: `etcd=/path/to/etcd`, `detcd=/path/to/detcd`, or a
@@ -191,9 +230,11 @@ impl Choice {
         kind.admit("--server", !options.server.is_empty(), WorldKind::has_servers)?;
         kind.admit("--tls", options.tls, WorldKind::has_servers)?;
         kind.admit("--hash-memory", options.hash_memory, WorldKind::simulates_servers)?;
-        let cpu = (kind.probe)()?;
+        let cpu = (kind.probe)(kind.name)?;
         if !kind.has_servers() {
-            return Ok(Choice { kind, servers: Vec::new(), environment: None });
+            let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
+            let environment = (kind.name != WORLDS[0].name).then_some(named);
+            return Ok(Choice { kind, servers: Vec::new(), environment });
         }
         let programs: Vec<PathBuf> = match (&*options.server, &*then.servers) {
             ([], []) => vec![beside(kind.name)?],

@@ -8,6 +8,7 @@
 //! findings. With many runs, the worst `Verdict` decides.
 
 mod commands;
+mod hosted;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use detsim::run::Registry;
 use detsim_campaign::campaign;
-use detsim_campaign::worlds::WorldArgs;
+use detsim_campaign::worlds::{self, Provider, WorldArgs};
 use detsim_campaign::{
     Named, USAGE, Usage, binary, drill, enumerate, evidence, interrupt, library, merge, nightly,
     output, shrink, sweep, time,
@@ -28,6 +29,7 @@ use detsim_reports::story;
 use commands::{
     bench, check, completions, diff, explain, list, planted, planted_sweep, query, run, size,
 };
+pub use hosted::hand_over;
 
 /// A deterministic simulator and Jepsen-style harness for etcd clusters.
 ///
@@ -243,10 +245,24 @@ struct Fmt {
 ///
 /// If the process has already read a script.
 pub fn main(registry: Registry) -> ExitCode {
+    main_with(registry, hand_over)
+}
+
+/// Like [`main`], for a program that has a world on another simulator. Its provider can leave the
+/// other such worlds to [`hand_over`].
+///
+/// # Panics
+///
+/// As [`main`].
+pub fn main_with(registry: Registry, provider: Provider) -> ExitCode {
     library::register(registry);
+    worlds::provide(provider);
     detsim::allocator::keep_freed_memory();
     interrupt::exit_on_broken_pipe();
-    let cli = Cli::parse();
+    execute(Cli::parse())
+}
+
+fn execute(cli: Cli) -> ExitCode {
     let done = match cli.command {
         _ if cli.version => {
             println!("detsim {}", binary::version());

@@ -97,12 +97,13 @@ impl Suite {
         Ok(suite)
     }
 
-    /// `loop`, or the kinds of servers: `etcd`, `etcd and detcd in the sandbox world`. Paths and
-    /// versions may change.
+    /// The name of a world without real servers, or the kinds of servers: `etcd`, `etcd and detcd
+    /// in the sandbox world`. Paths and versions may change.
     pub fn world(&self) -> String {
         let Some(environment) = self.choice.environment() else { return LOOP.to_owned() };
         let names: Vec<&str> = environment.servers.iter().map(|it| it.name.as_str()).collect();
         match self.choice.is_deterministic() {
+            true if names.is_empty() => environment.world.clone(),
             true => format!("{} in the {} world", names.join(" and "), environment.world),
             false => names.join(" and "),
         }

@@ -117,3 +117,15 @@ fn no_guest_outlives_a_killed_detsim() {
         has_started && eventually(&|| started.iter().all(|it| it.join("exe").read_link().is_err()))
     );
 }
+
+#[test]
+fn a_world_on_another_simulator_is_handed_to_its_program() {
+    let workdir = Workdir::new("hand-over");
+    let arguments = ["run", "process/chaos", "--world", "madsim"];
+    let run = || workdir.detsim(&arguments).env("PATH", &workdir.0).output().unwrap();
+    let missing = run();
+    assert!(!missing.status.success());
+    assert!(text(&missing.stderr).contains("cargo install --locked --path sim/hosted/cli"));
+    std::os::unix::fs::symlink("/bin/echo", workdir.0.join("detsim-madsim")).unwrap();
+    assert_eq!(text(&run().stdout).trim_end(), arguments.join(" "));
+}

@@ -1,0 +1,36 @@
+//! The worlds on other simulators are in programs of their own, `detsim-turmoil` and
+//! `detsim-madsim`, so that the build of `detsim` does not pay for them.
+
+use std::io::ErrorKind;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use detsim_campaign::Usage;
+use detsim_campaign::worlds::MakeHosted;
+
+/// Replaces this process by `detsim-WORLD`, with the same command line. That program is looked for
+/// beside this one, and then on the `PATH`.
+///
+/// # Errors
+///
+/// Whenever it returns: with the command that installs the program, if there is none.
+pub fn hand_over(world: &'static str) -> Result<MakeHosted, Usage> {
+    let name = format!("detsim-{world}");
+    let beside = std::env::current_exe().unwrap_or_default().with_file_name(&name);
+    let program = if beside.is_file() { beside } else { PathBuf::from(&name) };
+    let mut arguments = std::env::args_os();
+    // Reports name the program as it was called.
+    let called = arguments.next().unwrap_or_default();
+    let error = Command::new(&program).arg0(called).args(arguments).exec();
+    if error.kind() != ErrorKind::NotFound {
+        return Err(Usage(format!("--world {world}: {}: {error}", program.display())));
+    }
+    let install = "cargo install --locked --path sim/hosted/cli";
+    let install = match world {
+        "madsim" => format!("RUSTFLAGS='--cfg madsim' {install} --features madsim"),
+        _ => install.to_owned(),
+    };
+    let what = format!("--world {world} needs the program {name}, beside this one or on the PATH");
+    Err(Usage(format!("{what}. In the repository, run\n    {install}")))
+}

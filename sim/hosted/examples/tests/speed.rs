@@ -1,0 +1,77 @@
+//! What a simulator costs: three members and 100 calls a second, with all checks, in the loop world
+//! and on each simulator in turn. The test is alone in its process, whose CPU time it reads.
+#![cfg(test)]
+
+use std::time::Duration;
+
+use detsim::loop_world::loop_world;
+use detsim::record::{RunRecord, Verdict};
+use detsim::run::{Registry, Setup, run};
+use detsim_hosted::{Cluster, Draw, HostResult, Simulator, Test};
+use etcd_client::{Channel, Client};
+use rustix::time::{ClockId, clock_gettime};
+
+const SEEDS: u64 = 16;
+const SECONDS: u64 = 60;
+
+fn scenario(workload: &str) -> String {
+    format!("cluster n1 n2 n3\nstart all\n{workload}\nrun {SECONDS}s\nconverge\ncheck all")
+}
+
+async fn call<S: Simulator>(cluster: Cluster<S>) -> HostResult {
+    let mut etcd = Client::from_channel(Channel::Custom(cluster.channel()), None).await?;
+    let (mut random, began) = (cluster.random(), S::now());
+    for number in 0..SECONDS * 99 {
+        let due = began + Duration::from_millis(number * 10);
+        S::sleep(due.saturating_duration_since(S::now())).await;
+        let key = format!("key{}", random.below(4));
+        match random.below(2) {
+            0 => drop(etcd.put(key, number.to_string(), None).await?),
+            _ => drop(etcd.get(key, None).await?),
+        }
+    }
+    Ok(())
+}
+
+/// Simulated seconds and operations, and the CPU seconds that they took.
+#[derive(Default)]
+struct Cost {
+    simulated: f64,
+    operations: f64,
+    cpu: f64,
+}
+
+impl Cost {
+    fn add(&mut self, run: impl FnOnce() -> RunRecord) {
+        let cpu = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
+        let (began, record) = (cpu(), run());
+        self.cpu += (cpu() - began).as_secs_f64();
+        assert_eq!(record.verdict, Verdict::Passed);
+        self.simulated += Duration::from_nanos(record.simulated_ns).as_secs_f64();
+        self.operations += record.history.operations.len() as f64;
+    }
+
+    fn report(&self, name: &str) -> f64 {
+        let (speed, rate) = (self.simulated / self.cpu, self.operations / self.simulated);
+        println!("{name}: {speed:.0} simulated s per CPU s, at {rate:.0} calls a second");
+        speed
+    }
+}
+
+#[test]
+fn a_simulator_has_at_least_a_fifteenth_of_the_loop_worlds_speed() {
+    let script = &Registry::BUILT_IN.parse("", &scenario("workload register rate=100/s")).unwrap();
+    let turmoil: detsim_turmoil::Test = Test::new(&scenario(""));
+    let madsim: detsim_madsim::Test = Test::new(&scenario(""));
+    let [mut alone, mut on_turmoil, mut on_madsim] = [(); 3].map(|()| Cost::default());
+    for seed in 1..=SEEDS {
+        alone.add(|| run(&Setup { scenario: "", script, seed }, &mut loop_world(script, seed)));
+        on_turmoil
+            .add(|| turmoil.run_seed(seed, |sim, it| sim.client("app", call(it.clone()))).unwrap());
+        on_madsim
+            .add(|| madsim.run_seed(seed, |sim, it| sim.client("app", call(it.clone()))).unwrap());
+    }
+    let least = alone.report("loop world") / 15.0;
+    let speeds = [on_turmoil.report("turmoil"), on_madsim.report("madsim")];
+    assert!(speeds.iter().all(|speed| *speed >= least));
+}

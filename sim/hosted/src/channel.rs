@@ -1,0 +1,183 @@
+//! A gRPC channel that a seed decides. tonic's own does not qualify: its balancer draws from a
+//! generator of its own, its timers need tokio, and its HTTP/2 reads the real clock.
+#![allow(clippy::disallowed_types, reason = "hyper wants `Instant`, with any clock behind it")]
+
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use detsim::seed::{Draw, Stream};
+use http::uri::{PathAndQuery, Uri};
+use http::{Request, Response};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use tokio::sync::Mutex;
+use tonic::Status;
+use tonic::body::Body;
+use tower::util::BoxCloneSyncService;
+use tower::{BoxError, service_fn};
+
+use crate::relay::CLIENT_PORT;
+use crate::simulator::Runtime;
+
+/// A connection with open calls is pinged after this silence. etcd refuses pings below 5 s apart.
+const KEEP_ALIVE: Duration = Duration::from_secs(6);
+/// It is closed if the ping is not answered in this time.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What tonic's generated clients take, and `etcd_client::Channel::Custom`.
+///
+/// It has one connection at a time, which its clones share. Once that has broken, or a call on it
+/// has timed out, the next call dials a member that is drawn anew. No call is repeated. One that
+/// gets no answer fails with `Unavailable` or `DeadlineExceeded`.
+pub type Channel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
+
+/// How a channel behaves.
+#[derive(Clone, Debug)]
+pub struct ChannelOptions {
+    /// The names of the members to draw from. If empty, as by default: all that were started.
+    pub members: Vec<String>,
+    /// How long a call waits for its answer, or a stream for its beginning. By default 5 s.
+    pub timeout: Duration,
+}
+
+impl Default for ChannelOptions {
+    fn default() -> ChannelOptions {
+        ChannelOptions { members: Vec::new(), timeout: Duration::from_secs(5) }
+    }
+}
+
+#[derive(Clone)]
+struct Connection {
+    member: String,
+    sender: SendRequest<Body>,
+}
+
+struct Dialer<F> {
+    options: ChannelOptions,
+    /// Gives the members that were started.
+    started: F,
+    /// Locked during a dial, so that concurrent calls wait for the same connection.
+    state: Mutex<(Stream, Option<Connection>)>,
+}
+
+/// A channel that has no connection yet.
+pub fn open<R: Runtime>(
+    options: ChannelOptions,
+    random: Stream,
+    started: impl Fn() -> Vec<String> + Send + Sync + 'static,
+) -> Channel {
+    let dialer = Arc::new(Dialer { options, started, state: Mutex::new((random, None)) });
+    Channel::new(service_fn(move |request| {
+        let dialer = Arc::clone(&dialer);
+        async move { dialer.call::<R>(request).await.map_err(BoxError::from) }
+    }))
+}
+
+impl<F: Fn() -> Vec<String>> Dialer<F> {
+    async fn call<R: Runtime>(&self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let timeout = self.options.timeout;
+        tokio::select! {
+            biased;
+            answer = self.send::<R>(request) => return answer,
+            () = R::sleep(timeout) => {}
+        }
+        // If the lock is taken, another call is dialing already.
+        if let Ok(mut state) = self.state.try_lock() {
+            state.1 = None;
+        }
+        Err(Status::deadline_exceeded(format!("no answer within {timeout:?}")))
+    }
+
+    async fn send<R: Runtime>(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        let Connection { member, mut sender } = self.connection::<R>().await?;
+        let path = request.uri().path_and_query().map_or("/", PathAndQuery::as_str);
+        let uri = Uri::try_from(format!("http://{member}:{CLIENT_PORT}{path}"));
+        *request.uri_mut() = uri.map_err(|error| unavailable(&member, &error))?;
+        let answer = sender.send_request(request).await;
+        Ok(answer.map_err(|error| unavailable(&member, &error))?.map(Body::new))
+    }
+
+    async fn connection<R: Runtime>(&self) -> Result<Connection, Status> {
+        let (random, current) = &mut *self.state.lock().await;
+        if let Some(open) = current.as_ref().filter(|it| !it.sender.is_closed()) {
+            return Ok(open.clone());
+        }
+        let member = self.draw(random)?;
+        let sender = dial::<R>(&member).await.map_err(|error| unavailable(&member, &*error))?;
+        Ok(current.insert(Connection { member, sender }).clone())
+    }
+
+    fn draw(&self, random: &mut Stream) -> Result<String, Status> {
+        let started = (self.started)();
+        let member = match (&*self.options.members, &*started) {
+            ([], []) => return Err(Status::unavailable("the scenario has started no member")),
+            ([], members) | (members, _) => random.pick(members),
+        };
+        if !started.contains(member) {
+            let what = format!("the scenario has started no member named `{member}`");
+            return Err(Status::unavailable(what));
+        }
+        Ok(member.clone())
+    }
+}
+
+fn unavailable(member: &str, error: &dyn std::error::Error) -> Status {
+    Status::unavailable(format!("{member}: {error}"))
+}
+
+async fn dial<R: Runtime>(member: &str) -> Result<SendRequest<Body>, BoxError> {
+    let stream = TokioIo::new(R::connect(member, CLIENT_PORT).await?);
+    let mut builder = Builder::new(Host::<R>(PhantomData));
+    builder.timer(Host::<R>(PhantomData));
+    builder.keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    // This one is measured on the real clock, so it must never be over.
+    builder.reset_stream_duration(Duration::MAX);
+    let (sender, connection) = builder.handshake(stream).await?;
+    // Its calls get its error.
+    R::spawn(async move { drop(connection.await) });
+    Ok(sender)
+}
+
+/// The tasks and timers of the current host, for hyper.
+struct Host<R>(PhantomData<fn() -> R>);
+
+impl<R> Clone for Host<R> {
+    fn clone(&self) -> Host<R> {
+        Host(PhantomData)
+    }
+}
+
+impl<R: Runtime, F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Host<R> {
+    fn execute(&self, task: F) {
+        R::spawn(task);
+    }
+}
+
+impl<R: Runtime> hyper::rt::Timer for Host<R> {
+    fn sleep(&self, time: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        Box::pin(Sleep(Box::pin(R::sleep(time))))
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep(deadline.saturating_duration_since(R::now()))
+    }
+
+    fn now(&self) -> Instant {
+        R::now()
+    }
+}
+
+struct Sleep(Pin<Box<dyn Future<Output = ()> + Send + Sync>>);
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.0.as_mut().poll(context)
+    }
+}
+
+impl hyper::rt::Sleep for Sleep {}

@@ -1,0 +1,131 @@
+//! The cluster as an application sees it: channels to its members, and faults on request.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use detsim::language::Script;
+use detsim::language::ast::Statement;
+use detsim::record::MemberIndex;
+use detsim::run::Registry;
+use detsim::seed::{Stream, Streams};
+
+use crate::channel::{self, Channel, ChannelOptions};
+use crate::relay::{Report, Reporter};
+use crate::simulator::Simulator;
+
+/// A text is not an action of the scenario language.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot inject `{text}`: {why}")]
+pub struct InvalidAction {
+    text: String,
+    why: String,
+}
+
+type Change<S> = Box<dyn FnOnce(&mut <S as Simulator>::Sim) + Send>;
+
+struct State<S: Simulator> {
+    /// The scenario's text, which declares the names that actions use.
+    scenario: String,
+    streams: Streams,
+    /// How many random streams were handed out.
+    drawn: u64,
+    /// Each member's name, and whether it was ever started.
+    members: Vec<(String, bool)>,
+    changes: Vec<Change<S>>,
+}
+
+/// A handle to the cluster of one run. Clones share it.
+pub struct Cluster<S: Simulator> {
+    state: Arc<Mutex<State<S>>>,
+    world: Reporter,
+}
+
+impl<S: Simulator> Clone for Cluster<S> {
+    fn clone(&self) -> Cluster<S> {
+        Cluster { state: Arc::clone(&self.state), world: self.world.clone() }
+    }
+}
+
+impl<S: Simulator> Cluster<S> {
+    /// A channel with the default options.
+    pub fn channel(&self) -> Channel {
+        self.channel_with(ChannelOptions::default())
+    }
+
+    /// A gRPC channel. It connects at its first call, from the host that makes that call.
+    pub fn channel_with(&self, options: ChannelOptions) -> Channel {
+        let cluster = self.clone();
+        channel::open::<S>(options, self.random(), move || cluster.members())
+    }
+
+    /// The names of the members that have been started so far, which are also those of their
+    /// hosts. Each serves clients at port 2379. There are none before the simulation's first step.
+    pub fn members(&self) -> Vec<String> {
+        let state = self.state();
+        let started = state.members.iter().filter(|(_, is_started)| *is_started);
+        started.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// A new stream of random numbers, which follows from the run's seed.
+    pub fn random(&self) -> Stream {
+        let mut state = self.state();
+        state.drawn += 1;
+        state.streams.stream(&format!("application/{}", state.drawn))
+    }
+
+    /// Does at once what an `at` line of the scenario could: `kill leader`, `cut n1 | rest`,
+    /// `heal`. The run fails if the scenario is not in a `run` then, or a fault hits nobody.
+    ///
+    /// # Errors
+    ///
+    /// If the text is not one such action.
+    pub fn inject(&self, action: &str) -> Result<(), InvalidAction> {
+        let invalid = |why: &str| InvalidAction { text: action.to_owned(), why: why.to_owned() };
+        if action.contains('\n') {
+            return Err(invalid("expected one line"));
+        }
+        let text = format!("{}\nat 0s {action}", self.state().scenario);
+        let script = Registry::BUILT_IN.parse("", &text).map_err(|errors| {
+            // Its line and column are of a text that the caller has never seen.
+            let error = errors[0].to_string();
+            invalid(error.split_once(": ").map_or(&error, |(_, why)| why))
+        })?;
+        let Some((_, Statement::At(_, parsed))) = script.statements().last() else {
+            return Err(invalid("expected an action"));
+        };
+        self.world.tell(Report::Asked(Box::new(parsed.clone())));
+        Ok(())
+    }
+
+    /// Changes the simulation after its current step, as only its owner can: to crash or restart
+    /// one of the application's hosts, for instance.
+    pub fn with_sim(&self, change: impl FnOnce(&mut S::Sim) + Send + 'static) {
+        self.state().changes.push(Box::new(change));
+    }
+
+    pub(crate) fn new(script: &Script, seed: u64, world: Reporter) -> Cluster<S> {
+        let (scenario, streams) = (script.to_string(), Streams::new(seed));
+        let state = State { scenario, streams, drawn: 0, members: Vec::new(), changes: Vec::new() };
+        Cluster { state: Arc::new(Mutex::new(state)), world }
+    }
+
+    pub(crate) fn reporter(&self) -> Reporter {
+        self.world.clone()
+    }
+
+    pub(crate) fn declare(&self, member: &str) {
+        self.state().members.push((member.to_owned(), false));
+    }
+
+    pub(crate) fn note_start(&self, member: MemberIndex) {
+        self.state().members[member.0].1 = true;
+    }
+
+    pub(crate) fn apply_changes(&self, sim: &mut S::Sim) {
+        let changes = std::mem::take(&mut self.state().changes);
+        changes.into_iter().for_each(|change| change(sim));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<S>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

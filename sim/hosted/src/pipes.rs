@@ -1,0 +1,107 @@
+//! Carries the connections between the cluster's hosts over the other simulator's TCP. Each
+//! direction of a connection has a *pipe*, which is opened for its first bytes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use detsim::loop_world::LoopWorld;
+use detsim_kernel::net::{Cargo, Parcel, SocketId};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::relay::Dial;
+
+#[derive(Debug)]
+struct Pipe {
+    /// The receiving socket.
+    socket: SocketId,
+    /// Until the connection ends.
+    sender: Option<UnboundedSender<Bytes>>,
+    /// The connection's end and what follows it, which must not overtake the bytes in the pipe.
+    rest: Vec<Cargo>,
+}
+
+#[derive(Debug, Default)]
+pub struct Pipes {
+    /// By `HostId`, each host's name and the orders for its relay.
+    hosts: Vec<(String, UnboundedSender<Dial>)>,
+    open: BTreeMap<u64, Pipe>,
+    numbers: BTreeMap<SocketId, u64>,
+    opened: u64,
+}
+
+impl Pipes {
+    /// Adds the kernel's next host. Returns the orders for its relay.
+    pub fn add_host(&mut self, name: &str) -> UnboundedReceiver<Dial> {
+        let (sender, dials) = unbounded_channel();
+        self.hosts.push((name.to_owned(), sender));
+        dials
+    }
+
+    /// Sends off what has passed the world's links.
+    pub fn send(&mut self, world: &mut LoopWorld) {
+        for parcel in world.take_parcels() {
+            let number = match (self.numbers.get(&parcel.socket), &parcel.cargo) {
+                (Some(number), _) => *number,
+                (None, Cargo::Bytes(_)) => self.dial(world, &parcel),
+                (None, _) => {
+                    world.deliver_cargo(parcel.socket, parcel.cargo);
+                    continue;
+                }
+            };
+            let pipe = self.open.get_mut(&number).expect("both maps have the same pipes");
+            match (&pipe.sender, parcel.cargo) {
+                // A pipe that takes no more has been reported as broken.
+                (Some(sender), Cargo::Bytes(bytes)) => drop(sender.send(bytes)),
+                (_, cargo) => {
+                    pipe.sender = None;
+                    pipe.rest.push(cargo);
+                }
+            }
+        }
+    }
+
+    fn dial(&mut self, world: &LoopWorld, parcel: &Parcel) -> u64 {
+        // Resets and power losses end connections without a parcel.
+        self.open.retain(|_, pipe| world.has_connection(pipe.socket));
+        self.numbers.retain(|_, number| self.open.contains_key(number));
+        self.opened += 1;
+        let (Parcel { link: (from, to), socket, .. }, pipe) = (parcel, self.opened);
+        let (sender, bytes) = unbounded_channel();
+        // A host that the application has crashed sends nothing.
+        let _ = self.hosts[from.0].1.send(Dial { pipe, host: self.hosts[to.0].0.clone(), bytes });
+        self.open.insert(pipe, Pipe { socket: *socket, sender: Some(sender), rest: Vec::new() });
+        self.numbers.insert(*socket, pipe);
+        pipe
+    }
+
+    /// Bytes have come out of a pipe.
+    pub fn read(&self, world: &mut LoopWorld, number: u64, bytes: Bytes) {
+        if let Some(pipe) = self.open.get(&number) {
+            world.deliver_cargo(pipe.socket, Cargo::Bytes(bytes));
+        }
+    }
+
+    /// All bytes have come out of a pipe.
+    pub fn closed(&mut self, world: &mut LoopWorld, number: u64) {
+        match self.open.get(&number) {
+            Some(pipe) if pipe.sender.is_some() => self.broken(world, number),
+            _ => {
+                let Some(Pipe { socket, rest, .. }) = self.remove(number) else { return };
+                rest.into_iter().for_each(|cargo| world.deliver_cargo(socket, cargo));
+            }
+        }
+    }
+
+    /// A pipe has lost bytes, so its connection is reset at both ends.
+    pub fn broken(&mut self, world: &mut LoopWorld, number: u64) {
+        if let Some(Pipe { socket, .. }) = self.remove(number) {
+            [socket, socket.peer()].into_iter().for_each(|it| world.deliver_cargo(it, Cargo::Rst));
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Pipe> {
+        let pipe = self.open.remove(&number)?;
+        self.numbers.remove(&pipe.socket);
+        Some(pipe)
+    }
+}

@@ -1,0 +1,90 @@
+//! What a cluster needs of the simulator that hosts it.
+
+use std::any::Any;
+use std::cell::Cell;
+use std::error::Error;
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// What the software of a host returns.
+pub type HostResult<T = ()> = Result<T, Box<dyn Error>>;
+
+/// What tasks on a simulator's hosts call. Each function panics anywhere else.
+pub trait Runtime: 'static {
+    /// A TCP connection.
+    type Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static;
+    /// A listening TCP socket.
+    type Listener: Send + Sync;
+
+    /// Connects to a host by its name.
+    fn connect(host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// Listens on a port of all the host's addresses.
+    fn bind(port: u16) -> impl Future<Output = io::Result<Self::Listener>> + Send;
+    /// Takes the next connection.
+    fn accept(listener: &Self::Listener) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// Starts a task on this host.
+    fn spawn(task: impl Future<Output = ()> + Send + 'static);
+    /// Waits in simulated time.
+    fn sleep(time: Duration) -> impl Future<Output = ()> + Send + Sync + 'static;
+    /// Reads the host's simulated monotonic clock.
+    #[allow(clippy::disallowed_types, reason = "hyper wants this type, with any clock behind it")]
+    fn now() -> std::time::Instant;
+}
+
+/// A simulation, as its owner drives it.
+pub trait Simulator: Runtime {
+    /// The name of its world.
+    const NAME: &'static str;
+    /// The simulator's own settings.
+    type Config;
+    /// What the application's hosts are added to.
+    type Sim;
+
+    /// The settings of a network within one data centre.
+    fn config() -> Self::Config;
+    /// A simulation without hosts and without a time limit, at time zero.
+    fn new(config: Self::Config, seed: u64) -> Self;
+    /// The simulation, for the application.
+    fn sim(&mut self) -> &mut Self::Sim;
+    /// Adds a host that others find by its name. The address is for a simulator that chooses none.
+    fn add_host(
+        &mut self,
+        name: &str,
+        ip: IpAddr,
+        task: impl Future<Output = HostResult> + 'static,
+    );
+    /// Runs all hosts for a millisecond or more.
+    ///
+    /// # Errors
+    ///
+    /// With the error or the panic of one of the application's tasks. The simulation may be stepped
+    /// again.
+    fn step(&mut self) -> Result<(), String>;
+    /// The simulated time so far.
+    fn elapsed(&self) -> Duration;
+    /// Whether all the application's clients have returned.
+    fn is_finished(&self) -> bool;
+}
+
+/// A task as the software of a host, which fails if that host is restarted.
+pub fn run_once<F: Future<Output = HostResult> + 'static>(
+    host: &str,
+    task: F,
+) -> impl Fn() -> Pin<Box<dyn Future<Output = HostResult>>> + use<F> {
+    let (task, refusal) = (Cell::new(Some(task)), format!("the host {host} cannot be restarted"));
+    move || {
+        let task = task.take().ok_or_else(|| refusal.clone());
+        Box::pin(async move { task?.await })
+    }
+}
+
+/// The text of a panic.
+pub fn panic_message(payload: &(dyn Any + Send)) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic without a message").to_owned()
+}

@@ -1,0 +1,239 @@
+//! The world: the loop world and another simulator take turns on one time line, step by step.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use bytes::Bytes;
+use detsim::capability::Capabilities;
+use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
+use detsim::language::Script;
+use detsim::loop_world::{self, LoopWorld};
+use detsim::record::{Call, Evidence, Finding, MemberIndex, MemberName, OpId, Severity, Time};
+use detsim::world::{
+    Backups, Clients, Faults, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
+    WorldError, WorldEvent, host_address,
+};
+use detsim_kernel::net::SocketId;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::cluster::Cluster;
+use crate::pipes::Pipes;
+use crate::relay::{self, Link, Report, Reporter};
+use crate::simulator::Simulator;
+
+/// The host of the scenario's own clients. No member can have this name.
+const CLIENTS: (&str, Ipv4Addr) = ("clients", Ipv4Addr::new(10, 0, 255, 1));
+
+/// The shortest step.
+const STEP: Duration = Duration::from_millis(1);
+
+/// A cluster whose connections all cross the network of the simulator `S`.
+pub struct HostedWorld<S: Simulator> {
+    inner: LoopWorld,
+    simulator: S,
+    cluster: Cluster<S>,
+    reports: UnboundedReceiver<Report>,
+    pipes: Pipes,
+    /// The application's connections: their sockets in the loop world, and the way back.
+    sockets: BTreeMap<Link, SocketId>,
+    answers: BTreeMap<SocketId, UnboundedSender<Bytes>>,
+    /// When the simulator takes its next step.
+    due: Time,
+    has_failed: bool,
+}
+
+/// A finding about the application.
+pub(crate) fn finding(rule: &str, severity: Severity, explanation: String, at: Time) -> Finding {
+    let (checker, rule) = ("application".to_owned(), rule.to_owned());
+    let (operations, members) = Default::default();
+    Finding { checker, rule, severity, explanation, operations, members, at }
+}
+
+impl<S: Simulator> HostedWorld<S> {
+    /// A fresh world for a script's options and a seed, on a simulation that has not begun.
+    pub fn new(script: &Script, seed: u64, simulator: S) -> HostedWorld<S> {
+        let (sender, reports) = unbounded_channel();
+        let mut world = HostedWorld {
+            inner: loop_world::carried(script, seed),
+            simulator,
+            cluster: Cluster::new(script, seed, Reporter(sender)),
+            reports,
+            pipes: Pipes::default(),
+            sockets: BTreeMap::new(),
+            answers: BTreeMap::new(),
+            due: Time::ZERO,
+            has_failed: false,
+        };
+        world.add_host(CLIENTS.0, CLIENTS.1.into(), None);
+        world
+    }
+
+    /// The simulation, to add the application's hosts to, and the cluster as they see it.
+    pub fn application(&mut self) -> (&mut S::Sim, &Cluster<S>) {
+        (self.simulator.sim(), &self.cluster)
+    }
+
+    /// Whether all the application's clients have returned.
+    pub fn is_finished(&self) -> bool {
+        self.simulator.is_finished()
+    }
+
+    fn add_host(&mut self, name: &str, address: IpAddr, member: Option<MemberIndex>) {
+        let relay = relay::run::<S>(member, self.pipes.add_host(name), self.cluster.reporter());
+        self.simulator.add_host(name, address, relay);
+    }
+
+    /// Lets the simulator take a step. Returns the application's first failure.
+    fn step(&mut self) -> Option<Finding> {
+        self.pipes.send(&mut self.inner);
+        for (socket, bytes) in self.inner.take_answers() {
+            match (self.answers.get(&socket), bytes) {
+                // A connection that takes no more has been reported as ended.
+                (Some(answers), Some(bytes)) => drop(answers.send(bytes)),
+                _ => {
+                    self.answers.remove(&socket);
+                    self.sockets.retain(|_, it| *it != socket);
+                }
+            }
+        }
+        let stepped = self.simulator.step();
+        self.cluster.apply_changes(self.simulator.sim());
+        self.due = Time::ZERO.after(self.simulator.elapsed()).max(self.due.after(STEP));
+        let what = stepped.err().filter(|_| !std::mem::replace(&mut self.has_failed, true))?;
+        Some(finding("failed", Severity::Safety, what, self.now()))
+    }
+
+    /// Handles a report. Returns what the runner must see before the next.
+    fn handle(&mut self, report: Report) -> Option<WorldEvent> {
+        let inner = &mut self.inner;
+        match report {
+            Report::Read(Link::Pipe(pipe), bytes) => self.pipes.read(inner, pipe, bytes),
+            Report::Closed(Link::Pipe(pipe)) => self.pipes.closed(inner, pipe),
+            Report::Broken(Link::Pipe(pipe)) => self.pipes.broken(inner, pipe),
+            Report::Accepted(member, link, answers) => {
+                let socket = inner.dial(member);
+                self.sockets.insert(link, socket);
+                self.answers.insert(socket, answers);
+            }
+            Report::Read(link, bytes) => inner.write(*self.sockets.get(&link)?, bytes),
+            Report::Closed(link) | Report::Broken(link) => {
+                let socket = self.sockets.remove(&link)?;
+                self.answers.remove(&socket);
+                inner.hang_up(socket);
+            }
+            Report::Asked(action) => return (!self.has_failed).then(|| WorldEvent::Asked(action)),
+        }
+        None
+    }
+}
+
+impl<S: Simulator> World for HostedWorld<S> {
+    fn name(&self) -> &'static str {
+        S::NAME
+    }
+
+    fn capabilities(&self) -> &Capabilities {
+        self.inner.capabilities()
+    }
+
+    fn now(&self) -> Time {
+        self.inner.now()
+    }
+
+    fn advance(&mut self, until: Time) -> WorldEvent {
+        loop {
+            while let Ok(report) = self.reports.try_recv() {
+                if let Some(event) = self.handle(report) {
+                    return event;
+                }
+            }
+            let event = self.inner.advance(until.min(self.due));
+            if event != WorldEvent::Reached || until <= self.due {
+                return event;
+            }
+            if let Some(failure) = self.step() {
+                return WorldEvent::Found(Box::new(failure));
+            }
+        }
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.inner.backups()
+    }
+
+    fn simulation(&self) -> Option<&dyn Simulation> {
+        self.inner.simulation()
+    }
+
+    fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
+        self.inner.simulation_mut()
+    }
+}
+
+impl<S: Simulator> Hosts for HostedWorld<S> {
+    fn members(&self) -> &[MemberName] {
+        self.inner.members()
+    }
+
+    fn known_defects(&self) -> Vec<KnownDefect> {
+        self.inner.known_defects()
+    }
+
+    fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        let member = self.inner.add_member(name)?;
+        self.add_host(&name.0, host_address(member), Some(member));
+        self.cluster.declare(&name.0);
+        Ok(member)
+    }
+
+    fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
+        self.inner.start(member, launch)?;
+        self.cluster.note_start(member);
+        Ok(())
+    }
+
+    fn status(&mut self, member: MemberIndex) -> MemberStatus {
+        self.inner.status(member)
+    }
+
+    fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
+        self.inner.log_contains(member, text)
+    }
+
+    fn free_members(&mut self) {
+        self.inner.free_members();
+    }
+
+    fn evidence(&mut self) -> Evidence {
+        self.inner.evidence()
+    }
+}
+
+impl<S: Simulator> Faults for HostedWorld<S> {
+    fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
+        self.inner.inject(fault)
+    }
+
+    fn link_quality(&self) -> LinkQuality {
+        self.inner.link_quality()
+    }
+
+    fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
+        self.inner.effect_counts(target)
+    }
+}
+
+impl<S: Simulator> Clients for HostedWorld<S> {
+    fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
+        self.inner.invoke(op, member, call, timeout);
+    }
+
+    fn close(&mut self, op: OpId) {
+        self.inner.close(op);
+    }
+
+    fn log_in(&mut self, token: &str) {
+        self.inner.log_in(token);
+    }
+}

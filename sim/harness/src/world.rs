@@ -12,8 +12,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Evidence, FaultKind, Finding, Imported, Internals, MemberIndex, MemberName, OpId,
-    Outcome, Time,
+    Call, Evidence, ExitCause, FaultKind, Finding, Imported, Internals, MemberIndex, MemberName,
+    OpId, Outcome, Time,
 };
 use thiserror::Error;
 
@@ -61,6 +61,8 @@ pub enum Bypass {
     Corrupt(Symptoms),
     /// Members may exit with this message.
     Exit(&'static str),
+    /// The same, but only a process whose exit may have this cause.
+    ExitAfter(ExitCause, &'static str),
     /// The server does not sync the directory after it renames a file whose name ends so. A world
     /// with power losses does that for it.
     SyncRename(&'static str),

@@ -4,9 +4,9 @@
 //! The releases with the fixes are from etcd's `CHANGELOG/CHANGELOG-3.*.md`, the first ones with
 //! the bugs from its `tests/robustness/README.md`. Releases before 3.4 are left out.
 
-use detsim_harness::world::Bypass::{self, Allow, Avoid, Corrupt, Exit, SyncRename};
+use detsim_harness::world::Bypass::{self, Allow, Avoid, Corrupt, Exit, ExitAfter, SyncRename};
 use detsim_harness::world::{KnownDefect, Symptoms, Trigger};
-use detsim_record::FaultKind;
+use detsim_record::{ExitCause, FaultKind};
 
 use crate::Release;
 
@@ -278,7 +278,17 @@ pub const DEFECTS: &[Defect] = &[
         what: "a removed member crashes on the next request instead of shutting down gracefully",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
-        bypasses: &[Exit("failed to find local ID in cluster members")],
+        bypasses: &[
+            Exit("failed to find local ID in cluster members"),
+            ExitAfter(ExitCause::Removal, "nil pointer dereference, in bbolt"),
+        ],
+    },
+    Defect {
+        name: "unread-meta",
+        what: "a member calls its database invalid if the first read of it fails",
+        releases: &[unfixed(4), fixed(5, 0, 8)],
+        fix: "#15222, which brings bbolt 1.3.7; for 3.4 unconfirmed",
+        bypasses: &[ExitAfter(ExitCause::IoError, "invalid database")],
     },
 ];
 
@@ -326,7 +336,7 @@ mod tests {
                 Avoid(it) => ["mixed", "watch"]
                     .iter()
                     .any(|kind| is_legal(format!("workload {kind} avoid={it}"))),
-                Exit(_) | SyncRename(_) => true,
+                Exit(_) | ExitAfter(..) | SyncRename(_) => true,
             };
             assert!(is_known, "{bypass:?}");
         }

@@ -42,8 +42,12 @@ pub fn exit_reason(log: &str) -> String {
     // What Go cannot recover from, it calls a fatal error. That of a bad access is only "fault".
     let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
     let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
-    let panicked =
-        || after("panic: ").or(of_rust).or(fault).or(after("fatal error: ")).map(str::to_owned);
+    let panicked = || {
+        let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
+        // The runtime's own messages do not say what has failed.
+        let package = panicking_package(&lines).filter(|_| message.starts_with("runtime error: "));
+        Some(package.map_or_else(|| message.to_owned(), |it| format!("{message}, in {it}")))
+    };
     // etcd's job scheduler recovers from a panic, and logs it in a fatal line of its own.
     at_level(&["fatal", "panic"])
         .find_map(|line| field(line, &["error", "panic", "msg"]))
@@ -53,6 +57,16 @@ pub fn exit_reason(log: &str) -> String {
         .or_else(|| lines.windows(2).find(|two| two[1] == "Usage:").map(|two| two[0].to_owned()))
         .or_else(|| lines.last().map(|line| (*line).to_owned()))
         .unwrap_or_default()
+}
+
+/// The Go package of the innermost function in the stack trace of the last panic: `bbolt`.
+fn panicking_package<'a>(lines: &[&'a str]) -> Option<&'a str> {
+    let panic = lines.iter().rposition(|line| line.starts_with("panic: "))?;
+    let trace = lines[panic..].iter().skip_while(|line| !line.starts_with("goroutine ")).skip(1);
+    // Other threads may go on logging in between, and each function is followed by its file.
+    let functions = trace.filter(|line| line.ends_with(')') && !line.starts_with(['{', '\t']));
+    let names = functions.filter_map(|call| call.rsplit_once('(')?.0.rsplit('/').next());
+    names.filter_map(|name| Some(name.split_once('.')?.0)).find(|package| *package != "runtime")
 }
 
 /// A line as an event, yet without its time on the run's clock.
@@ -192,6 +206,15 @@ mod tests {
     #[test]
     fn a_panic_that_no_logger_saw_is_the_reason() {
         assert_eq!(exit_reason("panic: nil map\n\ngoroutine 1 [running]:\n"), "nil map");
+    }
+
+    #[test]
+    fn a_runtime_error_names_the_package_in_which_it_occurred() {
+        let log = "panic: runtime error: index out of range\n\ngoroutine 7 [running]:\n\
+                   panic({0x10, 0x20})\n\truntime/panic.go:1\n\
+                   go.etcd.io/bbolt.(*DB).page(...)\n\tgo.etcd.io/bbolt@v1.4.4/db.go:1\n\
+                   main.main()\n";
+        assert_eq!(exit_reason(log), "runtime error: index out of range, in bbolt");
     }
 
     #[test]

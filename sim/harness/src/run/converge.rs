@@ -2,6 +2,7 @@
 //! if recovery was provably possible: a quorum of the configured voters is running, connected, and
 //! has intact disks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
@@ -40,8 +41,11 @@ impl Runner<'_> {
         self.history.survivors.clear();
         let clusters = self.clusters();
         for cluster in &clusters {
-            let leads =
-                self.pass_until(until, &mut |runner| runner.agreed_leader(cluster).is_some())?;
+            let leads = self.pass_until(until, &mut |runner| {
+                let mut members = cluster.clone();
+                members.retain(|member| !runner.members[*member].is_stray());
+                runner.agreed_leader(&members).is_some()
+            })?;
             if leads && self.is_config_doubtful {
                 self.resolve_configuration(until)?;
             }
@@ -63,7 +67,8 @@ impl Runner<'_> {
         self.settle()?;
         let until = self.world.now().after(self.time_limit(within));
         for cluster in &clusters {
-            if !self.pass_until(until, &mut |runner| runner.is_level(cluster))? {
+            let is_level = self.pass_until(until, &mut |runner| runner.is_level(cluster))?;
+            if !is_level && !self.says_level(cluster)? {
                 let missing = "members have not applied the same entries";
                 return Err(self.not_recovered(missing, within, self.survivors(cluster)));
             }
@@ -267,11 +272,7 @@ impl Runner<'_> {
     /// Whether all running members of a cluster have applied the same entries.
     fn is_level(&mut self, cluster: &[MemberIndex]) -> bool {
         let mut applied = None;
-        for &index in cluster {
-            let member = &self.members[index];
-            if !self.is_awake(index) || !member.is_in_configuration() {
-                continue;
-            }
+        for index in self.applying(cluster) {
             let status = self.world.status(index);
             let here = (status.applied, status.revision);
             if status.is_stale || *applied.get_or_insert(here) != here {
@@ -279,6 +280,33 @@ impl Runner<'_> {
             }
         }
         true
+    }
+
+    /// The same, by the members' own answers. Real servers are watched from outside, where an entry
+    /// goes unseen if it is committed late and changes no file, as that of a new leader does.
+    fn says_level(&mut self, cluster: &[MemberIndex]) -> Result<bool, Stop> {
+        if !self.world.capabilities().has(Capability::RealProcesses) {
+            return Ok(false);
+        }
+        let mut told = BTreeSet::new();
+        for index in self.applying(cluster) {
+            let ended = self.ask(index, Call::Status, self.options.client_timeout())?;
+            let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
+                ended.outcome
+            else {
+                return Ok(false);
+            };
+            // etcd's answer does not count a snapshot that it has just installed.
+            let applied = raft_applied_index.max(self.world.status(index).applied);
+            told.insert((applied, header.revision));
+        }
+        Ok(told.len() <= 1)
+    }
+
+    /// The members of a cluster that must apply its entries.
+    fn applying(&self, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
+        let must = |it: &MemberIndex| self.is_awake(*it) && self.members[*it].is_in_configuration();
+        cluster.iter().copied().filter(must).collect()
     }
 }
 

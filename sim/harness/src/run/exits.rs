@@ -35,6 +35,10 @@ impl Runner<'_> {
             let wipe = launch.wipe;
             self.start_process(index, launch)?;
             self.note_start(index, wipe);
+        } else if self.members[index].is_healed && self.members[index].is_downed {
+            // The error came before `heal`, which found the process still running.
+            self.restart_after_fault(index)?;
+            self.note_healed();
         }
         Ok(())
     }
@@ -69,6 +73,9 @@ impl Runner<'_> {
         causes.dedup();
         let is_known = |defect: &KnownDefect| match defect.bypass {
             Bypass::Exit(reason) => exit.reason.contains(reason),
+            Bypass::ExitAfter(cause, reason) => {
+                causes.contains(&cause) && exit.reason.contains(reason)
+            }
             _ => false,
         };
         let known = defects.into_iter().find(is_known);
@@ -82,7 +89,9 @@ impl Runner<'_> {
             expected: known.is_some(),
             causes,
         };
-        member.is_downed |= exits::exemption(&exit) == Some(Exemption::DiskError);
+        let is_misreported =
+            known.is_some_and(|it| matches!(it.bypass, Bypass::ExitAfter(ExitCause::IoError, _)));
+        member.is_downed |= is_misreported || exits::exemption(&exit) == Some(Exemption::DiskError);
         member.exit = Some(self.history.exits.len());
         self.history.exits.push(exit);
     }

@@ -50,6 +50,8 @@ pub struct Member {
     pub restart: Option<Launch>,
     /// A fault took it down, and healing brings it back.
     pub is_downed: bool,
+    /// Its disk was healed after an error, over which its current process may still exit.
+    pub is_healed: bool,
     /// Its pending kill.
     pub crash_point: Option<CrashPoint>,
     /// Its disk holds all the data it has synced.
@@ -99,6 +101,7 @@ impl Member {
             is_stopping: false,
             restart: None,
             is_downed: false,
+            is_healed: false,
             crash_point: None,
             is_intact: true,
             loses_synced_on_power_loss: false,
@@ -190,6 +193,12 @@ impl Member {
     /// The cluster to which it will belong when it starts now.
     pub fn next_generation(&self) -> usize {
         if self.has_new_identity { self.added_to } else { self.generation }
+    }
+
+    /// Whether it was removed before it had joined. If it was restarted with an empty log, it knows
+    /// no peer, and none talks to it: it can neither serve nor learn that it should exit.
+    pub fn is_stray(&self) -> bool {
+        self.role == Role::Removed && self.is_joining
     }
 
     /// Whether it is in the configuration.

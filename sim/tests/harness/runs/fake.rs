@@ -51,6 +51,10 @@ pub struct FakeWorld {
     pub known: Vec<KnownDefect>,
     /// No member ever leads.
     pub is_leaderless: bool,
+    /// Members that never become ready.
+    pub unready: Vec<MemberIndex>,
+    /// A member whose status is an entry behind, and by how much its own answer is.
+    pub lags: Option<(MemberIndex, u64)>,
     /// What it claims that it can do.
     pub capabilities: Capabilities,
 }
@@ -138,6 +142,12 @@ impl FakeWorld {
                 let members = self.names.indexed().map(entry).collect();
                 Body::Members { added: None, members }
             }
+            Call::Status => {
+                let behind = self.lags.filter(|it| it.0 == member).map_or(0, |it| it.1);
+                let (raft_index, leader) = (self.revision as u64, 0);
+                let raft_applied_index = raft_index - behind;
+                Body::Status { leader, raft_index, raft_applied_index, is_learner: false }
+            }
             _ => Body::Compact,
         };
         let header = Header { cluster_id: 7, revision: self.revision, ..Header::default() };
@@ -223,14 +233,15 @@ impl Hosts for FakeWorld {
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let leader = self.leader();
         let puppet = &self.puppets[member];
-        let ready = puppet.running && !puppet.paused && leader.is_some();
+        let ready =
+            puppet.running && !puppet.paused && leader.is_some() && !self.unready.contains(&member);
         MemberStatus {
             is_stale: false,
             running: puppet.running,
             ready,
             leader: leader.filter(|_| ready),
             term: puppet.term,
-            applied: self.revision as u64,
+            applied: self.revision as u64 - u64::from(self.lags.is_some_and(|it| it.0 == member)),
             revision: self.revision,
             exit: None,
             identity: self.identity,

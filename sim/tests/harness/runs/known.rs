@@ -1,7 +1,7 @@
 //! Known defects of a world's servers.
 
 use detsim::world::{Bypass, Exit, KnownDefect, Symptoms, Trigger};
-use detsim_record::{FaultKind, MemberIndex, RunRecord, Verdict};
+use detsim_record::{ExitCause, FaultKind, MemberIndex, RunRecord, Verdict};
 
 use super::{FakeWorld, run_in};
 
@@ -48,6 +48,18 @@ fn a_known_exit_reason_does_not_fail_the_run() {
     let text = "cluster n1\nstart all\nwait 1s\n";
     let run = |reason| with_known(&[Bypass::Exit(reason)], text).verdict;
     assert_eq!((run("awake"), run("asleep")), (Verdict::Passed, Verdict::Crash));
+}
+
+#[test]
+fn an_exit_that_is_known_after_a_cause_needs_that_cause_and_is_healed_like_it() {
+    let run = |fault: &str| {
+        let text = format!("cluster n1\nstart all\n{fault}\nwait 6ms\nheal\nkill n1\n");
+        with_known(&[Bypass::ExitAfter(ExitCause::IoError, "awake")], &text)
+    };
+    let known = run("disk n1 read-error");
+    assert_eq!(known.history.nemesis_events.iter().filter(|it| it.what == "start n1").count(), 2);
+    assert!(known.history.exits[0].expected);
+    assert!(!run("disk n1 full").history.exits[0].expected);
 }
 
 #[test]

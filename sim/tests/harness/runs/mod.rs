@@ -7,6 +7,7 @@ mod idle;
 mod imports;
 mod known;
 mod plans;
+mod recovery;
 mod stalls;
 
 use std::time::Duration;

@@ -16,7 +16,8 @@ const JOIN_ERRORS: [&str; 3] = [
 ];
 
 /// Words of the errors with which etcd's WAL, its snapshot files and bbolt refuse damaged data.
-const STORAGE_ERRORS: [&str; 17] = [
+/// bbolt's pages have no checksums, so it also follows a damaged page number out of its file.
+const STORAGE_ERRORS: [&str; 18] = [
     "wal",
     "walpb",
     "unexpected eof",
@@ -34,6 +35,7 @@ const STORAGE_ERRORS: [&str; 17] = [
     "pgid",
     "bucket",
     "unexpected fault address",
+    "in bbolt",
 ];
 
 /// How a removed member ends if it was not ready yet, and so cannot stop in order.
@@ -73,8 +75,7 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
     let of_disk = |errors| (Exemption::DiskError, says(errors) || says(&[EARLIER_ERROR]));
     exit.causes.iter().find_map(|cause| {
         let (exemption, is_explained) = match cause {
-            // The bbolt of etcd 3.5.0 has no other words for a meta page that it cannot read.
-            ExitCause::IoError => of_disk(&["input/output error", "invalid database"]),
+            ExitCause::IoError => of_disk(&["input/output error"]),
             ExitCause::NoSpace => of_disk(&["no space left on device"]),
             ExitCause::ReadOnly => of_disk(&["read-only"]),
             ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
@@ -88,4 +89,38 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
 /// Whether a process exited because it could not join, which it does before it writes anything.
 pub fn is_join_error(reason: &str) -> bool {
     JOIN_ERRORS.iter().any(|error| reason.contains(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{MemberIndex, Time};
+
+    use super::*;
+
+    fn excuse(cause: ExitCause, reason: &str) -> Option<Exemption> {
+        exemption(&ProcessExit {
+            at: Time::ZERO,
+            member: MemberIndex(0),
+            code: 2,
+            reason: reason.to_owned(),
+            panicked: false,
+            expected: false,
+            causes: vec![cause],
+        })
+    }
+
+    #[test]
+    fn damage_excuses_a_runtime_error_only_in_bbolt() {
+        let within = |package| {
+            excuse(ExitCause::Damage, &format!("runtime error: index out of range, in {package}"))
+        };
+        assert_eq!((within("bbolt"), within("mvcc")), (Some(Exemption::DamagedFiles), None));
+    }
+
+    #[test]
+    fn an_io_error_does_not_excuse_the_claim_that_a_file_is_damaged() {
+        let after_error = |reason| excuse(ExitCause::IoError, reason);
+        assert_eq!(after_error("read db: input/output error"), Some(Exemption::DiskError));
+        assert_eq!(after_error("invalid database"), None);
+    }
 }

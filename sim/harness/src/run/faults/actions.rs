@@ -424,7 +424,7 @@ impl Runner<'_> {
         member.is_blank = false;
         member.started = now;
         member.is_stopping = false;
-        member.is_downed = false;
+        (member.is_downed, member.is_healed) = (false, false);
         member.restart = None;
         member.exit = None;
         member.launch = Some(launch);

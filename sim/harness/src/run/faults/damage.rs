@@ -10,6 +10,7 @@ use std::time::Duration;
 use detsim_record::{MemberIndex, PerMember, Severity, Time};
 
 use super::active_faults::ActiveFault;
+use crate::capability::Capability;
 use crate::check::bounds::JOIN_PER_PEER;
 use crate::fault::Fault;
 use crate::fault::FaultTarget;
@@ -135,6 +136,7 @@ impl Runner<'_> {
             | DiskFault::ReadError
             | DiskFault::WriteError
             | DiskFault::SyncError => {
+                member.is_healed = false;
                 member.disk_errors.extend((!pending.contains(fault)).then(|| fault.clone()));
                 // Data whose sync failed may stay readable until a power loss discards it.
                 member.loses_synced_on_power_loss |= *fault == DiskFault::SyncError;
@@ -206,7 +208,8 @@ impl Runner<'_> {
         self.active_faults.end_where(|what, _| what.impairs_link());
         self.heal_names()?;
         for member in self.members.indices() {
-            self.members[member].is_remembered = false;
+            let host = &mut self.members[member];
+            (host.is_remembered, host.is_healed) = (false, !host.disk_errors.is_empty());
             if self.active_faults.has_any(member, ActiveFault::ends_with_recovery) {
                 self.act_disk(member, &DiskFault::Recover)?;
             }
@@ -235,12 +238,18 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Extends the recovery deadline: a joining member times out on each dead voter in turn.
+    /// Extends the recovery deadline: a joining member times out on each dead voter in turn. etcd
+    /// answers no peer while it does that, so members that join together wait for each other too.
     fn allow_for_joining(&mut self) {
         self.note_joined();
-        let is_joining = self.members.iter().any(|member| member.is_up && member.is_joining);
+        let joining = self.members.iter().filter(|it| it.is_up && it.is_joining).count();
         let gone = self.members.iter().filter(|it| it.role == Role::Voter && !it.is_up).count();
-        self.joining_takes = if is_joining { JOIN_PER_PEER * gone as u32 } else { Duration::ZERO };
+        let silent = match joining {
+            0 => 0,
+            _ if self.world.capabilities().has(Capability::Detcd) => gone,
+            _ => gone + joining - 1,
+        };
+        self.joining_takes = JOIN_PER_PEER * silent as u32;
         let within = self.options.recovery() + self.joining_takes;
         self.history.settings.recovery_within_ms = within.as_millis() as u64;
     }

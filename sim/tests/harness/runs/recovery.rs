@@ -1,0 +1,69 @@
+//! What `heal` and `converge` allow for, so that a sound cluster is not blamed.
+
+use detsim::capability::{Capabilities, Capability};
+use detsim::loop_world;
+use detsim::run::{Setup, run};
+use detsim::world::Exit;
+use detsim_record::{MemberIndex, Verdict};
+
+use super::{FakeWorld, run_in, script};
+
+/// A world of real servers.
+fn real() -> FakeWorld {
+    let mut world = FakeWorld::new(1);
+    world.capabilities = Capabilities::of(Capability::ALL);
+    world
+}
+
+#[test]
+fn a_member_that_exits_over_a_disk_error_only_after_healing_is_started_again() {
+    let starts = |ending: &str| {
+        let mut world = FakeWorld::new(1);
+        let reason = "write db: input/output error".to_owned();
+        world.dies = Some((MemberIndex(0), Exit { code: 1, reason }));
+        let text = format!("cluster n1\nstart n1\ndisk n1 write-error\n{ending}\nwait 7ms\n");
+        let events = run_in(&text, 1, &mut world).history.nemesis_events;
+        events.iter().filter(|it| it.what == "start n1").count()
+    };
+    assert_eq!(starts("heal"), 2);
+    assert_eq!(starts("disk n1 recover"), 1);
+    assert_eq!(starts("heal\ndisk n1 write-error"), 1);
+}
+
+#[test]
+fn a_real_member_that_seems_to_lag_is_asked_before_it_is_blamed() {
+    let signature = |behind| {
+        let mut world = real();
+        world.lags = Some((MemberIndex(1), behind));
+        run_in("cluster n1 n2 n3\nstart all\nconverge\n", 1, &mut world).signature
+    };
+    assert_eq!([signature(0), signature(1)], ["", "converge/stuck"]);
+}
+
+#[test]
+fn members_of_etcd_that_join_together_have_time_to_wait_for_each_other() {
+    let recovery_ms = |joining: &[&str], is_etcd: bool| {
+        let mut world = real();
+        world.unready = vec![MemberIndex(3), MemberIndex(4)];
+        if is_etcd {
+            world.capabilities.deny(Capability::Detcd, "it is a test");
+        }
+        let each = |verb| joining.iter().map(|name| format!("{verb} {name}\n")).collect::<String>();
+        let (hosts, added) = (each("member"), each("member-add") + &each("start"));
+        let text = format!("cluster n1 n2 n3\n{hosts}start n1 n2 n3\n{added}heal\n");
+        run_in(&text, 1, &mut world).history.settings.recovery_within_ms
+    };
+    assert_eq!(recovery_ms(&["n4", "n5"], true), recovery_ms(&["n4", "n5"], false) + 16_000);
+    assert_eq!(recovery_ms(&["n4"], true), recovery_ms(&["n4"], false));
+}
+
+#[test]
+fn a_member_that_was_removed_before_it_knew_a_peer_need_not_agree_on_the_leader() {
+    let script = &script(
+        "cluster n1 n2 n3 strict-reconfig-check=false\nmember n4\nstart n1 n2 n3\n\
+         expect n1 n2 n3 ready\nmember-add n4\nkill-at n4 after=sync count=4\nstart n4\nwait 2s\n\
+         member-remove n4\nwait 1s\nstart n4\nheal\nconverge\nexpect n4 running\n",
+    );
+    let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
+    assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
+}

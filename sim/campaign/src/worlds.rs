@@ -325,14 +325,15 @@ impl Choice {
         // With another database, the loop world has no backups.
         let asking = Loaded::new("", read("", "option database=pages\ncluster n1")?);
         let world = (self.kind.make)(self, &asking, Capability::ALL, 0);
-        let capabilities = world.map_err(|error| Usage(error.to_string()))?.capabilities().clone();
+        let world = world.map_err(|error| Usage(error.to_string()))?;
+        let (capabilities, defects) = (world.capabilities().clone(), world.known_defects());
         let servers = self.servers.clone();
         let takes = Arc::new(move |flag: &Flag| {
             let flags = vec![(long(&flag.name).to_owned(), flag.choices[0].clone())];
             let launch = Launch { flags, ..Launch::default() };
             servers.iter().all(|server| server.flags(&launch).is_ok())
         });
-        Ok(Swarm { takes, ..Swarm::new(self.kind.scale(), capabilities) })
+        Ok(Swarm { takes, defects, ..Swarm::new(self.kind.scale(), capabilities) })
     }
 
     /// A fresh world for a scenario.

@@ -259,11 +259,11 @@ pub const DEFECTS: &[Defect] = &[
     },
     Defect {
         name: "empty-hash",
-        what: "a member refuses to start over a hash that differs, if it has missed the \
-               compaction of a revision that deletes the last key",
-        releases: &[unfixed(6), unfixed(7)],
+        what: "the hash of a revision without keys changes when it is compacted, so corruption \
+               checks raise a false alarm, or keep an intact member from starting",
+        releases: &[unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
-        bypasses: &[Exit("found data inconsistency with peers")],
+        bypasses: &[Avoid("empty-store")],
     },
     Defect {
         name: "previous",

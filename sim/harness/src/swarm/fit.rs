@@ -1,16 +1,21 @@
 //! Keeps a generated scenario to what its world and servers can do, so that no seed is skipped.
 
-use super::Swarm;
 use super::profiles::ProfileLines;
+use super::{Swarm, lines};
 use crate::capability::Capability;
 use crate::fault::CrashTrigger;
 use crate::language::ast::{Flag, Named, Statement};
 use crate::language::value::{Entry, Settings, Value};
 use crate::language::{CRASH_TRIGGERS, flags, statement_needs};
-use crate::run::VOCABULARY;
+use crate::run::{Options, VOCABULARY};
+use crate::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
+use crate::world::Bypass;
 
 /// The options that say how simulated members are built.
 const OF_MEMBERS: [&str; 5] = ["database", "wire", "wal-segment", "follower-reads", "read-rounds"];
+
+/// What makes members compare hashes that they compute on demand.
+const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
 
 impl Swarm {
     fn has(&self, capability: Capability) -> bool {
@@ -59,6 +64,19 @@ impl Swarm {
             Statement::Nemesis(nemesis) => self.fit_nemesis(nemesis).map(Statement::Nemesis),
             other => Some(other),
         }
+    }
+
+    /// Puts a key that stays, if the servers hash an empty store wrongly and anything will compare
+    /// hashes. `converge` does so only after it has put a key of its own.
+    pub(super) fn anchor(&self, flags: &[String], nemeses: &[Named]) -> Option<Statement> {
+        let reproduced = || self.reproduce.iter().flat_map(|names| names.split(','));
+        let is_avoided = self.defects.iter().any(|defect| {
+            defect.bypass == Bypass::Avoid(EMPTY_STORE)
+                && !reproduced().any(|name| [defect.name, Options::ALL].contains(&name))
+        });
+        let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|it| flag.contains(it));
+        let compares = flags.iter().any(checks) || nemeses.iter().any(|it| it.kind == "calls");
+        (is_avoided && compares).then(|| lines(&format!("put \"{ANCHOR}\" stays")).next())?
     }
 
     fn fit_workload(&self, mut workload: Named) -> Named {

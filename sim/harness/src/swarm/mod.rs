@@ -25,6 +25,7 @@ use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
 use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
+use crate::world::KnownDefect;
 
 use self::profiles::{ProfileLines, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
@@ -91,6 +92,8 @@ pub struct Swarm {
     pub faults: Duration,
     /// The known defects of the servers that are not worked around, as for `option reproduce=`.
     pub reproduce: Option<String>,
+    /// All their known defects.
+    pub defects: Vec<KnownDefect>,
     /// What their world can do.
     pub capabilities: Capabilities,
     /// Whether its servers take a flag.
@@ -101,7 +104,14 @@ impl Swarm {
     /// For a world whose servers take every flag.
     pub fn new(scale: &'static Scale, capabilities: Capabilities) -> Swarm {
         let takes = Arc::new(|_: &Flag| true);
-        Swarm { scale, faults: scale.faults, reproduce: None, capabilities, takes }
+        Swarm {
+            scale,
+            faults: scale.faults,
+            reproduce: None,
+            defects: Vec::new(),
+            capabilities,
+            takes,
+        }
     }
 
     /// Draws the configuration of a seed.
@@ -136,6 +146,7 @@ impl Swarm {
         statements.extend(hosts);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         statements.extend(lines(self.scale.after_start));
+        statements.extend(self.anchor(&flag_features, &nemeses));
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(broken(&nemeses, faults, phases, self.scale.between));
         statements.extend(given.acts);

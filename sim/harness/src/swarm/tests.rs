@@ -187,3 +187,18 @@ fn short_runs_are_short_and_most_have_stalls() {
     }
     assert!((375..475).contains(&stalled), "{stalled}");
 }
+
+#[test]
+fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
+    let bypass = crate::world::Bypass::Avoid("empty-store");
+    let avoiding = Swarm { defects: vec![KnownDefect { name: "a", bypass, what: "" }], ..short() };
+    let reproducing = Swarm { reproduce: Some("b,a".to_owned()), ..avoiding.clone() };
+    let text = |swarm: &Swarm, seed| swarm.draw(seed).script.to_string();
+    for seed in 0..100 {
+        let drawn = text(&avoiding, seed);
+        let compares = ["corrupt-check-time", "InitialCorruptCheck", "nemesis calls"];
+        let compares = compares.iter().any(|it| drawn.contains(it));
+        assert_eq!(drawn.contains("-anchor"), compares, "{drawn}");
+        assert!([&short(), &reproducing].iter().all(|it| !text(it, seed).contains("-anchor")));
+    }
+}

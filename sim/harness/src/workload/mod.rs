@@ -13,7 +13,7 @@ mod concurrency;
 mod generator;
 mod kubernetes;
 mod lease;
-mod mixed;
+pub(crate) mod mixed;
 mod pool;
 mod register;
 mod seen;

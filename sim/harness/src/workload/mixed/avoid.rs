@@ -1,12 +1,19 @@
 //! Requests that a script can exclude, so that a known server bug does not mask other findings.
 //! They are rewritten after being drawn, so no other draw changes.
 
-use detsim_record::{Call, Range, Txn, TxnOp};
+use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 
 use crate::model::is_read_only;
 
 /// The values of `avoid=`.
-pub(super) const WORDS: &[&str] = &["nothing", "past-in-txn", "keys-only", "compact-zero"];
+pub(super) const WORDS: &[&str] =
+    &["nothing", "past-in-txn", "keys-only", "compact-zero", EMPTY_STORE];
+
+/// The value of `avoid=` with which no deletion takes [`ANCHOR`].
+pub const EMPTY_STORE: &str = "empty-store";
+
+/// A key that sorts before those of all workloads. Once it is put, the store is never empty.
+pub const ANCHOR: &str = "-anchor";
 
 /// What to avoid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,6 +24,8 @@ pub(super) struct Avoid {
     keys_only: bool,
     /// Compactions at revision 0.
     compact_zero: bool,
+    /// Deletions of all keys, the anchor among them.
+    empty_store: bool,
 }
 
 impl Avoid {
@@ -27,6 +36,7 @@ impl Avoid {
             past_in_txn: has("past-in-txn"),
             keys_only: has("keys-only"),
             compact_zero: has("compact-zero"),
+            empty_store: has(EMPTY_STORE),
         }
     }
 
@@ -34,6 +44,7 @@ impl Avoid {
     pub(super) fn sanitize(self, mut call: Call) -> Call {
         match &mut call {
             Call::Range(range) => self.range(range, false),
+            Call::DeleteRange(delete) => self.delete(delete),
             Call::Compact { revision: revision @ 0, .. } if self.compact_zero => *revision = 1,
             Call::Txn(txn) => {
                 let is_writing = !is_read_only(txn);
@@ -49,8 +60,15 @@ impl Avoid {
             match op {
                 TxnOp::Range(range) => self.range(range, is_writing),
                 TxnOp::Txn(inner) => self.txn(inner, is_writing),
-                TxnOp::Put(_) | TxnOp::DeleteRange(_) => {}
+                TxnOp::DeleteRange(delete) => self.delete(delete),
+                TxnOp::Put(_) => {}
             }
+        }
+    }
+
+    fn delete(self, delete: &mut DeleteRange) {
+        if self.empty_store && delete.key == Blob::text("\0") {
+            delete.key = Blob::text(&format!("{ANCHOR}\0"));
         }
     }
 
@@ -72,5 +90,16 @@ mod tests {
         let avoid = Avoid::of(&["compact-zero".to_owned()]);
         assert_eq!([0, 2].map(|it| avoid.sanitize(at(it))), [at(1), at(2)]);
         assert_eq!(Avoid::default().sanitize(at(0)), at(0));
+    }
+
+    #[test]
+    fn a_deletion_of_all_keys_spares_the_anchor() {
+        let from = |key: &str| {
+            let (key, range_end) = (Blob::text(key), Blob::text("\0"));
+            Call::DeleteRange(DeleteRange { key, range_end, prev_kv: false })
+        };
+        let avoid = Avoid::of(&[EMPTY_STORE.to_owned()]);
+        assert_eq!(["\0", "m"].map(|it| avoid.sanitize(from(it))), ["-anchor\0", "m"].map(from));
+        assert_eq!(Avoid::default().sanitize(from("\0")), from("\0"));
     }
 }

@@ -4,7 +4,7 @@
 //! Every put writes a unique value. Only reads and renewals are retried. After a write with an
 //! unknown outcome, the slot reads all keys to reveal whether it took effect.
 
-mod avoid;
+pub(crate) mod avoid;
 mod draft;
 mod invalid;
 mod observed;

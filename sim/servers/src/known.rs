@@ -266,6 +266,14 @@ pub const DEFECTS: &[Defect] = &[
         bypasses: &[Avoid("empty-store")],
     },
     Defect {
+        name: "grant-unseen",
+        what: "a new leader answers that an acknowledged lease is gone, until it has committed an \
+               entry in its term",
+        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        fix: "",
+        bypasses: &[Allow(Symptoms { findings: &["leases/grant-unseen"], after: &[] })],
+    },
+    Defect {
         name: "previous",
         what: "the first events of a watch may come without the previous pairs that it asked \
                for, where the member is busy",

@@ -105,9 +105,11 @@ impl Checker {
                 &["needless-end", "kept-without-leader"],
             ],
             Checker::Reads => &[LOCAL_READS],
-            Checker::Leases => {
-                &[TTLS, LEASE_KEYS, &["expired-early", "expired-late", "resurrected"]]
-            }
+            Checker::Leases => &[
+                TTLS,
+                LEASE_KEYS,
+                &["expired-early", "expired-late", "grant-unseen", "resurrected"],
+            ],
             Checker::Anomalies => &[DEPENDENCIES],
             Checker::SetFull => &[SET_READS],
             Checker::Headers => &[HEADERS, REVISIONS, KEY_VALUES],

@@ -74,8 +74,12 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
     report.finish()
 }
 
-/// Checks that the lease does not expire early.
+/// Checks that the lease does not expire early, and that a new leader knows it.
 fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
+    let is_of_new_leader = |answer: &Operation| terms.is_of_new_leader(life.renewals[0], answer);
+    let answers = life.signs.iter().map(|it| it.operation);
+    let answers = answers.chain(life.ends.iter().map(|it| it.operation));
+    report.count(&["grant-unseen"], answers.filter(|it| is_of_new_leader(it)).count());
     for end in &life.ends {
         let operation = end.operation;
         if life.revokes.iter().any(|&invoked| invoked <= operation.completed) {
@@ -100,7 +104,12 @@ fn early(life: &Life<'_>, clocks: &Clocks, terms: &Terms, report: &mut Report) {
                 describe::operation(operation),
                 end.what
             );
-            report.safety("expired-early", Evidence::of(&[last, operation]), text);
+            // A lease that is known and has expired still has its granted TTL.
+            let is_unknown = matches!(&operation.outcome, Some(Outcome::Ok(reply))
+                if matches!(reply.body, Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
+            let is_unseen = is_unknown && is_of_new_leader(operation);
+            let rule = if is_unseen { "grant-unseen" } else { "expired-early" };
+            report.safety(rule, Evidence::of(&[last, operation]), text);
         }
     }
 }

@@ -13,6 +13,8 @@ use crate::check::support::completion::{is_linearizable_read, is_write};
 pub(super) struct Terms {
     /// Per reply term, the latest invocation time of an operation that needed a quorum.
     agreed: BTreeMap<u64, Time>,
+    /// The same for writes alone.
+    written: BTreeMap<u64, Time>,
     /// The highest term in any reply.
     newest: u64,
     /// The exemption for what a leader need not know, unless the run does without it.
@@ -30,13 +32,18 @@ fn term(operation: &Operation) -> u64 {
 impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
         let stale = health.grant(Exemption::StaleLeader);
-        let mut terms = Terms { agreed: BTreeMap::new(), newest: 0, stale };
+        let (agreed, written) = Default::default();
+        let mut terms = Terms { agreed, written, newest: 0, stale };
         for operation in &history.operations {
             let term = term(operation);
             terms.newest = terms.newest.max(term);
             let needs_quorum = is_write(&operation.call) || is_linearizable_read(&operation.call);
             if term > 0 && needs_quorum {
                 let last = terms.agreed.entry(term).or_default();
+                *last = operation.invoked.max(*last);
+            }
+            if term > 0 && is_write(&operation.call) {
+                let last = terms.written.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }
         }
@@ -53,6 +60,20 @@ impl Terms {
     /// Whether `answer` reports a TTL in an earlier term than that of a lease's `end`.
     pub fn is_deposed(answer: &Operation, end: &Operation) -> bool {
         matches!(answer.call, Call::LeaseTimeToLive { .. }) && term(answer) < term(end)
+    }
+
+    /// Whether `answer` may be a TTL from a new leader that does not know yet that the lease's
+    /// `grant` is committed. A reply has the term of the last applied entry, so it cannot tell that
+    /// itself. But then its term is over, and no write of the grant's term has followed the grant,
+    /// which would have told the followers.
+    pub fn is_of_new_leader(&self, grant: &Operation, answer: &Operation) -> bool {
+        let has_none_after = |latest: &BTreeMap<u64, Time>, op: &Operation| {
+            latest.range(..=term(op)).all(|(_, invoked)| *invoked <= op.completed)
+        };
+        matches!(answer.call, Call::LeaseTimeToLive { .. })
+            && term(answer) < self.newest
+            && has_none_after(&self.agreed, answer)
+            && has_none_after(&self.written, grant)
     }
 
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply

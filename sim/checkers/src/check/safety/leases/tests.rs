@@ -343,6 +343,25 @@ fn a_deposed_leader_does_not_know_the_revokes_of_later_terms() {
 }
 
 #[test]
+fn a_denial_between_two_terms_that_follows_the_grant_at_once_has_a_rule_of_its_own() {
+    let before_election = |denies: &dyn Fn(&mut Script) -> OpId| {
+        let mut script = granted();
+        denies(&mut script);
+        let later = read(&mut script, 4 * S, &[], 2);
+        if let Some(Outcome::Ok(reply)) = &mut script.history.operations[later.0 as usize].outcome {
+            reply.header.raft_term = 3;
+        }
+        rules(&script)
+    };
+    assert_eq!(before_election(&|it| look(it, 2 * S, -1)), ["grant-unseen"]);
+    assert_eq!(before_election(&|it| renew(it, 2 * S, 0)), ["expired-early"]);
+    let after_a_write = |it: &mut Script| [attach(it, S, "0", 2), look(it, 2 * S, -1)][1];
+    assert_eq!(before_election(&after_a_write), ["expired-early"]);
+    let before_a_read = |it: &mut Script| [look(it, 2 * S, -1), read(it, 3 * S, &[], 1)][0];
+    assert_eq!(before_election(&before_a_read), ["expired-early"]);
+}
+
+#[test]
 fn only_keys_that_were_attached_are_named() {
     let mut script = granted();
     attach(&mut script, S, "a", 2);

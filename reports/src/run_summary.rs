@@ -36,6 +36,9 @@ pub struct RunSummary {
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// What the assertions of its applications ask of some run, and whether this one has done it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub app_goals: BTreeMap<String, bool>,
     /// Hash of all events, in deterministic worlds.
     pub trace_hash: Option<u64>,
     /// Simulated time that passed.
@@ -64,6 +67,15 @@ pub struct ShrunkRun {
     pub page: String,
 }
 
+/// The goals of applications, each with the number of runs that have reached it.
+pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap<&'a str, u64> {
+    let mut goals = BTreeMap::new();
+    for (goal, is_reached) in runs.into_iter().flat_map(|run| &run.app_goals) {
+        *goals.entry(goal.as_str()).or_default() += u64::from(*is_reached);
+    }
+    goals
+}
+
 impl RunSummary {
     /// The summary of a run, with no page.
     pub fn of(run: &RunRecord) -> RunSummary {
@@ -71,6 +83,7 @@ impl RunSummary {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences),
             None => (run.reason.clone(), Vec::new()),
         };
+        let goals = run.history.app_goals().into_iter();
         RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
@@ -82,6 +95,7 @@ impl RunSummary {
             explanation,
             consequences,
             remarks: run.remarks.clone(),
+            app_goals: goals.map(|(goal, is_reached)| (goal.to_owned(), is_reached)).collect(),
             trace_hash: run.trace_hash,
             simulated_ns: run.simulated_ns,
             cpu_ns: run.cpu_ns,

@@ -149,6 +149,13 @@ pub fn table(runs: &[RunSummary], colours: Colours) -> String {
     if let Some(servers) = crate::run_summary::servers(runs) {
         table.note(format!("real servers: {servers}"));
     }
+    let goals = crate::run_summary::app_goals(runs);
+    if !goals.is_empty() {
+        let never: Vec<&&str> = goals.keys().filter(|goal| goals[**goal] == 0).collect();
+        let (reached, all) = (goals.len() - never.len(), goals.len());
+        table.note(format!("{reached} of {all} goals of the applications reached"));
+        never.iter().for_each(|goal| table.note(format!("never: {goal}")));
+    }
     table.text()
 }
 

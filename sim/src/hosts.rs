@@ -2,8 +2,9 @@
 //! a script's faults become the kernel's.
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
 
-use detsim_kernel::{HostId, Kernel};
+use detsim_kernel::{Event, HostId, Kernel};
 use detsim_record::{LOG_LINES_MAX, LogEvent, MemberIndex, MemberLog, Time};
 
 use crate::disk::{Fault as DeviceFault, OperationKind, VirtualDisk};
@@ -11,7 +12,44 @@ use crate::fault::{
     CrashPoint, CrashTrigger, DiskFault, EffectCounts, End, FaultEffect, FaultTarget, MessageClass,
     NetworkFault,
 };
-use crate::world::{DiskState, Exit};
+use crate::world::{DiskState, Exit, Simulation, World, WorldEvent};
+
+/// The task with which a real program's process asks for its next step.
+#[derive(Clone, Copy, Debug)]
+pub struct Step;
+
+/// A world whose kernel can have more guests than its own. Whoever adds them takes the kernel's
+/// events in place of `World::advance`.
+pub trait OnKernel: World + Simulation {
+    /// What its connections carry besides bytes.
+    type Message: Debug;
+    /// What its processes schedule.
+    type Task: Debug + From<Step>;
+
+    /// Its kernel.
+    fn kernel(&mut self) -> &mut Kernel<Self::Message, Self::Task>;
+    /// Handles an event of its clients or of one of its members.
+    fn dispatch(&mut self, host: HostId, event: Event<Self::Message, Self::Task>);
+    /// The next event for the runner, if one has happened.
+    fn take_event(&mut self) -> Option<WorldEvent>;
+
+    /// `World::advance`, without other guests.
+    #[inline]
+    fn advance_alone(&mut self, until: Time) -> WorldEvent {
+        loop {
+            if let Some(event) = self.take_event() {
+                return event;
+            }
+            match self.kernel().next(detsim_kernel::Time(until.0)) {
+                None => return WorldEvent::Reached,
+                Some((host, event)) => self.dispatch(host, event),
+            }
+        }
+    }
+}
+
+/// Why such a world runs no applications by itself.
+pub const NEEDS_APPS: &str = "only `detsim_sandbox::WithApps` adds them";
 
 /// The host of all clients.
 pub const CLIENTS: HostId = HostId(0);
@@ -31,8 +69,14 @@ pub const fn host_at(end: End) -> HostId {
 
 /// Converts a configured path to one relative to the disk's root.
 pub fn path(dir: &str) -> String {
-    let parts = dir.split('/').filter(|part| !matches!(*part, "" | "." | ".."));
-    parts.collect::<Vec<_>>().join("/")
+    let mut parts = Vec::new();
+    for part in dir.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        match part {
+            ".." => _ = parts.pop(),
+            _ => parts.push(part),
+        }
+    }
+    parts.join("/")
 }
 
 /// The exit status of a process that was killed, as a shell reports `SIGKILL`.

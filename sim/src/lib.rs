@@ -32,6 +32,7 @@
 
 #[cfg(feature = "allocator")]
 pub mod allocator;
+pub mod app;
 pub mod backup;
 pub mod bench;
 pub mod client;

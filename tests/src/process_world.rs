@@ -90,6 +90,7 @@ impl Cluster {
             | WorldEvent::Found(_)
             | WorldEvent::Restored { .. }
             | WorldEvent::Crashed { .. }
+            | WorldEvent::Interrupted
             | WorldEvent::Reached => {}
         }
         None

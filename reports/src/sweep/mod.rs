@@ -46,8 +46,27 @@ fn body(
 ) -> Markup {
     html! {
         (header(title, runs, measurements))
-        main { (failures(runs)) (second) (scenarios(runs, catalog)) (slowest(runs)) (last) }
+        main {
+            (failures(runs)) (app_goals(runs)) (second) (scenarios(runs, catalog)) (slowest(runs))
+            (last)
+        }
         (script(&[SCRIPT]))
+    }
+}
+
+fn app_goals(runs: &[RunSummary]) -> Markup {
+    let mut table = Table::new([Column::text("goal"), Column::number("runs")]);
+    for (goal, count) in crate::run_summary::app_goals(runs) {
+        table.row_with_class((count == 0).then_some("never"), cells![goal, count]);
+    }
+    html! {
+        @if !table.is_empty() {
+            section {
+                h2 { "Goals of the applications" }
+                p.rest { "What their assertions ask some run to reach, and how many runs did." }
+                (table)
+            }
+        }
     }
 }
 

@@ -190,7 +190,7 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         reached.iter().map(|(aim, count)| (aim.name, *count)).collect();
     let never = reached.iter().filter(|(_, count)| *count == 0).map(|(aim, _)| aim.name);
     let obligations = obligations(runs, coverage);
-    let line = serde_json::json!({
+    let mut line = serde_json::json!({
         "seeds": seeds(runs).map(|run| run.summary.seed).collect::<BTreeSet<_>>().len(),
         "branches": branches(runs),
         "seeds_per_core_hour": per_core_hour(runs),
@@ -204,6 +204,10 @@ pub fn json(runs: &[SeedResult], coverage: &CoverageGoals<'_>) -> String {
         "obligations": obligations.by_rule(),
         "rules_that_checked_nothing": obligations.idle(),
     });
+    let of_apps = crate::run_summary::app_goals(summaries);
+    if !of_apps.is_empty() {
+        line["app_goals"] = serde_json::json!(of_apps);
+    }
     line.to_string()
 }
 

@@ -45,9 +45,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "sim/src/",
-        &["allocator", "disk", "convert", "backup", "client", "hosts", "loop_world", "bench"],
+        &[
+            "allocator",
+            "disk",
+            "convert",
+            "backup",
+            "client",
+            "hosts",
+            "app",
+            "loop_world",
+            "bench",
+        ],
     ),
-    ("sim/sandbox/src/", &["affinity", "child", "symbols", "process", "world"]),
+    ("sim/sandbox/src/", &["affinity", "child", "symbols", "process", "world", "apps"]),
 ];
 
 /// Reports modules that use a higher layer or are not listed.

@@ -344,6 +344,7 @@ fn is_before_all(line: &Line) -> bool {
                 | Statement::Option(_)
                 | Statement::Cluster { .. }
                 | Statement::Member { .. }
+                | Statement::App { .. }
         )
     )
 }

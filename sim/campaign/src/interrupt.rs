@@ -40,6 +40,11 @@ impl Interrupt {
         &self.0
     }
 
+    /// The flag, for a world that ends its run with it.
+    pub fn shared(self) -> Arc<AtomicBool> {
+        self.0
+    }
+
     /// Whether a signal has arrived.
     pub fn is_requested(&self) -> bool {
         self.0.load(Ordering::Relaxed)

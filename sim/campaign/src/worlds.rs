@@ -5,15 +5,17 @@ use std::sync::{Arc, OnceLock};
 
 use clap::Args;
 use detsim::capability::Capability;
+use detsim::hosts::OnKernel;
 use detsim::language::Script;
 use detsim::language::ast::Flag;
 use detsim::language::flags::long;
 use detsim::loop_world;
 use detsim::swarm::{LONG, SHORT, Scale, Swarm};
 use detsim::world::{Launch, World, WorldError};
+pub use detsim_process::Audience;
 use detsim_process::ProcessWorld;
 use detsim_record::{Environment, ServerBinary};
-use detsim_sandbox::SandboxWorld;
+use detsim_sandbox::{SandboxWorld, WithApps};
 use detsim_servers::known::DEFECTS;
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError};
@@ -77,7 +79,9 @@ pub static WORLDS: [WorldKind; 5] = [
         name: "loop",
         capabilities: loop_world::CAPABILITIES,
         probe: |_| Ok(None),
-        make: |_, scenario, _, seed| Ok(Box::new(loop_world(&scenario.script, seed))),
+        make: |_, scenario, _, seed| {
+            Ok(with_apps(loop_world(&scenario.script, seed), scenario, None))
+        },
     },
     WorldKind {
         name: detsim_sandbox::NAME,
@@ -89,7 +93,7 @@ pub static WORLDS: [WorldKind; 5] = [
         make: |choice, scenario, _, seed| {
             let mut world = SandboxWorld::new(&choice.servers, &scenario.script, seed)?;
             choice.tls().into_iter().for_each(|tls| world.use_tls(tls));
-            Ok(Box::new(world))
+            Ok(with_apps(world, scenario, choice.tls()))
         },
     },
     WorldKind {
@@ -98,7 +102,7 @@ pub static WORLDS: [WorldKind; 5] = [
         probe: |_| Ok(None),
         make: |choice, _, needs, _| {
             let programs: Vec<&Path> = choice.servers.iter().map(|it| &*it.program).collect();
-            let mut world = ProcessWorld::new(&programs, needs)?;
+            let mut world = ProcessWorld::before(choice.audience.clone(), &programs, needs)?;
             choice.tls().map(|tls| world.use_tls(tls)).transpose()?;
             Ok(Box::new(world))
         },
@@ -106,6 +110,18 @@ pub static WORLDS: [WorldKind; 5] = [
     hosted("turmoil"),
     hosted("madsim"),
 ];
+
+/// A world on the kernel, with hosts for applications if the scenario has any.
+fn with_apps(
+    world: impl OnKernel + 'static,
+    of: &Loaded,
+    tls: Option<&'static Tls>,
+) -> Box<dyn World> {
+    match of.needs().contains(&Capability::Apps) {
+        true => Box::new(WithApps::new(world, tls)),
+        false => Box::new(world),
+    }
+}
 
 impl WorldKind {
     /// The world with this name.
@@ -180,11 +196,12 @@ pub struct Choice {
     kind: &'static WorldKind,
     servers: Vec<Server>,
     environment: Option<Environment>,
+    audience: Option<Audience>,
 }
 
 impl Default for Choice {
     fn default() -> Choice {
-        Choice { kind: &WORLDS[0], servers: Vec::new(), environment: None }
+        Choice { kind: &WORLDS[0], servers: Vec::new(), environment: None, audience: None }
     }
 }
 
@@ -214,6 +231,12 @@ impl Choice {
             Some(world) => world,
             None => WorldKind::named(&then.world).map_err(|it| wrong(format!("World: {it}")))?.name,
         };
+        let is_confined = WorldKind::named(world).is_ok_and(|it| it.has(Capability::VirtualTime));
+        if options.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
+            // A plan may come from anybody.
+            let what = "its `app` lines would run as commands of this machine; to allow that, say";
+            return Err(wrong(format!("{what} --world {world}")));
+        }
         let options = WorldArgs { world: Some(world.to_owned()), ..options.clone() };
         let choice = Choice::completed(&options, &then)?;
         let now = choice.environment().filter(|now| now.world == then.world);
@@ -234,7 +257,7 @@ impl Choice {
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
             let environment = (kind.name != WORLDS[0].name).then_some(named);
-            return Ok(Choice { kind, servers: Vec::new(), environment });
+            return Ok(Choice { kind, environment, ..Choice::default() });
         }
         let programs: Vec<PathBuf> = match (&*options.server, &*then.servers) {
             ([], []) => vec![beside(kind.name)?],
@@ -255,7 +278,7 @@ impl Choice {
             has_tls,
             hashes_memory: options.hash_memory || then.hashes_memory && kind.simulates_servers(),
         };
-        Ok(Choice { kind, servers, environment: Some(environment) })
+        Ok(Choice { kind, servers, environment: Some(environment), audience: None })
     }
 
     /// The kind of world.
@@ -302,6 +325,12 @@ impl Choice {
         let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|it| Environment { hashes_memory, ..it });
         Choice { environment, ..self.clone() }
+    }
+
+    /// The same world, before a user who watches its runs in real time.
+    #[must_use]
+    pub fn watched_by(&self, audience: Audience) -> Choice {
+        Choice { audience: Some(audience), ..self.clone() }
     }
 
     /// The command-line options that select this world, whatever a plan says.

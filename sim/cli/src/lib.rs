@@ -27,7 +27,7 @@ use detsim_reports::run_summary::json_line;
 use detsim_reports::story;
 
 use commands::{
-    bench, check, completions, diff, explain, list, planted, planted_sweep, query, run, size,
+    bench, check, completions, diff, explain, list, planted, planted_sweep, query, run, serve, size,
 };
 pub use hosted::hand_over;
 
@@ -67,6 +67,11 @@ enum Command {
     Nightly(nightly::Nightly),
     /// Replay one run: a plan, or a scenario with its seed.
     Replay(Replay),
+    /// Serve a scenario's cluster on loopback, and play its faults in real time until Ctrl-C.
+    ///
+    /// It prints the endpoints, for any program of yours, and each fault. The calls of such
+    /// programs are recorded where they cross the network, and are checked at the end.
+    Serve(serve::Serve),
     /// Shrink a failing run to the fewest members, faults, operations and lines.
     ///
     /// The result is a scenario with its seed, which is printed and saved; `detsim replay` reruns
@@ -274,6 +279,7 @@ fn execute(cli: Cli) -> ExitCode {
         Some(Command::Merge(command)) => merge::merge(&command),
         Some(Command::Nightly(command)) => nightly::nightly(&command),
         Some(Command::Replay(command)) => replay(command),
+        Some(Command::Serve(command)) => serve::serve(command),
         Some(Command::Shrink(command)) => shrink::shrink(&command),
         Some(Command::Enumerate(command)) => enumerate::enumerate(&command).map(|it| it.exit_code),
         Some(Command::Planted(Planted { scenarios, budget, signatures: Some(seeds), .. })) => {

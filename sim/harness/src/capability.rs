@@ -38,6 +38,7 @@ capabilities! {
     ClockFaults "clock-faults" "change clocks";
     SlowProcessors "slow-processors" "slow a processor down";
     Stalls "stalls" "stall single threads";
+    Apps "apps" "run applications";
     Backups "backups" "save, restore or defragment database files";
     Imports "imports" "import a snapshot";
     RangeStream "range-stream" "stream ranges";
@@ -70,10 +71,15 @@ impl Capabilities {
         Capabilities { present: present.to_vec(), reasons: Vec::new() }
     }
 
+    /// Adds a capability.
+    pub fn grant(&mut self, capability: Capability) {
+        self.present.push(capability);
+    }
+
     /// Removes a capability, with a reason that follows "cannot ...:".
     pub fn deny(&mut self, capability: Capability, reason: impl Into<Cow<'static, str>>) {
         self.present.retain(|it| *it != capability);
-        self.reasons.push((capability, reason.into()));
+        self.reasons.insert(0, (capability, reason.into()));
     }
 
     /// Whether the world has a capability.

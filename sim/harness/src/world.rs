@@ -12,13 +12,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use detsim_record::{
-    Call, Evidence, ExitCause, FaultKind, Finding, Imported, Internals, MemberIndex, MemberName,
-    OpId, Outcome, Time,
+    Call, Claim, Evidence, ExitCause, FaultKind, Finding, Imported, Internals, MemberIndex,
+    MemberName, NemesisEvent, OpId, Outcome, Time,
 };
 use thiserror::Error;
 
 use crate::capability::{Capabilities, Capability};
 use crate::fault::{BackupDamage, DiskFault, EffectCounts, Fault, FaultTarget, LinkQuality};
+use crate::language::apps::CERTIFICATES;
 use crate::language::ast::Action;
 use crate::seed::RandomSource;
 
@@ -92,6 +93,31 @@ pub enum Trigger {
     Defragmentation,
 }
 
+/// An application's program, with the variables of its command replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Program {
+    /// Its file, as the command names it.
+    pub name: String,
+    /// Its arguments.
+    pub arguments: Vec<String>,
+    /// The variables that the command sets.
+    pub environment: Vec<(String, String)>,
+    /// The files of this machine that it reads.
+    pub files: Vec<String>,
+}
+
+impl Program {
+    /// The same, for a world that keeps its certificates in this folder.
+    #[must_use]
+    pub fn with_certificates(&self, folder: &str) -> Program {
+        let mut program = self.clone();
+        let values = program.environment.iter_mut().map(|(_, value)| value);
+        let all = program.arguments.iter_mut().chain(values);
+        all.for_each(|text| *text = text.replace(CERTIFICATES, folder));
+        program
+    }
+}
+
 /// How to start a member: etcd's flags by name, `name` and URLs included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
@@ -102,6 +128,8 @@ pub struct Launch {
     /// The script expects a server to reject a flag. So one that the server lacks is passed as it
     /// is written, and does not skip the run.
     pub is_verbatim: bool,
+    /// What runs in place of a server, on an application's host. It has no flags.
+    pub program: Option<Program>,
 }
 
 impl Launch {
@@ -179,6 +207,10 @@ pub enum AppEvent {
     Watched(CallId, detsim_record::WatchMessage),
     /// Some of its calls go unrecorded, for this reason: `it uses TLS`.
     Unread(String),
+    /// It has written a claim, at this time at the earliest.
+    Claimed(Time, Claim),
+    /// It does what ends the run as an error: `floods its output`.
+    Misbehaved(String),
 }
 
 /// An event returned by [`World::advance`].
@@ -231,6 +263,8 @@ pub enum WorldEvent {
     /// The world cannot go on, as when a guest makes a system call that it lacks. The run ends at
     /// once, and the world is not advanced again.
     Failed(WorldError),
+    /// The user has ended the run, which is checked as far as it has come.
+    Interrupted,
     /// The requested time was reached.
     Reached,
 }
@@ -296,6 +330,9 @@ pub trait World: Hosts + Faults + Clients {
     /// The same, to change it.
     fn simulation_mut(&mut self) -> Option<&mut dyn Simulation>;
 
+    /// Learns what the runner has just done or seen, for a user who watches the run.
+    fn announce(&mut self, _event: &NemesisEvent) {}
+
     /// The error for a capability that it lacks.
     fn unsupported(&self, capability: Capability) -> WorldError {
         let what = self.capabilities().explain(capability);
@@ -317,7 +354,8 @@ pub trait Hosts {
     }
     /// The known server defects that runs work around, unless a script says otherwise.
     fn known_defects(&self) -> Vec<KnownDefect>;
-    /// Checks, before anything starts, that the server of a launch has its flags.
+    /// Checks, before anything starts, that the server of a launch has its flags, or that its
+    /// program exists.
     ///
     /// # Errors
     ///
@@ -331,6 +369,14 @@ pub trait Hosts {
     ///
     /// If the name is taken, or the world can hold no more hosts.
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError>;
+    /// Adds a host for an application, which is numbered among the members.
+    ///
+    /// # Errors
+    ///
+    /// As `add_member`, and without [`Capability::Apps`].
+    fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        Err(WorldError::Harness(format!("this world has no host for the application {}", name.0)))
+    }
     /// Starts a member's process. One that refuses its flags starts, and exits.
     ///
     /// # Errors

@@ -33,7 +33,15 @@ pub struct Addresses {
 impl Addresses {
     /// Finds a block of free ports.
     pub(crate) fn find() -> Result<Addresses, WorldError> {
-        let first = std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed);
+        Addresses::from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Finds the first block of free ports.
+    pub(crate) fn first() -> Result<Addresses, WorldError> {
+        Addresses::from(0)
+    }
+
+    fn from(first: u32) -> Result<Addresses, WorldError> {
         let mut bases = (first..first + BLOCKS).map(|it| FIRST_PORT + (it % BLOCKS) as u16 * PORTS);
         let found = bases.find_map(Addresses::reserve);
         found.ok_or_else(|| WorldError::Harness("no free range of ports on 127.0.0.1".to_owned()))

@@ -9,11 +9,14 @@ use detsim::client::{ClientFrame, Clients, ConnectionId, Sockets};
 use detsim_record::Time;
 use detsim_servers::tls::{Session, Tls};
 use mio::net::TcpStream;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Interest, Poll, Token, Waker};
 
 /// The flow-control window of a stream: gRPC's initial one.
 const WINDOW_BYTES: u32 = 64 << 10;
 const READ_BYTES: usize = 64 << 10;
+
+/// The token of the waker. Those of connections are their IDs.
+const WAKER: Token = Token(usize::MAX);
 
 /// Where clients reach a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,6 +103,11 @@ impl ClientHost {
         Ok(ClientHost { endpoints, tls, began, poll, events, open, touched, buffer })
     }
 
+    /// What ends the wait of `turn` from another thread. There can be one.
+    pub(crate) fn waker(&self) -> io::Result<Waker> {
+        Waker::new(self.poll.registry(), WAKER)
+    }
+
     /// Sends what the clients have written, waits up to `limit` for something to happen, and tells
     /// them of it.
     pub fn turn(&mut self, clients: &mut Clients, limit: Duration) {
@@ -110,7 +118,8 @@ impl ClientHost {
         };
         // A signal interrupts the wait, and nothing else can go wrong with it.
         let _ = self.poll.poll(&mut self.events, Some(limit));
-        let ready: Vec<ConnectionId> = self.events.iter().map(|event| event.token().0).collect();
+        let ready = self.events.iter().map(|event| event.token()).filter(|it| *it != WAKER);
+        let ready: Vec<ConnectionId> = ready.map(|token| token.0).collect();
         // Before the timers: what came in time counts, even if this thread was late.
         ready.into_iter().for_each(|id| self.receive(clients, id));
         clients.tick(self);

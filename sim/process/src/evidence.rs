@@ -25,6 +25,10 @@ impl ProcessWorld {
         let began = self.began;
         let time = |at: Instant| Time::ZERO.after(at.duration_since(began));
         for (index, member) in MemberIndex::enumerate(&mut self.members) {
+            if let Some(app) = member.app.take() {
+                evidence.logs.push(app.output.into_record());
+                continue;
+            }
             // Without room for the copy, the logs are still worth keeping.
             let _ = member.host.keep_disk();
             let (mut lines, mut dropped) = (VecDeque::new(), 0);

@@ -17,6 +17,7 @@ impl Faults for ProcessWorld {
         match fault {
             Fault::Kill(member) => {
                 self.running(member).map(Host::kill);
+                self.read_output(member);
                 self.retire_connections(member);
                 Ok(())
             }

@@ -13,11 +13,13 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+};
 
 use super::files::{copy_folder, empty};
 use super::small_disk::SmallDisk;
-use detsim::world::{Exit, WorldError};
+use detsim::world::{Exit, Program, WorldError};
 use detsim_servers::log;
 
 /// A member's directory and process.
@@ -27,6 +29,8 @@ pub struct Host {
     /// The member's own file system, if it does not use the machine's disk.
     small_disk: Option<SmallDisk>,
     child: Option<Child>,
+    /// Signals go to the process group that the child leads.
+    has_group: bool,
     is_paused: bool,
     is_stopping: bool,
     /// The servers and tools that wrote to the log, oldest first.
@@ -64,6 +68,7 @@ impl Host {
             directory,
             small_disk,
             child,
+            has_group: false,
             is_paused,
             is_stopping,
             incarnations,
@@ -210,16 +215,29 @@ impl Host {
     /// Starts a process with an empty environment, because an inherited `ETCD_...` or proxy
     /// variable would affect the run.
     pub(crate) fn start(&mut self, program: &Path, arguments: &[String]) -> Result<(), WorldError> {
+        let mut command = bound(program);
+        command.args(arguments).env_clear().current_dir(&self.directory);
+        self.spawn(command, program)
+    }
+
+    /// Starts an application as the user's shell would, but in a process group of its own, which
+    /// gets its signals. Returns its log, from where it begins.
+    pub(crate) fn start_app(&mut self, path: &Path, program: &Program) -> Result<File, WorldError> {
+        let mut command = bound(path);
+        command.args(&program.arguments).envs(program.environment.iter().cloned()).process_group(0);
+        self.spawn(command, path)?;
+        self.has_group = true;
+        self.open_log().map_err(|error| harness(&self.log_path(), &error))
+    }
+
+    fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
         assert!(self.child.is_none(), "the world asks for one process at a time");
         let disk = self.directory.join("disk");
         std::fs::create_dir_all(&disk).map_err(|error| harness(&disk, &error))?;
         let log = self.log_path();
         let file = self.begin_incarnation(Instant::now()).map_err(|error| harness(&log, &error))?;
         let output = file.try_clone().map_err(|error| harness(&log, &error))?;
-        let child = bound(program)
-            .args(arguments)
-            .env_clear()
-            .current_dir(&self.directory)
+        let child = command
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(file)
@@ -234,9 +252,9 @@ impl Host {
 
     /// Kills the process and waits for it to exit.
     pub fn kill(&mut self) {
+        // This fails only if there is no process.
+        let _ = self.signal(Signal::KILL);
         let Some(mut child) = self.child.take() else { return };
-        // This fails only if the process has already exited.
-        let _ = child.kill();
         let _ = child.wait();
         self.end_incarnation();
         self.is_paused = false;
@@ -269,7 +287,11 @@ impl Host {
 
     /// Reaps the process if it has exited.
     pub fn reap(&mut self) -> Option<Exit> {
-        let status = self.child.as_mut()?.try_wait().ok()??;
+        let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(self.child.as_ref()?)), ended).ok()??;
+        // Until it is reaped, its ID names only the group with its own children.
+        let _ = self.signal(Signal::KILL);
+        let status = self.child.as_mut()?.wait().ok()?;
         self.child = None;
         self.end_incarnation();
         self.is_paused = false;
@@ -278,13 +300,16 @@ impl Host {
         Some(exit)
     }
 
+    fn open_log(&self) -> std::io::Result<File> {
+        let mut file = File::open(self.log_path())?;
+        file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, |it| it.log_start)))?;
+        Ok(file)
+    }
+
     /// The log since the last start.
     pub fn log(&self) -> String {
         let mut bytes = Vec::new();
-        let read = File::open(self.log_path()).and_then(|mut file| {
-            file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, |it| it.log_start)))?;
-            file.read_to_end(&mut bytes)
-        });
+        let read = self.open_log().and_then(|mut file| file.read_to_end(&mut bytes));
         // A member that was never started has no log file.
         read.map(|_| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
@@ -314,7 +339,8 @@ impl Host {
         let Some(child) = &self.child else {
             return Err(WorldError::Harness("the member does not run".to_owned()));
         };
-        kill_process(Pid::from_child(child), signal)
+        let send = if self.has_group { kill_process_group } else { kill_process };
+        send(Pid::from_child(child), signal)
             .map_err(|error| WorldError::Harness(format!("signal: {error}")))
     }
 }

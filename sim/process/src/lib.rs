@@ -12,6 +12,7 @@
 )]
 
 mod address;
+mod apps;
 mod backups;
 mod clients;
 mod damage;
@@ -28,6 +29,7 @@ mod status;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use detcd::member::io::Credentials;
@@ -37,13 +39,16 @@ use detsim::world::{
     Backups, Clients, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World, WorldError,
     WorldEvent,
 };
-use detsim_record::{Call, Evidence, MemberIndex, MemberName, OpId, PerMember, Time, file_stem};
+use detsim_record::{
+    Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Time, file_stem,
+};
 use detsim_servers::tls::Tls;
 use detsim_servers::{Server, ServerError, log};
 
 pub use self::files::copy_folder;
 
 use self::address::{Addresses, MEMBERS_MAX};
+use self::apps::{App, Connections};
 use self::clients::{ClientHost, Endpoint};
 use self::files::Scratch;
 use self::host::Host;
@@ -64,6 +69,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::SharedFiles,
     Capability::LinkFaults,
     Capability::FullDisks,
+    Capability::Apps,
     Capability::Backups,
     Capability::RangeStream,
     Capability::Detcd,
@@ -80,6 +86,12 @@ pub struct ProcessWorld {
     /// Only if links may break: a dead member's address then accepts connections and closes them,
     /// instead of refusing them.
     relays: Option<Relays>,
+    /// Only if there may be applications.
+    connections: Option<Connections>,
+    /// Only if a user watches the run.
+    audience: Option<Audience>,
+    /// The endpoints, as the audience has last been told them.
+    announced: String,
     addresses: Addresses,
     began: Instant,
     /// The same moment on the clock of the servers' logs.
@@ -94,9 +106,20 @@ pub struct ProcessWorld {
     waiting: VecDeque<WorldEvent>,
 }
 
+/// A user who watches a run, calls its members with programs of their own, and ends it.
+#[derive(Clone, Debug)]
+pub struct Audience {
+    /// Is told the endpoints, and what the runner has just done or seen.
+    pub announce: fn(Time, &str),
+    /// Ends the run once it is set.
+    pub interrupt: Arc<AtomicBool>,
+}
+
 #[derive(Debug)]
 struct Member {
     host: Host,
+    /// Only on the host of an application.
+    app: Option<App>,
     /// The WAL directory.
     log: PathBuf,
     /// The directory of the database and snapshots.
@@ -136,7 +159,9 @@ fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
         capabilities.deny(capability, reason);
     }
     if cfg!(not(target_os = "linux")) {
-        capabilities.deny(Capability::LinkFaults, "only Linux tells a relay who has dialed it");
+        for capability in [Capability::LinkFaults, Capability::Apps] {
+            capabilities.deny(capability, "only Linux tells a relay who has dialed it");
+        }
     }
     if capabilities.has(Capability::FullDisks) && SmallDisk::new().is_err() {
         let reason = "members have none of their own, because only Linux's root may mount one";
@@ -154,25 +179,52 @@ impl ProcessWorld {
     ///
     /// If a program is neither etcd nor detcd, or no ports are free.
     pub fn new(programs: &[&Path], needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
+        ProcessWorld::before(None, programs, needs)
+    }
+
+    /// Like [`ProcessWorld::new`], and before an audience, if any. That gets the same ports each
+    /// time, as long as they are free.
+    ///
+    /// # Errors
+    ///
+    /// As [`ProcessWorld::new`].
+    pub fn before(
+        audience: Option<Audience>,
+        programs: &[&Path],
+        needs: &[Capability],
+    ) -> Result<ProcessWorld, WorldError> {
         let servers = detsim_servers::identify(programs).map_err(failed)?;
-        let capabilities = capabilities(&servers, needs);
+        let outside = audience.iter().map(|_| Capability::Apps);
+        let needs: Vec<Capability> = needs.iter().copied().chain(outside).collect();
+        let capabilities = capabilities(&servers, &needs);
+        let addresses = if audience.is_some() { Addresses::first() } else { Addresses::find() }?;
         let began = Instant::now();
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let settings =
             client::Settings { calls_per_connection: usize::MAX, window_update_bytes: 1 };
-        let sockets = ClientHost::new(began);
+        let polling = |error| WorldError::Harness(format!("polling: {error}"));
+        let sockets = ClientHost::new(began).map_err(polling)?;
+        let (relays, connections) = if capabilities.has(Capability::Apps) {
+            let (relays, overheard) = Relays::tapped(sockets.waker().map_err(polling)?);
+            (Some(relays), Some(Connections::new(overheard)))
+        } else {
+            (capabilities.has(Capability::LinkFaults).then(Relays::default), None)
+        };
         Ok(ProcessWorld {
-            relays: capabilities.has(Capability::LinkFaults).then(Relays::default),
+            relays,
+            connections,
+            audience,
+            announced: String::new(),
             capabilities,
             servers,
             directory: Arc::new(Scratch::unique()),
-            addresses: Addresses::find()?,
+            addresses,
             began,
             began_unix_ns: since_epoch.as_nanos() as i64,
             names: Vec::new(),
             members: Vec::new(),
             clients: client::Clients::new(settings),
-            sockets: sockets.map_err(|error| WorldError::Harness(format!("polling: {error}")))?,
+            sockets,
             last_probe: OpId(u32::MAX),
             reaped: began,
             waiting: VecDeque::new(),
@@ -200,11 +252,16 @@ impl ProcessWorld {
         self.members.at(member)?.host.pid()
     }
 
-    /// Queues an event for each process that has exited.
+    /// Queues an event for each process that has exited, and for what applications have written.
     fn reap(&mut self) {
         self.reaped = Instant::now();
         for member in self.members.indices() {
-            if let Some(exit) = self.members[member].host.reap() {
+            let exit = self.members[member].host.reap();
+            self.read_output(member);
+            if let Some(mut exit) = exit {
+                if let Some(app) = self.members[member].app.as_ref().filter(|_| exit.code < 128) {
+                    exit.reason = app.output.last_words();
+                }
                 self.retire_connections(member);
                 self.waiting.push_back(WorldEvent::Exited { member, exit });
             }
@@ -225,6 +282,31 @@ impl ProcessWorld {
             let event = event.into_world(|name, chunks| self.save_backup(name, chunks));
             self.waiting.push_back(event);
         }
+        self.waiting.extend(self.connections.iter_mut().flat_map(Connections::take_events));
+    }
+
+    fn add_host(&mut self, name: &MemberName, app: Option<App>) -> Result<MemberIndex, WorldError> {
+        let member = MemberIndex(self.members.len());
+        if self.members.len() == MEMBERS_MAX {
+            let what = format!("hold more than {MEMBERS_MAX} members");
+            return Err(WorldError::Unsupported { world: NAME, what });
+        }
+        let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
+        let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
+        let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
+        if let Some(relays) = self.relays.as_mut().filter(|_| app.is_none()) {
+            let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
+            relays.add(member, Dialers::Peers, &at, &upstream)?;
+            let at = self.addresses.client(member);
+            let upstream = self.addresses.behind_client_relay(member);
+            relays.add(member, Dialers::Clients, &at, &upstream)?;
+        }
+        let address = self.addresses.client(member).parse().ok();
+        self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
+        let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
+        self.members.push(Member { host, app, log, snap, identity: None, servers: Vec::new() });
+        self.names.push(name.clone());
+        Ok(member)
     }
 }
 
@@ -246,7 +328,12 @@ impl World for ProcessWorld {
             if self.reaped.elapsed() >= REAP_EVERY {
                 self.reap();
             }
+            if self.audience.take_if(|it| it.interrupt.load(Ordering::Relaxed)).is_some() {
+                return WorldEvent::Interrupted;
+            }
             if self.waiting.is_empty() {
+                // The runner has recorded all invocations, so their requests may go on.
+                self.connections.iter_mut().for_each(|it| it.holds.clear());
                 self.poll_clients(until.since(self.now()).min(REAP_EVERY));
             }
             if let Some(event) = self.waiting.pop_front() {
@@ -256,6 +343,22 @@ impl World for ProcessWorld {
                 return WorldEvent::Reached;
             }
         }
+    }
+
+    fn announce(&mut self, event: &NemesisEvent) {
+        let Some(Audience { announce, .. }) = self.audience else { return };
+        let members = self.members.indexed().filter(|(_, member)| member.app.is_none());
+        let urls: Vec<String> = members.map(|(index, _)| self.client_url(index)).collect();
+        let mut endpoints = format!("endpoints {}", urls.join(","));
+        if self.sockets.tls.is_some() {
+            let folder = self.directory.join(CERTIFICATES);
+            endpoints += &format!(" with the certificates in {}", folder.display());
+        }
+        if endpoints != self.announced {
+            announce(event.at, &endpoints);
+            self.announced = endpoints;
+        }
+        announce(event.at, &event.what);
     }
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {
@@ -289,31 +392,16 @@ impl Hosts for ProcessWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        detsim_servers::check_flags(&self.servers, launch).map_err(failed)
+        let of_member = || detsim_servers::check_flags(&self.servers, launch).map_err(failed);
+        launch.program.as_ref().map_or_else(of_member, |it| detsim::app::locate(it).map(drop))
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
-        let member = MemberIndex(self.members.len());
-        if self.members.len() == MEMBERS_MAX {
-            let what = format!("hold more than {MEMBERS_MAX} members");
-            return Err(WorldError::Unsupported { world: NAME, what });
-        }
-        let disk = self.capabilities.has(Capability::FullDisks).then(SmallDisk::new).transpose();
-        let disk = disk.map_err(|error| WorldError::Harness(format!("a small disk: {error}")))?;
-        let host = Host::new(self.directory.join(file_stem(name, member)), disk)?;
-        if let Some(relays) = &mut self.relays {
-            let (at, upstream) = (self.addresses.peer(member), self.addresses.behind_relay(member));
-            relays.add(member, Dialers::Peers, &at, &upstream)?;
-            let at = self.addresses.client(member);
-            let upstream = self.addresses.behind_client_relay(member);
-            relays.add(member, Dialers::Clients, &at, &upstream)?;
-        }
-        let address = self.addresses.client(member).parse().ok();
-        self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
-        let (log, snap) = (host.data("data/member/wal"), host.data("data/member/snap"));
-        self.members.push(Member { host, log, snap, identity: None, servers: Vec::new() });
-        self.names.push(name.clone());
-        Ok(member)
+        self.add_host(name, None)
+    }
+
+    fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
+        self.add_host(name, Some(App::default()))
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {
@@ -321,6 +409,9 @@ impl Hosts for ProcessWorld {
         if self.members[member].host.is_running() {
             let name = &self.names[member].0;
             return Err(WorldError::Harness(format!("{name} is already running")));
+        }
+        if let Some(program) = &launch.program {
+            return self.start_app(member, program);
         }
         let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
         let arguments = self.arguments(member, server, launch)?;
@@ -354,9 +445,10 @@ impl Hosts for ProcessWorld {
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         self.reap();
         self.ask_status(member).unwrap_or_else(|| {
-            let Member { host, identity, .. } = &self.members[member];
+            let Member { host, app, identity, .. } = &self.members[member];
             MemberStatus {
                 running: host.is_running(),
+                ready: host.is_running() && app.is_some(),
                 exit: host.exit().cloned(),
                 identity: *identity,
                 ..MemberStatus::default()
@@ -365,7 +457,10 @@ impl Hosts for ProcessWorld {
     }
 
     fn log_contains(&mut self, member: MemberIndex, text: &str) -> bool {
-        log::contains(&self.members[member].host.log(), &self.addresses.localize(text))
+        match &self.members[member] {
+            Member { app: Some(app), .. } => app.output.contains(text),
+            Member { host, .. } => log::contains(&host.log(), &self.addresses.localize(text)),
+        }
     }
 
     fn free_members(&mut self) {

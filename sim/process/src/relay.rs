@@ -9,15 +9,19 @@
 #[cfg(target_os = "linux")]
 mod owner;
 mod pipe;
+mod tap;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use self::pipe::{Ends, carry};
+use self::pipe::{Ends, Tapped, carry};
+pub use self::tap::Overheard;
+use self::tap::Tap;
 use detsim::fault::{EffectCounts, FaultEffect};
 use detsim::fault::{End, LinkQuality};
 use detsim::seed::{Draw, Stream};
@@ -44,7 +48,7 @@ pub struct Relays {
 pub enum Dialers {
     /// Other members.
     Peers,
-    /// Clients of this world.
+    /// Clients of this world, and applications.
     Clients,
 }
 
@@ -52,6 +56,8 @@ pub enum Dialers {
 struct Shared {
     state: Mutex<Links>,
     changed: Condvar,
+    /// Only if there may be applications.
+    tap: Option<Tap>,
 }
 
 #[derive(Debug, Default)]
@@ -65,6 +71,8 @@ struct Links {
     tallies: BTreeMap<Link, EffectCounts>,
     /// Process IDs by member index.
     processes: BTreeMap<MemberIndex, u32>,
+    /// The process groups of applications, by host.
+    apps: BTreeMap<MemberIndex, Option<u32>>,
     connections: BTreeMap<u64, Connection>,
     /// Connections that were dialed during a cut and wait for it to heal.
     waiting: BTreeMap<u64, (Link, TcpStream)>,
@@ -105,6 +113,18 @@ impl Connection {
 }
 
 impl Relays {
+    /// Relays that show the calls of all other programs to the world, and wake it for them.
+    pub fn tapped(waker: mio::Waker) -> (Relays, Receiver<Overheard>) {
+        let (tap, overheard) = Tap::new(waker);
+        let shared = Arc::new(Shared { tap: Some(tap), ..Shared::default() });
+        (Relays { shared, listening: Vec::new() }, overheard)
+    }
+
+    /// Sets the process group of an application.
+    pub fn app(&self, host: MemberIndex, group: Option<u32>) {
+        self.shared.lock().apps.insert(host, group);
+    }
+
     /// Puts a relay in front of the member that will listen at `upstream`.
     pub(crate) fn add(
         &mut self,
@@ -311,13 +331,13 @@ fn accept(
             let is_whole = shared.lock().cuts.is_empty();
             let early = is_whole.then(|| TcpStream::connect(upstream));
             let Ok(early) = early.transpose() else { return };
-            let opener = match dialers {
-                Dialers::Clients => Some(End::Clients),
-                Dialers::Peers => owner(&downstream, &shared).map(End::Member),
+            let (opener, is_tapped) = match dialers {
+                Dialers::Clients if shared.tap.is_none() => (Some(End::Clients), false),
+                _ => dialer(&downstream, dialers, &shared),
             };
             // A connection that cannot be relayed is closed: the member does not listen.
             let ends = (opener, End::Member(member));
-            let _ = relay(downstream, ends, early.ok_or(upstream), &shared);
+            let _ = relay(downstream, ends, is_tapped, early.ok_or(upstream), &shared);
         });
     }
 }
@@ -327,6 +347,7 @@ fn accept(
 fn relay(
     downstream: TcpStream,
     (opener, opened): (Option<End>, End),
+    is_tapped: bool,
     upstream: Result<TcpStream, SocketAddr>,
     shared: &Arc<Shared>,
 ) -> std::io::Result<()> {
@@ -343,14 +364,22 @@ fn relay(
         unnotified: None,
     };
     shared.lock().connections.insert(number, connection);
+    let tap = shared.tap.as_ref().filter(|_| is_tapped);
+    if let (Some(tap), End::Member(member)) = (tap, opened) {
+        let host = if let Some(End::Member(host)) = opener { Some(host) } else { None };
+        tap.tell(Overheard::Opened(number, host, member));
+    }
     let answers = Ends {
         number,
+        tapped: is_tapped.then_some(Tapped::Responses),
         link: back,
         source: upstream.try_clone()?,
         sink: downstream.try_clone()?,
         to: opener,
     };
-    let asks = Ends { number, link: there, source: downstream, sink: upstream, to: Some(opened) };
+    let tapped = is_tapped.then_some(Tapped::Requests);
+    let asks =
+        Ends { number, tapped, link: there, source: downstream, sink: upstream, to: Some(opened) };
     let answering = {
         let shared = Arc::clone(shared);
         std::thread::spawn(move || carry(answers, "back", &shared))
@@ -359,6 +388,7 @@ fn relay(
     // The thread exits when its sockets close, and does not panic.
     let _ = answering.join();
     shared.lock().connections.remove(&number);
+    tap.iter().for_each(|tap| tap.tell(Overheard::Closed(number)));
     Ok(())
 }
 
@@ -367,16 +397,28 @@ fn close(socket: &TcpStream) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-/// The index of the member whose process holds the other end of a connection.
+/// Who holds the other end of a connection, if that is known, and whether it is a client whose calls
+/// the history would lack: an application, or a program outside the run.
 #[cfg(target_os = "linux")]
-fn owner(downstream: &TcpStream, shared: &Shared) -> Option<MemberIndex> {
-    let ends = (downstream.peer_addr().ok()?, downstream.local_addr().ok()?);
-    let socket = owner::socket_between(ends.0, ends.1)?;
-    let processes = shared.lock().processes.clone();
-    processes.into_iter().find(|(_, pid)| owner::holds(*pid, socket)).map(|(member, _)| member)
+fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
+    let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());
+    let socket = ends.and_then(|(here, there)| owner::socket_between(here, there));
+    let holds = |pid: u32| socket.is_some_and(|socket| owner::holds(pid, socket));
+    if dialers == Dialers::Peers {
+        let processes = shared.lock().processes.clone();
+        return (processes.into_iter().find(|it| holds(it.1)).map(|it| End::Member(it.0)), false);
+    }
+    if holds(std::process::id()) {
+        return (Some(End::Clients), false);
+    }
+    let apps = shared.lock().apps.clone();
+    let groups = || apps.iter().filter_map(|(host, group)| Some((*host, (*group)?)));
+    let app = groups().find(|(_, leader)| holds(*leader));
+    let app = app.or_else(|| groups().find(|(_, group)| owner::group(*group).any(holds)));
+    (Some(app.map_or(End::Clients, |(host, _)| End::Member(host))), true)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn owner(_: &TcpStream, _: &Shared) -> Option<MemberIndex> {
+fn dialer(_: &TcpStream, _: Dialers, _: &Shared) -> (Option<End>, bool) {
     unreachable!("only Linux has relays")
 }

@@ -9,7 +9,7 @@ use detsim::world::{MemberStatus, WorldEvent};
 use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 use detsim_servers::log;
 
-use crate::{ProcessWorld, direct};
+use crate::{Member, ProcessWorld, direct};
 
 /// A member answers from memory or not at all.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -48,8 +48,8 @@ impl ProcessWorld {
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
-        let host = &self.members[member].host;
-        if !host.is_running() || host.is_paused() {
+        let Member { host, app, .. } = &self.members[member];
+        if !host.is_running() || host.is_paused() || app.is_some() {
             return None;
         }
         let mut outcome = self.call_status(member);

@@ -1,15 +1,18 @@
 //! The sandbox world: unmodified `etcd` binaries as guests of the simulator's kernel, in virtual
 //! time, on its network and disks. A run is a function of the binaries, the script and the seed.
 //!
-//! `process` runs any Linux program on a host of the kernel; `world` makes a cluster of such.
+//! `process` runs any Linux program on a host of the kernel; `world` makes a cluster of such;
+//! `apps` puts users' programs beside the members of this world or of the loop world.
 //! `README.md` says how, and what this world cannot see.
 
 mod affinity;
+mod apps;
 mod child;
 mod process;
 mod symbols;
 mod world;
 
+pub use self::apps::WithApps;
 pub use self::child::{Cpu, Unavailable, probe};
 pub use self::world::{CAPABILITIES, SandboxWorld};
 
@@ -25,11 +28,18 @@ fn cannot(what: String) -> WorldError {
 
 /// What a process does later.
 #[derive(Debug)]
-enum Task {
+#[doc(hidden)]
+pub enum Task {
     /// It performs its calls that are due, and may take a turn.
     Step,
     /// It is asked for its status, or the answer is overdue.
     Probe,
+}
+
+impl From<detsim::hosts::Step> for Task {
+    fn from(_: detsim::hosts::Step) -> Task {
+        Task::Step
+    }
 }
 
 /// Connections carry only bytes.

@@ -83,3 +83,13 @@ fn go_functions(table: &[u8], text: u64) -> Option<Vec<(u64, String)>> {
     };
     (0..word(1)?).map(|at| function(index.checked_add(2 * width * at)?)).collect()
 }
+
+/// Where in a program a stack is, to follow a sentence: ` (in f, called by g)`. May be empty.
+pub fn place(program: &Path, stack: &[u64]) -> String {
+    let symbols = Symbols::of(program);
+    let functions: Vec<&str> = symbols.names(stack).take(4).collect();
+    match functions.is_empty() {
+        true => String::new(),
+        false => format!(" (in {})", functions.join(", called by ")),
+    }
+}

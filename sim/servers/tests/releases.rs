@@ -17,7 +17,7 @@ fn flags(text: &str) -> Vec<(String, String)> {
 }
 
 fn spelled(server: &Server, text: &str, is_verbatim: bool) -> String {
-    match server.flags(&Launch { flags: flags(text), wipe: false, is_verbatim }) {
+    match server.flags(&Launch { flags: flags(text), is_verbatim, ..Launch::default() }) {
         Ok(flags) => arguments(&flags).join(" "),
         Err(error) => error.to_string(),
     }

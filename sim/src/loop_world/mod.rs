@@ -47,7 +47,7 @@ use crate::capability::{Capabilities, Capability};
 use crate::client::{self, ClientFrame, Clients, ServerFrame};
 use crate::disk::{DiskTimes, VirtualDisk};
 use crate::fault::{CrashPoint, LinkQuality, MessageClass};
-use crate::hosts::{CLIENTS, host_of};
+use crate::hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
 use crate::language::Script;
 pub use crate::run::{DatabaseKind, Wire};
 use crate::seed::Stream;
@@ -110,7 +110,8 @@ impl Options {
 
 /// A typed message on a connection.
 #[derive(Debug)]
-enum Frame {
+#[doc(hidden)]
+pub enum Frame {
     Raft(RaftMessage),
     Client(ClientFrame),
     Server(ServerFrame),
@@ -118,13 +119,22 @@ enum Frame {
 
 /// What a process does next, or later.
 #[derive(Debug)]
-enum Task {
+#[doc(hidden)]
+pub enum Task {
     /// It opens its data directory.
     Boot,
     /// It gives the member the result of work or of a lookup.
     Deliver(Box<Input>),
     /// It handles SIGTERM.
     Terminate,
+    /// It is an application, and takes a step.
+    App,
+}
+
+impl From<Step> for Task {
+    fn from(_: Step) -> Task {
+        Task::App
+    }
 }
 
 type Kernel = detsim_kernel::Kernel<Frame, Task>;
@@ -278,6 +288,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::FullDisks,
     Capability::ClockFaults,
     Capability::SlowProcessors,
+    Capability::Apps,
     Capability::Backups,
     Capability::Imports,
     Capability::RangeStream,
@@ -287,6 +298,7 @@ pub const CAPABILITIES: &[Capability] = &[
 
 fn capabilities(options: &Options) -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
+    capabilities.deny(Capability::Apps, NEEDS_APPS);
     if options.database != DatabaseKind::Pages {
         for capability in [Capability::Backups, Capability::Imports] {
             capabilities.deny(capability, "`option database=` must be `pages`, or left out");

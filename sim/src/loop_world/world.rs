@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use detcd::member::io::Credentials;
-use detsim_kernel::HostId;
+use detsim_kernel::{Event, HostId};
 use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, PerMember, Time};
 
 use super::observer::raft_view;
 use super::process::Process;
-use super::{CLIENTS, Host, LoopWorld, Shared};
+use super::{CLIENTS, Frame, Host, Kernel, LoopWorld, Shared, Task};
 use crate::capability::Capabilities;
+use crate::hosts::OnKernel;
 use crate::seed::RandomSource;
 use crate::world::{
     Backups, Clients, DiskState, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
@@ -30,25 +31,7 @@ impl World for LoopWorld {
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
-        loop {
-            if let Some(event) = self.happened.pop_front() {
-                return event;
-            }
-            match self.shared.kernel.next(detsim_kernel::Time(until.0)) {
-                None => return WorldEvent::Reached,
-                Some((CLIENTS, event)) if let Some(socket) = self.outside.socket_of(&event) => {
-                    self.handle_outside(socket, event);
-                }
-                Some((CLIENTS, event)) => {
-                    let handled = self.with_clients(|clients, host| host.handle(clients, event));
-                    if let Err((member, unreadable)) = handled {
-                        assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
-                        self.panicked(member, unreadable.to_string());
-                    }
-                }
-                Some((HostId(host), event)) => self.handle(MemberIndex(host - 1), event),
-            }
-        }
+        self.advance_alone(until)
     }
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {
@@ -61,6 +44,35 @@ impl World for LoopWorld {
 
     fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
         Some(self)
+    }
+}
+
+impl OnKernel for LoopWorld {
+    type Message = Frame;
+    type Task = Task;
+
+    #[inline]
+    fn kernel(&mut self) -> &mut Kernel {
+        &mut self.shared.kernel
+    }
+
+    #[inline]
+    fn dispatch(&mut self, host: HostId, event: Event<Frame, Task>) {
+        if host != CLIENTS {
+            return self.handle(MemberIndex(host.0 - 1), event);
+        }
+        if let Some(socket) = self.outside.socket_of(&event) {
+            return self.handle_outside(socket, event);
+        }
+        if let Err((member, unreadable)) = self.with_clients(|all, host| host.handle(all, event)) {
+            assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
+            self.panicked(member, unreadable.to_string());
+        }
+    }
+
+    #[inline]
+    fn take_event(&mut self) -> Option<WorldEvent> {
+        self.happened.pop_front()
     }
 }
 

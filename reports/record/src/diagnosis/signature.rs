@@ -1,15 +1,17 @@
 //! A failure's name. Some rules are violated by many bugs, so their names also have what stays the
 //! same in all runs of one bug and differs between bugs.
 
-use crate::{Call, Finding, History, Internals, ProcessExit, RaftEvent, RunRecord};
+use crate::{Call, Claim, Finding, History, Internals, ProcessExit, RaftEvent, RunRecord};
 
 /// `checker/rule` and, in parentheses: for a crash the shape of its message, for divergence whether
-/// it began with loaded data, and for a missing permission check the kind of request.
+/// it began with loaded data, for a missing permission check the kind of request, and for an
+/// application what it has claimed.
 pub fn signature(run: &RunRecord, finding: &Finding) -> String {
     let name = finding.signature();
     let detail = match name.as_str() {
         "replicas/replica-divergence" => onset(&run.internals, finding).map(str::to_owned),
         "authorization/not-allowed" => request(&run.history, finding).map(str::to_owned),
+        "app/always" | "app/unreachable" | "app/two-holders" => claimed(&run.history, finding),
         _ => exit(&run.history, finding).map(|exit| shape(&exit.reason)),
     };
     match detail.filter(|it| !it.is_empty()) {
@@ -49,10 +51,23 @@ fn request(history: &History, finding: &Finding) -> Option<&'static str> {
     })
 }
 
+/// The message of the assertion that a finding is about, or the name of what has two holders.
+fn claimed(history: &History, finding: &Finding) -> Option<String> {
+    let claims = &history.app_on(*finding.members.first()?)?.claims;
+    let mut then = claims.iter().filter(|it| it.latest == finding.at).map(|it| &it.claim);
+    then.find_map(|claim| match (claim, &*finding.rule) {
+        (Claim::Acquire(holding), "two-holders") => Some(holding.name.clone()),
+        (Claim::Assertion(it), "always" | "unreachable") if it.is_violated() => {
+            Some(it.message.clone())
+        }
+        _ => None,
+    })
+}
+
 /// The exit that a finding is about, if any.
 pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
     let is_found = |it: &&ProcessExit| it.at == finding.at && finding.members.contains(&it.member);
-    history.exits.iter().find(is_found).filter(|_| finding.checker == "process")
+    history.exits.iter().find(is_found).filter(|_| matches!(&*finding.checker, "process" | "app"))
 }
 
 /// A message's plain words and source files. Names, numbers and folders differ between runs, builds

@@ -51,6 +51,10 @@ impl Direction {
     fn values(&mut self) -> Result<(Vec<Value>, bool), Opaque> {
         let (part, is_whole) = self.reader.part(&mut self.input)?;
         self.body.extend_from_slice(&part);
+        // Streams end each value with a line. A large one is not parsed anew for each segment.
+        if !is_whole && !part.contains(&b'\n') && !part.ends_with(b"}") {
+            return Ok((Vec::new(), false));
+        }
         let mut stream = serde_json::Deserializer::from_slice(&self.body).into_iter::<Value>();
         let values = stream.by_ref().map_while(Result::ok).collect();
         let read = stream.byte_offset();
@@ -79,7 +83,10 @@ impl GatewayCapture {
                     events.push((*number, Captured::Request(decoded(gateway.request(value))?)));
                     *has_message = true;
                 }
-                if is_whole && !*has_message && self.requests.body.trim_ascii().is_empty() {
+                if is_whole && !*has_message {
+                    if !self.requests.body.trim_ascii().is_empty() {
+                        return Err(Opaque::Message("a request is not JSON".to_owned()));
+                    }
                     events.push((*number, Captured::Request(Bytes::new())));
                 }
             }

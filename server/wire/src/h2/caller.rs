@@ -163,7 +163,7 @@ impl Caller {
             return Err(Broken("the first frame is not SETTINGS"));
         }
         match head.kind {
-            Some(Kind::Data) => self.data(id, frame.payload, is_last, answers)?,
+            Some(Kind::Data) => self.data(frame, answers)?,
             Some(Kind::Headers) if self.is_awaited(id, is_last) => {
                 answers.push(Answer::Fields { stream: id, fields: frame.fields, is_last });
             }
@@ -196,14 +196,10 @@ impl Caller {
         Ok(())
     }
 
-    fn data(
-        &mut self,
-        id: u32,
-        data: Bytes,
-        is_last: bool,
-        answers: &mut Vec<Answer>,
-    ) -> Result<(), Broken> {
-        self.unacknowledged += data.len() as u32;
+    fn data(&mut self, frame: Frame, answers: &mut Vec<Answer>) -> Result<(), Broken> {
+        let (id, is_last, data) = (frame.head.stream, frame.is_last(), frame.payload);
+        // Padding counts against the window too.
+        self.unacknowledged += frame.head.length as u32;
         if self.unacknowledged >= WINDOW_UPDATE_THRESHOLD {
             let increment = std::mem::take(&mut self.unacknowledged).to_be_bytes();
             write(&mut self.output, Kind::WindowUpdate, 0, 0, &increment);

@@ -321,6 +321,8 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
     let rules = Checker::ALL
         .iter()
         .filter(|checker| world.has(Capability::Internals) || !checker.is_white_box())
+        // No generated scenario has an application.
+        .filter(|checker| **checker != Checker::App)
         .flat_map(|checker| checker.rules().map(move |rule| format!("{}/{rule}", checker.name())));
     CoverageGoals {
         goals: goals.collect(),

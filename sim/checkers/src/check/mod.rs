@@ -32,8 +32,8 @@ use detsim_record::{CheckReport, History, Internals};
 use self::liveness::{recovery, responsiveness};
 use self::report::Report;
 use self::safety::{
-    anomalies, authorization, headers, informers, leases, linearizability, mutual_exclusion, reads,
-    restores, set_full, watch,
+    anomalies, apps, authorization, headers, informers, leases, linearizability, mutual_exclusion,
+    reads, restores, set_full, watch,
 };
 use self::support::concurrency::Expanded;
 use self::support::generations;
@@ -108,6 +108,7 @@ fn of_each_cluster(
     let of_all = |checker: Checker| {
         let mut report = match checker {
             Checker::Restores => restores::check(history, internals, &generations),
+            Checker::App => apps::check(history),
             Checker::Process => exits::check(history, selection.withheld()),
             _ => generations::merge(clusters.iter_mut().map(|it| it.take(checker)).collect()),
         };
@@ -118,7 +119,9 @@ fn of_each_cluster(
         }
         report
     };
-    Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker)).map(of_all).collect()
+    let has_subject = |checker: &Checker| *checker != Checker::App || !history.apps.is_empty();
+    let selected = Checker::ALL.iter().copied().filter(|checker| selection.holds(*checker));
+    selected.filter(has_subject).map(of_all).collect()
 }
 
 /// A history with its internals, if recorded.
@@ -204,7 +207,7 @@ impl Cluster {
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
             Checker::Resources => resources::check(own, inside(own_internals)),
-            Checker::Restores | Checker::Process => return None,
+            Checker::Restores | Checker::Process | Checker::App => return None,
         })
     }
 }

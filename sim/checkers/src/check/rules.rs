@@ -151,6 +151,7 @@ impl Checker {
                 &["revision-decreased", "token-given-again", "watch-ahead-of-cluster"],
             ],
             Checker::Process => &[&["panic", "unexpected-exit"]],
+            Checker::App => &[&["always", "unreachable", "two-holders", "exit"]],
         }
     }
 }

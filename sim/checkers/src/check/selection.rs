@@ -73,6 +73,8 @@ checkers! {
     Restores "restores";
     /// No process panics, or exits without a cause.
     Process "process";
+    /// What applications assert holds, nothing exclusive has two holders, and none of them fails.
+    App "app";
 }
 
 impl Checker {
@@ -93,6 +95,7 @@ impl Checker {
                 | Checker::Raft
                 | Checker::Membership
                 | Checker::Resources
+                | Checker::App
         )
     }
 }

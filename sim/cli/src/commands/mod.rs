@@ -13,4 +13,5 @@ pub(super) mod planted;
 pub(super) mod planted_sweep;
 pub(super) mod query;
 pub(super) mod run;
+pub(super) mod serve;
 pub(super) mod size;

@@ -166,6 +166,10 @@ impl Kernel {
     }
 
     pub fn truncate(&mut self, descriptor: u64, length: u64) -> Outcome {
+        // Some SDKs empty their output first, and give it up if they cannot.
+        if let Object::Output(3) = self.descriptors.object(descriptor)? {
+            return Ok(0);
+        }
         let (file, _) = self.writable(descriptor)?;
         self.on_disk(|| FileOperation::SetLength { handle: file.handle, length })?;
         self.files.inode(&file).set_length(length);

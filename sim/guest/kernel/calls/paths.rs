@@ -35,6 +35,8 @@ fn device(path: &str) -> Option<Object> {
         "dev/random" | "dev/urandom" => Some(Object::Random),
         "dev/stdout" => Some(Object::Output(1)),
         "dev/stderr" => Some(Object::Output(2)),
+        // For the SDKs with which applications make assertions.
+        "dev/claims" => Some(Object::Output(3)),
         _ => None,
     }
 }

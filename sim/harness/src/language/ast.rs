@@ -109,6 +109,13 @@ pub enum Statement {
         /// Its flags.
         flags: Vec<Flag>,
     },
+    /// A host for a user's program.
+    App {
+        /// Its name.
+        name: String,
+        /// Its `apps::PARAMETERS`.
+        settings: Settings,
+    },
     /// Binds a name to the member that a target resolves to now.
     Let {
         /// The name.

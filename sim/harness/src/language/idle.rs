@@ -149,6 +149,7 @@ fn takes_time(statement: &Statement) -> bool {
         | Statement::Option(_)
         | Statement::Cluster { .. }
         | Statement::Member { .. }
+        | Statement::App { .. }
         | Statement::At(..)
         | Statement::Workload(_)
         | Statement::Nemesis(_)

@@ -4,6 +4,7 @@
 //! `parse` reads a script, printing gives its canonical text, and the two round-trip. `refuse_idle`
 //! finds statements that can never take effect. The `run` module executes scripts.
 
+pub mod apps;
 pub mod ast;
 pub mod budget;
 mod error;

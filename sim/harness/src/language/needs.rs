@@ -43,6 +43,7 @@ pub fn statement_needs(statement: &Statement, vocabulary: Vocabulary) -> Vec<Cap
         Statement::Do(action) | Statement::At(_, action) => of_action(action),
         Statement::Operation(operation) => of_request(&operation.request),
         Statement::Cluster { flags, .. } | Statement::Member { flags, .. } => of_flags(flags),
+        Statement::App { .. } => Some(Capability::Apps),
         Statement::From(_) => Some(Capability::VirtualTime),
         Statement::Option(settings) => {
             let plants = |(name, value): &(String, Value)| {

@@ -82,6 +82,7 @@ impl fmt::Display for Statement {
                 write!(f, "member {name}")?;
                 write_all(f, flags)
             }
+            Statement::App { name, settings } => write!(f, "app {name}{settings}"),
             Statement::Let { name, target } => write!(f, "let {name} = {target}"),
             Statement::Do(action) => write!(f, "{action}"),
             Statement::At(after, action) => write!(f, "at {} {action}", show_duration(*after)),

@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 75] = [
+pub const STATEMENTS: [StatementHelp; 76] = [
     phrase("needs", "needs virtual-time", "worlds without this capability skip the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -27,6 +27,11 @@ pub const STATEMENTS: [StatementHelp; 75] = [
         "member",
         "member n4 pre-vote=false",
         "a host with an empty disk, not in the cluster yet",
+    ),
+    phrase(
+        "app",
+        "app a1 cmd=\"./app ${endpoints}\"",
+        "a host for your program; `start a1` runs it",
     ),
     phrase("let", "let old = leader", "names the current leader"),
     phrase("start", "start n1 n2", "starts members that are down; `start all`"),

@@ -84,7 +84,7 @@ impl Runner<'_> {
     /// The clusters that must recover. There is only one unless snapshots were restored. A cluster
     /// that lost its quorum to a restore is excluded.
     fn clusters(&self) -> Vec<Vec<MemberIndex>> {
-        let all = || self.members.indices();
+        let all = || self.servers().into_iter();
         if self.history.restored.is_empty() {
             return vec![all().collect()];
         }

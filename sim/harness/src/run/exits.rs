@@ -27,8 +27,10 @@ impl Runner<'_> {
         let was_requested = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
         let what = format!("{} exits code={} {}", member.name, exit.code, exit.reason);
-        if !was_requested || exit.code == RUST_PANIC {
-            self.record_exit(index, exit);
+        match member.is_app() {
+            true if !was_requested => self.app_exited(index, exit),
+            false if !was_requested || exit.code == RUST_PANIC => self.record_exit(index, exit),
+            _ => {}
         }
         self.nemesis_event(vec![index], what.trim_end().to_owned());
         if let (true, Some(launch)) = (was_requested, self.members[index].restart.take()) {

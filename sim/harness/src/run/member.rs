@@ -5,9 +5,11 @@ use detsim_record::{ExitCause, MemberIndex, PerMember, Time};
 
 use super::faults::active_faults::{ActiveFault, ActiveFaults};
 use crate::fault::{CrashPoint, DiskFault};
+use crate::language::apps::{self, ENDPOINTS};
 use crate::language::ast::Flag;
 use crate::language::flags::OWN_NAME;
-use crate::world::{Launch, World};
+use crate::language::value::Settings;
+use crate::world::{Launch, Program, World};
 
 /// A member's role in the configuration, as tracked by the runner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub struct Member {
     pub aliases: Vec<String>,
     /// The cluster's flags and its own, with random choices resolved.
     pub flags: Vec<(String, String)>,
+    /// The settings of its `app` statement, if the host runs an application and no member.
+    pub app: Option<Settings>,
     /// Its most recent launch.
     pub launch: Option<Launch>,
     /// Its process is running, according to the events so far.
@@ -96,6 +100,7 @@ impl Member {
             name: name.to_owned(),
             aliases: Vec::new(),
             flags,
+            app: None,
             launch: None,
             is_up: false,
             is_stopping: false,
@@ -120,6 +125,11 @@ impl Member {
             generation: 0,
             added_to: 0,
         }
+    }
+
+    /// Whether the host is an application's.
+    pub fn is_app(&self) -> bool {
+        self.app.is_some()
     }
 
     /// Its name and its aliases.
@@ -156,7 +166,8 @@ impl Member {
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity;
         let keeps = self.is_intact || self.damage.is_some();
-        self.is_in_configuration() && (if wipe { is_new } else { !is_new && keeps })
+        self.is_app()
+            || self.is_in_configuration() && (if wipe { is_new } else { !is_new && keeps })
     }
 
     /// Updates the member for a disk recovery, which cancels injected errors that have not fired.
@@ -225,6 +236,10 @@ pub fn launch(
     wipe: bool,
 ) -> Launch {
     let member = &members[index];
+    if let Some(settings) = &member.app {
+        let program = Some(program(world, members, &member.name, settings));
+        return Launch { program, wipe, ..Launch::default() };
+    }
     let initial: Vec<String> = members
         .indexed()
         .filter(|(other, it)| {
@@ -254,6 +269,18 @@ pub fn launch(
     Launch { flags, wipe, ..Launch::default() }
 }
 
+/// The program of an `app` statement. Its endpoints are the members of the configuration.
+fn program(world: &dyn World, members: &[Member], name: &str, settings: &Settings) -> Program {
+    let inside = members.indexed().filter(|(_, member)| member.is_in_configuration());
+    let endpoints: Vec<String> = inside.map(|(index, _)| world.client_url(index)).collect();
+    let command = settings.text("cmd").unwrap_or_default().replace(OWN_NAME, name);
+    let command = expand(world, members, &command.replace(ENDPOINTS, &endpoints.join(",")));
+    let (environment, mut arguments) = apps::split(&command).expect("the parser has split it");
+    let files = settings.text("files").unwrap_or_default().split_terminator(',');
+    let files = files.map(str::to_owned).collect();
+    Program { name: arguments.remove(0), arguments, environment, files }
+}
+
 /// A member's part of `initial-cluster`: an entry for each of its peer URLs.
 pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     let urls = advertised(world, members, member);
@@ -270,14 +297,20 @@ pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) ->
     }
 }
 
-/// Replaces `${n1.peer}` and `${n1.client}` with URLs.
+/// Replaces `${n1.peer}` and `${n1.client}` with URLs, and `${n1.host}` and `${n1.port}` with the
+/// parts of the latter.
 pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     let mut expanded = text.to_owned();
     for (index, member) in members.indexed() {
+        let (peer, client) = (world.peer_url(index), world.client_url(index));
+        let address = client.rsplit('/').next().and_then(|it| it.rsplit_once(':'));
+        let (host, port) = address.unwrap_or_default();
         for name in member.names() {
-            expanded = expanded
-                .replace(&format!("${{{name}.peer}}"), &world.peer_url(index))
-                .replace(&format!("${{{name}.client}}"), &world.client_url(index));
+            for (part, value) in
+                [("peer", &*peer), ("client", &client), ("host", host), ("port", port)]
+            {
+                expanded = expanded.replace(&format!("${{{name}.{part}}}"), value);
+            }
         }
     }
     expanded

@@ -116,6 +116,7 @@ fn execute(script: &Script, runner: &mut Runner<'_>) -> (Option<Stop>, usize) {
         let next = steps.get(executed + 1).map(|next| next.statement);
         runner.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         runner.plan.reach(step);
+        runner.line = step.number;
         let Err(stop) = runner.execute(step.statement) else { continue };
         let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
         let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
@@ -140,7 +141,7 @@ fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, Stri
     let is_complete = stop.is_none();
     let (verdict, reason) = match stop {
         Some(Stop::Skipped(why)) => return (Verdict::Skipped, why),
-        Some(Stop::Harness(what) | Stop::Impossible(what)) => {
+        Some(Stop::Harness(what) | Stop::Impossible(what) | Stop::App(what)) => {
             harness_finding(&mut runner.findings, runner.world.now(), &what);
             return (Verdict::Passed, String::new());
         }
@@ -151,7 +152,7 @@ fn begin_shutdown(runner: &mut Runner<'_>, stop: Option<Stop>) -> (Verdict, Stri
         runner.settle().and_then(|()| if is_complete { runner.await_starts() } else { Ok(()) });
     match settled {
         Err(Stop::Skipped(why)) => return (Verdict::Skipped, why),
-        Err(Stop::Harness(what)) => {
+        Err(Stop::Harness(what) | Stop::App(what)) => {
             harness_finding(&mut runner.findings, runner.world.now(), &what);
         }
         _ => {}
@@ -236,13 +237,14 @@ fn conclude(
     record
 }
 
-/// Runs the script's checkers. Exits are checked in every run.
+/// Runs the script's checkers. Exits and the claims of applications are checked in every run.
 fn check(runner: &Runner<'_>, internals: &Internals) -> Vec<CheckReport> {
     let names = runner.checkers.iter().flatten().map(String::as_str);
     let built_in = names.clone().filter(|name| runner.registry.checkers().all(|it| it != *name));
-    let selection = Selection::named(built_in.chain([Checker::Process.name()]))
-        .expect("the parser knows the checkers' names")
-        .without(runner.options.withheld());
+    let selection =
+        Selection::named(built_in.chain([Checker::Process, Checker::App].map(Checker::name)))
+            .expect("the parser knows the checkers' names")
+            .without(runner.options.withheld());
     let seen = (*internals != Internals::default()).then_some(internals);
     let mut reports = check::all(&runner.history, seen, &selection);
     let is_selected = |name: &str| names.clone().any(|it| it == "all" || it == name);
@@ -257,6 +259,7 @@ fn omitted(runner: &mut Runner<'_>, verdict: Verdict, reports: &[CheckReport]) -
     }
     let judged = reports.iter().map(|report| report.checked.len()).sum();
     let judged = runner.checkers.is_some().then_some(judged);
+    runner.note_idle_apps();
     let mut omissions = std::mem::take(&mut runner.omissions);
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");

@@ -41,7 +41,7 @@ fn lacking_flag(script: &Script, world: &dyn World) -> Option<String> {
     flags().find_map(|(line, statement, flag)| {
         let errors = flag.choices.iter().map(|value| {
             let flags = vec![(flag.name.clone(), value.clone())];
-            world.check_flags(&Launch { flags, wipe: false, is_verbatim }).err()
+            world.check_flags(&Launch { flags, is_verbatim, ..Launch::default() }).err()
         });
         let error = errors.collect::<Option<Vec<_>>>()?.pop()?;
         Some(format!("`{statement}` at line {line}: {error}"))

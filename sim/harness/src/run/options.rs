@@ -193,6 +193,10 @@ impl Options {
         }
         // The last setting wins.
         given.0.reverse();
+        if script.statements().any(|(_, it)| matches!(it, Statement::App { .. })) {
+            // An application speaks nothing else.
+            given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
+        }
         // Last, so that it is only a default.
         let database = needed_database(script).map(|kind| Value::Words(vec![kind.to_owned()]));
         given.0.extend(database.map(|kind| ("database".to_owned(), kind)));

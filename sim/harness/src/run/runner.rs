@@ -47,6 +47,8 @@ pub enum Stop {
     Impossible(String),
     /// An error in the harness.
     Harness(String),
+    /// An error in an application, with the line that declares it.
+    App(String),
 }
 
 impl From<WorldError> for Stop {
@@ -123,6 +125,8 @@ pub struct Runner<'w> {
     pub(super) last_generation: usize,
     /// The previous cluster of each voter whose disk was overwritten by a restore.
     pub(super) taken: Vec<usize>,
+    /// The line of the statement that is being executed.
+    pub(super) line: u32,
     pub(super) plan: Plan,
     pub(super) omissions: Omissions,
     pub(super) findings: Vec<Finding>,
@@ -183,6 +187,7 @@ impl<'w> Runner<'w> {
             origins: Vec::new(),
             last_generation: 0,
             taken: Vec::new(),
+            line: 0,
             plan: Plan::default(),
             omissions: Omissions::default(),
             findings: Vec::new(),
@@ -209,6 +214,7 @@ impl<'w> Runner<'w> {
                 return Ok(());
             }
             Statement::Member { name, flags } => return self.add_host(name, flags),
+            Statement::App { name, settings } => self.add_app(name, settings)?,
             Statement::Let { name, target } => {
                 let member = self.one(target)?;
                 self.members.iter_mut().for_each(|it| it.aliases.retain(|alias| alias != name));
@@ -488,7 +494,7 @@ impl<'w> Runner<'w> {
                 let (traffic, mut context) = self.traffic();
                 traffic.watched(op, message, &mut context);
             }
-            WorldEvent::App { host, event } => self.app_event(host, event),
+            WorldEvent::App { host, event } => self.app_event(host, event)?,
             WorldEvent::Exited { member, exit } => self.exited(member, &exit)?,
             WorldEvent::Restored { member, result } => self.restored(member, result),
             WorldEvent::Crashed { member } if self.restore_crashed(member) => {}
@@ -499,6 +505,7 @@ impl<'w> Runner<'w> {
                 return Err(Stop::Failed);
             }
             WorldEvent::Failed(error) => return Err(error.into()),
+            WorldEvent::Interrupted => return Err(Stop::Ended),
             WorldEvent::Reached => {}
         }
         self.kept.requested(&self.history.operations);
@@ -514,9 +521,11 @@ impl<'w> Runner<'w> {
         Ok(())
     }
 
-    /// Stops the workloads and waits for their operations. Watches get time to deliver first.
+    /// Stops the workloads and the applications, and waits for their operations. Watches get time
+    /// to deliver first.
     pub(super) fn settle(&mut self) -> Result<(), Stop> {
         self.begin_settling();
+        self.stop_apps()?;
         // The world guarantees that every operation completes by its timeout.
         let until = self.world.now().after(self.traffic.timeout() + Duration::from_secs(60));
         if !self.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {

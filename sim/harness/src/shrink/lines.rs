@@ -11,11 +11,14 @@ use crate::language::value::{Settings, Value, ValueType, show_duration};
 use crate::language::{Script, parse, refuse_idle};
 use crate::run::OPTIONS;
 
-/// Settings that are never shrunk. They define the guarantees checked, the server under test, or
+/// Settings that are never shrunk. They define the guarantees checked, the programs under test, or
 /// which cluster a member belongs to and where its revisions go on. Without one of them a run could
 /// fail in the same way for another reason: a restore without its bump takes revisions back.
 /// The last four choose stalls: with a smaller number there would be more of them, or others.
-const KEPT: [&str; 13] = [
+const KEPT: [&str; 16] = [
+    "cmd=",
+    "files=",
+    "restart=",
     "planted=",
     "reproduce=",
     "recovery=",
@@ -157,7 +160,8 @@ impl Lines {
 
     /// The members that may be removed.
     pub fn members(&self) -> Vec<String> {
-        let is_declared = |line: &&Vec<String>| matches!(line[0].as_str(), "cluster" | "member");
+        let is_declared =
+            |line: &&Vec<String>| matches!(line[0].as_str(), "cluster" | "member" | "app");
         let declared = self.lines.iter().filter(is_declared).filter(|line| !is_pinned(line));
         let names = declared.flat_map(|line| line[1..].iter().filter(|word| !word.contains('=')));
         names.cloned().collect()

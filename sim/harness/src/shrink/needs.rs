@@ -39,7 +39,9 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
         let ending = if kind.ends_with('s') { "es" } else { "s" };
         counted(count, &(kind + ending)) + &members
     });
-    let mut parts = vec![counted(record.history.members.len(), "members")];
+    let apps = record.history.apps.iter().filter(|app| app.host.is_some()).count();
+    let mut parts = vec![counted(record.history.members.len() - apps, "members")];
+    parts.extend((apps > 0).then(|| counted(apps, "applications")));
     parts.extend(faults);
     parts.push(counted(record.operations, "operations"));
     parts.join(", ")

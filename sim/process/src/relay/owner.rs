@@ -8,6 +8,7 @@ use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
 };
+use rustix::process::{Pid, getpgid};
 
 const TCP: u8 = 6;
 /// The netlink message type `SOCK_DIAG_BY_FAMILY` and the flag `NLM_F_REQUEST`.
@@ -69,6 +70,14 @@ pub fn holds(pid: u32, socket: u64) -> bool {
     descriptors
         .filter_map(|descriptor| std::fs::read_link(descriptor.ok()?.path()).ok())
         .any(|target| target.as_os_str() == name.as_str())
+}
+
+/// The processes of a process group.
+pub fn group(id: u32) -> impl Iterator<Item = u32> {
+    let all = std::fs::read_dir("/proc").into_iter().flatten();
+    let all = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    let group_of = |pid: u32| getpgid(Some(Pid::from_raw(pid as i32)?)).ok();
+    all.filter(move |pid| group_of(*pid) == Pid::from_raw(id as i32))
 }
 
 #[cfg(test)]

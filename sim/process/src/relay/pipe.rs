@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Instant;
 
-use super::{Link, Shared, close};
+use super::{Link, Overheard, Shared, close};
 use detsim::fault::End;
 use detsim::seed::Streams;
 
@@ -16,11 +16,20 @@ const CHUNK: usize = 16 * 1024;
 /// The maximum number of chunks in flight.
 const UNDER_WAY: usize = 64;
 
+/// What a direction carries, on a connection that is shown to the world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tapped {
+    Requests,
+    Responses,
+}
+
 /// The endpoints of one direction.
 #[derive(Debug)]
 pub struct Ends {
     /// The connection's number.
     pub number: u64,
+    /// What it carries, if the world is shown that.
+    pub tapped: Option<Tapped>,
     /// The link, if the dialer is known.
     pub link: Option<Link>,
     /// Where bytes come from.
@@ -35,6 +44,8 @@ pub struct Ends {
 pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
     let mut draws = Streams::new(ends.number).stream(&format!("relay/{way}"));
     let Ok(mut source) = ends.source.try_clone() else { return };
+    let (number, tap) =
+        (ends.number, shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests)));
     let (link, (send, receive)) = (ends.link, sync_channel(UNDER_WAY));
     let writer = {
         let shared = Arc::clone(shared);
@@ -47,6 +58,7 @@ pub fn carry(ends: Ends, way: &str, shared: &Arc<Shared>) {
         if read == 0 {
             break;
         }
+        tap.iter().for_each(|tap| tap.sent(number, &chunk[..read]));
         last = last.max(shared.due(link, read, &mut draws));
         if send.send((last, chunk[..read].to_vec())).is_err() {
             break;
@@ -61,6 +73,9 @@ fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared)
     for (due, chunk) in chunks {
         if !shared.await_passage(ends.link, due) {
             return close(&ends.source);
+        }
+        if let Some(tap) = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Responses)) {
+            tap.tell(Overheard::Received(ends.number, chunk.clone()));
         }
         if ends.sink.write_all(&chunk).is_err() {
             // The receiver is gone. This is when a half-open sender finds out.

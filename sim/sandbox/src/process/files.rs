@@ -2,15 +2,16 @@
 //! time and meet no fault. Among those are the real machine's shared libraries.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use bytes::Bytes;
 use detsim_guest::protocol::{self, FileOperation, Reply};
+use detsim_kernel::Kernel;
 use detsim_kernel::disk::{Disk, File, LANES, Metadata, digest};
 
-use super::{Process, Report, dns};
-use crate::Kernel;
+use super::{Process, Report, Task, dns};
 
 const LIBRARY_DIRECTORIES: [&str; 4] = ["lib", "lib64", "usr/lib", "usr/lib64"];
 
@@ -215,7 +216,12 @@ impl Files {
 }
 
 impl Process {
-    pub(super) fn request(&mut self, kernel: &mut Kernel, thread: u32, operation: FileOperation) {
+    pub(super) fn request<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        thread: u32,
+        operation: FileOperation,
+    ) {
         if let Some(reply) = self.files.on_fixed(&operation) {
             return self.notify(kernel, &protocol::Event::Answer { thread, reply });
         }
@@ -223,7 +229,7 @@ impl Process {
         self.begin_operations(kernel);
     }
 
-    pub(super) fn begin_operations(&mut self, kernel: &mut Kernel) {
+    pub(super) fn begin_operations<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
         while !self.files.waiting.is_empty()
             && let Some(lane) = self.files.lanes.iter().position(Option::is_none)
             && kernel.begin_io(self.host, lane)
@@ -236,9 +242,9 @@ impl Process {
         }
     }
 
-    pub(super) fn disk_done(
+    pub(super) fn disk_done<M: Debug, T: Task>(
         &mut self,
-        kernel: &mut Kernel,
+        kernel: &mut Kernel<M, T>,
         lane: usize,
         reports: &mut Vec<Report>,
     ) {

@@ -11,22 +11,36 @@ mod sockets;
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
 use std::hash::Hash;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use detsim::hosts::Step;
+use detsim::world::Exit;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS};
-use detsim_kernel::{HostId, Monotonic, Time};
+use detsim_kernel::{Event, HostId, Kernel, Monotonic, Time};
+use detsim_servers::tls::Tls;
 
 use self::files::Files;
 use self::sockets::Sockets;
 use crate::child::{Child, Unavailable};
-use crate::{Event, Kernel, Task};
 
 /// The kernel's tokens of a guest's sockets are below this.
 pub const TOKENS: u32 = 1 << 31;
+
+/// The signal that asks a process to stop.
+pub const SIGTERM: u32 = 15;
+
+/// Where guests find their certificates.
+pub const CERTIFICATES: &str = "etc/etcd";
+
+/// The tasks of a kernel on which such a process can run.
+pub trait Task: Debug + From<Step> {}
+
+impl<T: Debug + From<Step>> Task for T {}
 
 /// The address of a host: `10.0.0.1` is that of the first member.
 pub fn address_of(host: HostId) -> Ipv4Addr {
@@ -40,12 +54,43 @@ pub struct Command {
     /// The program on the real machine. The guest sees only its file name.
     pub program: PathBuf,
     pub arguments: Vec<String>,
+    /// Each is `NAME=VALUE`.
+    pub environment: Vec<String>,
     /// Read-only files that it sees besides its disk, by their paths from the root.
     pub files: BTreeMap<String, Bytes>,
     /// Renaming a file whose name has one of these endings also syncs its directory.
     pub synced_renames: Vec<&'static str>,
     /// See `Program::always_traps`.
     pub always_traps: bool,
+    /// It reports the traffic on the connections that it dials.
+    pub is_tapped: bool,
+}
+
+impl Command {
+    /// The files in `CERTIFICATES`.
+    pub fn certificates(tls: Option<&Tls>) -> BTreeMap<String, Bytes> {
+        let file =
+            |(name, text): &(&str, String)| (format!("{CERTIFICATES}/{name}"), text.clone().into());
+        tls.iter().flat_map(|tls| tls.files()).map(file).collect()
+    }
+
+    /// The exit for the status in `Report::Exited`, with the program's own reason if it has exited.
+    pub fn exit(status: Result<i32, u32>, reason: impl FnOnce() -> String) -> Exit {
+        match status {
+            Ok(code) => Exit { code, reason: reason() },
+            Err(it) => Exit { code: 128 + it as i32, reason: format!("ended by signal {it}") },
+        }
+    }
+}
+
+/// What has happened on a connection that a process has dialed.
+#[derive(Debug)]
+pub enum Traffic {
+    Connected(HostId),
+    Sent(Bytes),
+    Received(Bytes),
+    /// Nothing more is sent or received.
+    Closed,
 }
 
 /// What a process has done that its owner must know.
@@ -53,6 +98,8 @@ pub struct Command {
 pub enum Report {
     /// It has written to standard output (1) or standard error (2).
     Printed(u32, Vec<u8>),
+    /// It is tapped, and this has happened on the socket with this number.
+    Traffic(u32, Traffic),
     /// It has made a file durable.
     Synced,
     /// A thread, by its ID, is delayed here.
@@ -74,7 +121,7 @@ pub struct Process {
     ready: Time,
     /// Something has happened to it since its last turn.
     has_news: bool,
-    /// When the earliest `Task::Step` is due.
+    /// When the earliest `Step` is due.
     step_at: Time,
     sockets: Sockets,
     files: Files,
@@ -82,18 +129,25 @@ pub struct Process {
 
 impl Process {
     /// Starts a program on a host that has no process.
-    pub fn start(
-        kernel: &mut Kernel,
+    pub fn start<M: Debug, T: Task>(
+        kernel: &mut Kernel<M, T>,
         host: HostId,
         command: Command,
         seed: u64,
     ) -> Result<Process, Unavailable> {
-        let Command { program, mut arguments, files, synced_renames, always_traps } = command;
+        let Command {
+            program,
+            mut arguments,
+            environment,
+            files,
+            synced_renames,
+            always_traps,
+            is_tapped,
+        } = command;
         let mut child = Child::start()?;
         // So that a run does not depend on where the binary is.
         arguments.insert(0, "guest".to_owned());
         let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
-        let environment = Vec::new();
         child.post(&protocol::Event::Seed { seed });
         child.post(&protocol::Event::Boot {
             program: Program { path, arguments, environment, ip, always_traps },
@@ -107,7 +161,7 @@ impl Process {
             ready: kernel.now(),
             has_news: false,
             step_at: Time::NEVER,
-            sockets: Sockets::default(),
+            sockets: Sockets::new(is_tapped),
             files: Files::new(kernel.disk(host).mount(), files, synced_renames),
         };
         process.arm(kernel);
@@ -115,7 +169,11 @@ impl Process {
     }
 
     /// Tells the guest something in a turn as soon as it can have one.
-    pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
+    pub fn notify<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        event: &protocol::Event,
+    ) {
         self.child.post(event);
         (self.ready, self.has_news) = (kernel.now(), true);
         self.arm(kernel);
@@ -139,28 +197,33 @@ impl Process {
     }
 
     /// Handles an event of the kernel. After `Exited` or `Unsupported` it must get no more.
-    pub fn handle(&mut self, kernel: &mut Kernel, event: Event, reports: &mut Vec<Report>) {
+    pub fn handle<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        event: Event<M, T>,
+        reports: &mut Vec<Report>,
+    ) {
         match event {
             Event::Task(_) => self.step(kernel, reports),
             Event::Deadline => self.ready = kernel.now(),
             Event::DiskDone(lane) => self.disk_done(kernel, lane, reports),
             Event::DiskRecovered => self.begin_operations(kernel),
             Event::Crashed => unreachable!("the owner ends the process"),
-            of_socket => self.on_socket(kernel, of_socket),
+            of_socket => self.on_socket(kernel, of_socket, reports),
         }
         self.arm(kernel);
     }
 
     /// Asks for the next step. Only steps take turns, so simultaneous events share one.
-    fn arm(&mut self, kernel: &mut Kernel) {
+    fn arm<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
         let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
         if next < self.step_at {
             self.step_at = next;
-            kernel.schedule(self.host, next.since(kernel.now()), Task::Step);
+            kernel.schedule(self.host, next.since(kernel.now()), Step.into());
         }
     }
 
-    fn step(&mut self, kernel: &mut Kernel, reports: &mut Vec<Report>) {
+    fn step<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>, reports: &mut Vec<Report>) {
         let now = kernel.now();
         if now < self.step_at {
             return;
@@ -176,7 +239,7 @@ impl Process {
         }
     }
 
-    fn turn(&mut self, kernel: &mut Kernel) {
+    fn turn<M: Debug, T: Task>(&mut self, kernel: &mut Kernel<M, T>) {
         if std::mem::take(&mut self.has_news) {
             kernel.step(self.host);
         }
@@ -193,7 +256,12 @@ impl Process {
         self.calls = self.child.exchange(&protocol::Event::Run { clocks }).into();
     }
 
-    fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
+    fn perform<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        call: Call,
+        reports: &mut Vec<Report>,
+    ) {
         match call {
             Call::Yield { ready, deadline, .. } => {
                 self.ready = self.ready.min(Time(ready));
@@ -212,14 +280,14 @@ impl Process {
                 self.listen(kernel, thread, socket, address)
             }
             Call::Connect { socket, address } => self.connect(kernel, socket, address),
-            Call::Send { socket, bytes } => self.send(kernel, socket, bytes),
+            Call::Send { socket, bytes } => self.send(kernel, socket, bytes, reports),
             Call::Consume { socket, count } => {
                 self.sockets.on_connection(socket, |it| kernel.consume(it, count))
             }
             Call::Shutdown { socket } => {
                 self.sockets.on_connection(socket, |it| kernel.shutdown(it))
             }
-            Call::Close { socket } => self.close(kernel, socket),
+            Call::Close { socket } => self.close(kernel, socket, reports),
         }
     }
 }

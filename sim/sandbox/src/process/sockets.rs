@@ -1,13 +1,15 @@
 //! A guest's sockets on the kernel's TCP. The guest's number for each is its token.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use bytes::Bytes;
 use detsim_guest::protocol::{self, Address, Reply};
 use detsim_kernel::net::{CloseReason, SocketId};
+use detsim_kernel::{Event, Kernel};
 
-use super::{Process, address_of, dns};
-use crate::{Event, Kernel};
+use super::{Process, Report, Task, Traffic, address_of, dns};
 
 const EADDRINUSE: i32 = 98;
 const ECONNRESET: i32 = 104;
@@ -25,9 +27,25 @@ enum Socket {
 pub struct Sockets {
     open: BTreeMap<u32, Socket>,
     accepted: u32,
+    /// If the process is tapped, the connections that it has dialed, and whether they stand.
+    dialed: Option<BTreeMap<u32, bool>>,
 }
 
 impl Sockets {
+    pub fn new(is_tapped: bool) -> Sockets {
+        Sockets { dialed: is_tapped.then(BTreeMap::new), ..Sockets::default() }
+    }
+
+    /// The report of some traffic, if it is on a connection that is tapped.
+    fn tap(&mut self, socket: u32, traffic: impl FnOnce() -> Traffic) -> Option<Report> {
+        let is_connected = self.dialed.as_mut()?.get_mut(&socket)?;
+        let traffic = traffic();
+        // A socket is writable first when it is connected, and again whenever its window opens.
+        let is_new =
+            !matches!(traffic, Traffic::Connected(_)) || !std::mem::replace(is_connected, true);
+        is_new.then_some(Report::Traffic(socket, traffic))
+    }
+
     pub fn on_connection(&self, socket: u32, act: impl FnOnce(SocketId)) {
         if let Some(Socket::Connection(id)) = self.open.get(&socket) {
             act(*id);
@@ -54,7 +72,13 @@ impl Process {
         SocketAddrV4::new(if is_own { address_of(self.host) } else { *ip }, port).to_string()
     }
 
-    pub(super) fn listen(&mut self, kernel: &mut Kernel, thread: u32, socket: u32, at: Address) {
+    pub(super) fn listen<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        thread: u32,
+        socket: u32,
+        at: Address,
+    ) {
         let errno = match kernel.listen(self.host, &self.on_network(standard(at)), socket) {
             Ok(()) => 0,
             Err(_) => EADDRINUSE,
@@ -66,20 +90,34 @@ impl Process {
         );
     }
 
-    pub(super) fn connect(&mut self, kernel: &mut Kernel, socket: u32, to: Address) {
+    pub(super) fn connect<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        socket: u32,
+        to: Address,
+    ) {
         let opened = if standard(to) == dns::SERVER {
             self.notify(kernel, &protocol::Event::Writable { socket });
             Socket::Resolver(Vec::new())
         } else {
+            self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.insert(socket, false));
             Socket::Connection(kernel.connect(self.host, self.on_network(standard(to)), socket))
         };
         self.sockets.open.insert(socket, opened);
     }
 
-    pub(super) fn send(&mut self, kernel: &mut Kernel, socket: u32, bytes: Vec<u8>) {
+    pub(super) fn send<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        socket: u32,
+        bytes: Vec<u8>,
+        reports: &mut Vec<Report>,
+    ) {
+        let bytes = Bytes::from(bytes);
+        reports.extend(self.sockets.tap(socket, || Traffic::Sent(bytes.clone())));
         match self.sockets.open.get_mut(&socket).expect("a guest sends on open sockets") {
             Socket::Connection(id) => {
-                kernel.write(*id, bytes.into());
+                kernel.write(*id, bytes);
                 if !kernel.is_writable(*id) {
                     self.post(&protocol::Event::Full { socket });
                 }
@@ -93,7 +131,14 @@ impl Process {
         }
     }
 
-    pub(super) fn close(&mut self, kernel: &mut Kernel, socket: u32) {
+    pub(super) fn close<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        socket: u32,
+        reports: &mut Vec<Report>,
+    ) {
+        reports.extend(self.sockets.tap(socket, || Traffic::Closed));
+        self.sockets.dialed.iter_mut().for_each(|dialed| _ = dialed.remove(&socket));
         match self.sockets.open.remove(&socket).expect("a guest closes a socket once") {
             Socket::Listener(_) => kernel.stop_listening(self.host, socket),
             Socket::Connection(id) => kernel.close(id),
@@ -101,7 +146,12 @@ impl Process {
         }
     }
 
-    pub(super) fn on_socket(&mut self, kernel: &mut Kernel, event: Event) {
+    pub(super) fn on_socket<M: Debug, T: Task>(
+        &mut self,
+        kernel: &mut Kernel<M, T>,
+        event: Event<M, T>,
+        reports: &mut Vec<Report>,
+    ) {
         let event = match event {
             Event::Accepted(id) => {
                 let socket = 2 * self.sockets.accepted + 1;
@@ -114,9 +164,16 @@ impl Process {
                     from: address_of(kernel.peer_host(id)).to_bits(),
                 }
             }
-            Event::Writable(id) => protocol::Event::Writable { socket: *kernel.token(id) },
+            Event::Writable(id) => {
+                let socket = *kernel.token(id);
+                reports
+                    .extend(self.sockets.tap(socket, || Traffic::Connected(kernel.peer_host(id))));
+                protocol::Event::Writable { socket }
+            }
             Event::Bytes(id, bytes) => {
-                protocol::Event::Received { socket: *kernel.token(id), bytes: bytes.into() }
+                let socket = *kernel.token(id);
+                reports.extend(self.sockets.tap(socket, || Traffic::Received(bytes.clone())));
+                protocol::Event::Received { socket, bytes: bytes.into() }
             }
             Event::Closed(id, reason) => {
                 let errno = match reason {
@@ -124,7 +181,9 @@ impl Process {
                     CloseReason::Reset => ECONNRESET,
                     CloseReason::Refused => ECONNREFUSED,
                 };
-                protocol::Event::Closed { socket: *kernel.token(id), errno }
+                let socket = *kernel.token(id);
+                reports.extend(self.sockets.tap(socket, || Traffic::Closed));
+                protocol::Event::Closed { socket, errno }
             }
             other => unreachable!("{other:?} is not of a socket"),
         };

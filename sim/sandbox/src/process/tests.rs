@@ -45,7 +45,7 @@ struct Guest {
 }
 
 struct Hosts {
-    kernel: Kernel,
+    kernel: crate::Kernel,
     seed: u64,
     guests: Vec<Guest>,
 }

@@ -11,8 +11,7 @@ use detsim_guest::protocol::Event;
 use detsim_record::MemberIndex;
 
 use super::SandboxWorld;
-
-const SIGTERM: u32 = 15;
+use crate::process::SIGTERM;
 
 impl Faults for SandboxWorld {
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {

@@ -17,15 +17,11 @@ use super::clients::socket_of;
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld};
-use crate::process::{Command, Process, Report, TOKENS};
-use crate::symbols::Symbols;
-use crate::{Event, NAME, Task, cannot};
+use crate::process::{CERTIFICATES, Command, Process, Report, TOKENS};
+use crate::{Event, NAME, Task, cannot, symbols};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
-
-/// Where servers find their certificates.
-const CERTIFICATES: &str = "etc/etcd";
 
 /// What the world knows of a member's host, beyond the kernel.
 #[derive(Debug, Default)]
@@ -106,9 +102,7 @@ impl Hosts for SandboxWorld {
         let (tls, folder) = (self.clients.connections.tls, Path::new(CERTIFICATES));
         flags.iter_mut().for_each(|(_, value)| *value = self.with_scheme(value));
         add_defaults(&mut flags, tls.iter().flat_map(|_| tls::flags(folder)));
-        let file =
-            |(name, text): &(&str, String)| (format!("{CERTIFICATES}/{name}"), text.clone().into());
-        let files = tls.iter().flat_map(|tls| tls.files()).map(file).collect();
+        let files = Command::certificates(tls);
         let flag = |name: &str| flags.iter().rfind(|it| it.0 == name).map_or("", |it| &it.1);
         let url = flag("listen-client-urls").split(',').next().unwrap_or_default();
         let endpoint =
@@ -250,15 +244,11 @@ impl SandboxWorld {
                 monitor.changed(&mut self.kernel);
                 self.read_wal(member);
             }
-            (Report::Synced, None) => {}
+            (Report::Synced, None) | (Report::Traffic(..), _) => {}
             (Report::Stalled(thread, span, stack), _) => self.stalled(member, thread, span, &stack),
             (Report::Exited(status), _) => self.exited(member, status),
             (Report::Unsupported(mut what, stack), _) => {
-                let symbols = Symbols::of(&running.process.program);
-                let functions: Vec<&str> = symbols.names(&stack).take(4).collect();
-                if !functions.is_empty() {
-                    what += &format!(" (in {})", functions.join(", called by "));
-                }
+                what += &symbols::place(&running.process.program, &stack);
                 self.kernel.kill(host_of(member));
                 self.reap(member);
                 let what = format!("{what}, for {}", self.names[member].0);
@@ -295,13 +285,10 @@ impl SandboxWorld {
         let host = &mut self.members[member];
         let printed =
             host.log.lines.of_last_process().map(String::as_str).collect::<Vec<_>>().join("\n");
-        let exit = match status {
-            Ok(code) if is_tool => Exit { code, reason: tool::exit_reason(printed.as_bytes()) },
-            Ok(code) => Exit { code, reason: log::exit_reason(&printed) },
-            Err(signal) => {
-                Exit { code: 128 + signal as i32, reason: format!("ended by signal {signal}") }
-            }
-        };
+        let exit = Command::exit(status, || match is_tool {
+            true => tool::exit_reason(printed.as_bytes()),
+            false => log::exit_reason(&printed),
+        });
         self.happened.push_back(if is_tool {
             WorldEvent::Restored { member, result: if exit.code == 0 { Ok(()) } else { Err(exit) } }
         } else {

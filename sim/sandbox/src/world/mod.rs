@@ -10,6 +10,7 @@ mod observer;
 mod stalls;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use detcd::member::io::Credentials;
 use detsim::capability::{Capabilities, Capability};
 use detsim::client::Clients;
 use detsim::fault::LinkQuality;
-use detsim::hosts::{self, CLIENTS, host_of};
+use detsim::hosts::{self, CLIENTS, NEEDS_APPS, OnKernel, host_of};
 use detsim::language::Script;
 use detsim::run::Options;
 use detsim::seed::RandomSource;
@@ -35,7 +36,7 @@ use self::clients::{ClientHost, Wire};
 use self::members::Member;
 use self::observer::Observer;
 use crate::affinity::Pinned;
-use crate::{Kernel, NAME, cannot, probe};
+use crate::{Event, Kernel, NAME, Task, cannot, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] = &[
@@ -50,6 +51,7 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::ClockFaults,
     Capability::SlowProcessors,
     Capability::Stalls,
+    Capability::Apps,
     Capability::Backups,
     Capability::RangeStream,
     Capability::Detcd,
@@ -91,6 +93,7 @@ pub struct SandboxWorld {
 fn capabilities(servers: &[Server]) -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
     capabilities.deny(Capability::MessageClasses, "it sees only bytes");
+    capabilities.deny(Capability::Apps, NEEDS_APPS);
     detsim_servers::limit(&mut capabilities, servers);
     capabilities
 }
@@ -201,19 +204,7 @@ impl World for SandboxWorld {
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
-        loop {
-            if let Some(event) = self.happened.pop_front() {
-                return event;
-            }
-            match self.kernel.next(detsim_kernel::Time(until.0)) {
-                None => return WorldEvent::Reached,
-                Some((CLIENTS, event)) => {
-                    self.clients.handle(&mut self.kernel, event);
-                    self.collect_from_clients();
-                }
-                Some((HostId(host), event)) => self.handle(MemberIndex(host - 1), event),
-            }
-        }
+        self.advance_alone(until)
     }
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {
@@ -226,6 +217,27 @@ impl World for SandboxWorld {
 
     fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
         Some(self)
+    }
+}
+
+impl OnKernel for SandboxWorld {
+    type Message = Infallible;
+    type Task = Task;
+
+    fn kernel(&mut self) -> &mut Kernel {
+        &mut self.kernel
+    }
+
+    fn dispatch(&mut self, host: HostId, event: Event) {
+        if host != CLIENTS {
+            return self.handle(MemberIndex(host.0 - 1), event);
+        }
+        self.clients.handle(&mut self.kernel, event);
+        self.collect_from_clients();
+    }
+
+    fn take_event(&mut self) -> Option<WorldEvent> {
+        self.happened.pop_front()
     }
 }
 

@@ -106,6 +106,15 @@ impl<K: Ord> Taps<K> {
         recorder.events
     }
 
+    /// Ends all connections with some property, such as those of one process.
+    pub fn close_all(&mut self, is_meant: impl Fn(&K) -> bool) -> Vec<AppEvent>
+    where
+        K: Clone,
+    {
+        let names: Vec<K> = self.connections.keys().filter(|it| is_meant(it)).cloned().collect();
+        names.iter().flat_map(|name| self.close(name)).collect()
+    }
+
     fn read(
         &mut self,
         name: &K,

@@ -156,7 +156,9 @@ impl Rpc {
     pub fn end(mut self, ending: Ending, recorder: &mut Recorder<'_>) {
         match (ending, self.range.take()) {
             (Ending::Done, range) => {
-                if let Some((range, open)) = range.zip(self.waiting.pop_front_if(|it| it.is_read)) {
+                if let Some((range, open)) =
+                    range.and_then(|it| Some((it, self.waiting.pop_front()?)))
+                {
                     let reply = convert::reply(Response::Range(*range)).expect("it is a range");
                     recorder.complete(open, Outcome::Ok(reply));
                 }

@@ -160,7 +160,7 @@ impl Detcd {
             }
             Event::DiskDone(lane) => self.workers.finish(world, lane, &mut self.node, now),
             Event::DiskRecovered => self.workers.resume(world, &mut self.node),
-            Event::Message(_, Frame::Server(_)) | Event::Crashed => {
+            Event::Message(_, Frame::Server(_)) | Event::Crashed | Event::Task(Task::App) => {
                 unreachable!("{event:?} is not for a member")
             }
         }

@@ -52,7 +52,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
         fault_events.filter(|fault_event| matches!(fault_event, FaultEvent::Started(_))).count();
     report.count(&["panic"], started);
     report.count(&["unexpected-exit"], started.saturating_sub(history.exits.len()));
-    for exit in &history.exits {
+    for exit in history.exits.iter().filter(|exit| history.app_on(exit.member).is_none()) {
         let exemption = exemption(exit).filter(|it| !withheld.contains(it) && !exit.panicked);
         let (rule, how) = match report.is_owed("unexpected-exit", exemption) {
             _ if exit.panicked => ("panic", "panics"),

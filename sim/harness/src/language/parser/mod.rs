@@ -4,6 +4,7 @@
 //! targets by `let`.
 
 mod actions;
+mod apps;
 mod backups;
 mod budgets;
 mod cursor;
@@ -85,6 +86,7 @@ pub struct Vocabulary {
 struct Scope {
     vocabulary: Vocabulary,
     members: Vec<String>,
+    apps: Vec<String>,
     bound: Vec<String>,
     /// Names of saved snapshots.
     backups: Vec<String>,
@@ -104,6 +106,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
     let mut scope = Scope {
         vocabulary,
         members: Vec::new(),
+        apps: Vec::new(),
         bound: Vec::new(),
         backups: Vec::new(),
         has_cluster: false,
@@ -177,6 +180,11 @@ impl Scope {
 
     fn statement(&mut self, cursor: &mut Cursor) -> Parsed<Statement> {
         let column = cursor.column();
+        let statement = self.any_statement(cursor, column)?;
+        self.check_members(&statement, column).map(|()| statement)
+    }
+
+    fn any_statement(&mut self, cursor: &mut Cursor, column: u32) -> Parsed<Statement> {
         if cursor.peek_word() == Some("worlds") {
             cursor.advance();
             return former_worlds(cursor);
@@ -187,7 +195,7 @@ impl Scope {
             let what = format!("`{word}` needs a cluster: put `cluster n1 n2 n3` above it");
             return Err((column, Problem::Invalid(what)));
         }
-        if (is_setup || word == "member") && !self.repeats.is_empty() {
+        if (is_setup || matches!(word, "member" | "app")) && !self.repeats.is_empty() {
             let what = format!("`{word}` cannot be repeated: put it above `repeat`");
             return Err((column, Problem::Invalid(what)));
         }
@@ -199,6 +207,7 @@ impl Scope {
                 self.members.push(name.clone());
                 Ok(Statement::Member { name, flags: self.flags(cursor)? })
             }
+            "app" => self.app(cursor),
             "let" => self.binding(cursor),
             "at" => {
                 let after = cursor.duration()?;
@@ -354,7 +363,7 @@ impl Scope {
             cursor.would_take("a name like `n1`", []);
             return Err(cursor.unexpected());
         }
-        if self.is_member_or_bound(&word) {
+        if self.is_host(&word) {
             return cursor.invalid(format!("`{word}` is already declared"));
         }
         let is_role = ROLES.iter().any(|(role, _)| *role == word);
@@ -369,6 +378,10 @@ impl Scope {
 
     fn is_member_or_bound(&self, word: &str) -> bool {
         self.members.iter().chain(&self.bound).any(|name| name == word)
+    }
+
+    fn is_host(&self, word: &str) -> bool {
+        self.is_member_or_bound(word) || self.apps.iter().any(|name| name == word)
     }
 
     /// A member's name, not a role.
@@ -387,14 +400,14 @@ impl Scope {
     }
 
     fn find_target(&self, word: &str) -> Option<Target> {
-        if self.is_member_or_bound(word) {
+        if self.is_host(word) {
             return Some(Target::Name(word.to_owned()));
         }
         meant(&ROLES, word)
     }
 
     fn would_take_target(&self, cursor: &mut Cursor) {
-        let names = self.members.iter().chain(&self.bound).map(String::as_str);
+        let names = self.members.iter().chain(&self.apps).chain(&self.bound).map(String::as_str);
         let roles = ROLES.iter().map(|(role, _)| *role);
         let shown: Vec<&str> = roles.clone().collect();
         let what = format!("a member ({}) or {}", self.members.join(", "), shown.join(", "));
@@ -465,7 +478,7 @@ impl Scope {
         for part in text.split("${").skip(1) {
             let known = part.split_once('}').and_then(|(inside, _)| inside.split_once('.'));
             let is_legal = known.is_some_and(|(name, what)| {
-                self.is_member_or_bound(name) && matches!(what, "peer" | "client")
+                self.is_host(name) && matches!(what, "peer" | "client" | "host" | "port")
             });
             if !is_legal {
                 return cursor.invalid(

@@ -234,7 +234,9 @@ impl Runner<'_> {
     pub(in crate::run) fn nemesis_event(&mut self, members: Vec<MemberIndex>, what: String) {
         let at = self.world.now();
         let fault_events = self.active_faults.take_events(self.world);
-        self.history.nemesis_events.push(NemesisEvent { at, members, what, fault_events });
+        let event = NemesisEvent { at, members, what, fault_events };
+        self.world.announce(&event);
+        self.history.nemesis_events.push(event);
     }
 
     /// Updates `healed`, the time at which the last fault ended.
@@ -383,7 +385,7 @@ impl Runner<'_> {
         index: MemberIndex,
         launch: Launch,
     ) -> Result<(), WorldError> {
-        if launch.wipe || self.members[index].is_blank {
+        if launch.program.is_none() && (launch.wipe || self.members[index].is_blank) {
             self.begin_in_generation(index, &launch);
         }
         // A process that has failed leaves the errors that are still to come to the next one.
@@ -522,7 +524,7 @@ impl Runner<'_> {
         Ok(true)
     }
 
-    pub(super) fn went_down(&mut self, index: MemberIndex) {
+    pub(in crate::run) fn went_down(&mut self, index: MemberIndex) {
         let member = &mut self.members[index];
         member.is_up = false;
         member.is_stopping = false;

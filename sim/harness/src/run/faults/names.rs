@@ -49,7 +49,7 @@ impl Runner<'_> {
     pub(super) fn note_names(&mut self) {
         let hidden: BTreeSet<MemberIndex> = self.wrong_names().into_values().collect();
         let links = hidden.into_iter().flat_map(|to| {
-            let others = self.members.indices().filter(move |from| *from != to);
+            let others = self.servers().into_iter().filter(move |from| *from != to);
             others.map(move |from| (End::Member(from), End::Member(to)))
         });
         let links: BTreeSet<(End, End)> = links.collect();

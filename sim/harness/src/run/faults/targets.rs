@@ -162,12 +162,14 @@ impl Runner<'_> {
         let mut ends: Vec<End> = named.iter().map(|member| End::Member(*member)).collect();
         if side.contains(&Target::Rest) {
             let rest = self
-                .members
-                .indices()
+                .servers()
+                .into_iter()
                 .filter(|member| !named.contains(member) && !other.contains(member));
             ends.extend(rest.map(End::Member));
         }
         if side.contains(&Target::Clients) {
+            let is_free = |app: &MemberIndex| !named.contains(app) && !other.contains(app);
+            ends.extend(self.apps().into_iter().filter(is_free).map(End::Member));
             ends.push(End::Clients);
         }
         ends

@@ -206,6 +206,7 @@ impl Runner<'_> {
             });
             words.push(match (member.is_up, member.exit.filter(|_| !member.is_up)) {
                 (true, _) if self.is_paused(index) => format!("{name} paused"),
+                (true, _) if member.is_app() => format!("{name} runs"),
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),
                 (true, _) => format!(
                     "{name} {leader} term {} applied {} revision {}",

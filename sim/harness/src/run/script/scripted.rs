@@ -141,7 +141,7 @@ impl Runner<'_> {
     /// runs. Learners, which refuse most requests, and the member that is `leaving` come last.
     pub(in crate::run) fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
         let mut up: Vec<MemberIndex> =
-            self.members.indices().filter(|member| self.is_awake(*member)).collect();
+            self.servers().into_iter().filter(|member| self.is_awake(*member)).collect();
         up.sort_by_cached_key(|&member| {
             let is_unfit = matches!(self.members[member].role, Role::Learner | Role::Removed);
             (is_unfit, !self.world.status(member).ready, Some(member) == leaving)

@@ -33,9 +33,17 @@ pub const EVERY: Parameter =
 pub const FOR: Parameter = parameter("for", ValueType::Span, "1s..8s", "duration of each fault");
 
 const ROLES: ValueType =
-    ValueType::Words(&["one", "leader", "follower", "minority", "majority", "all"]);
-const SHAPES: ValueType =
-    ValueType::Words(&["leader", "one", "minority", "leader-minority", "halves", "bridge", "ring"]);
+    ValueType::Words(&["one", "leader", "follower", "minority", "majority", "all", "app"]);
+const SHAPES: ValueType = ValueType::Words(&[
+    "leader",
+    "one",
+    "minority",
+    "leader-minority",
+    "halves",
+    "bridge",
+    "ring",
+    "app",
+]);
 const WAYS: ValueType = ValueType::Words(&["leader-in", "leader-out", "one-in", "one-out"]);
 const CLASSES: ValueType =
     ValueType::Words(&["heartbeats", "appends", "votes", "read-index", "snapshots"]);

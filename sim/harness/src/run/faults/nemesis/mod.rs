@@ -21,6 +21,7 @@ use detsim_record::{MemberIndex, PerMember, Time};
 use super::actions::Source;
 use crate::capability::Capability;
 use crate::fault::End;
+use crate::language::apps::members_of;
 use crate::language::ast::{Action, Named, Statement};
 use crate::language::value::{Entry, Settings, Value, meant};
 use crate::run::Registry;
@@ -196,7 +197,13 @@ impl Runner<'_> {
         let left = self.schedule.ends.before(Duration::from_nanos(1)).since(at);
         let longest = if must_end { left } else { Duration::MAX };
         let settings = lasting_at_most(&nemesis.settings, longest);
-        let parts = draw(&self.registry, nemesis.entry.name, &settings, &view, &mut nemesis.stream);
+        let mut parts =
+            draw(&self.registry, nemesis.entry.name, &settings, &view, &mut nemesis.stream);
+        // Not every fault is one that an application can have.
+        let apps = view.named(&view.apps);
+        if parts.iter().flat_map(|(_, action)| members_of(action)).any(|it| apps.contains(it)) {
+            parts.clear();
+        }
         let mut last = at;
         for (after, action) in parts {
             let after = after.min(longest);
@@ -222,13 +229,15 @@ impl Runner<'_> {
         let indices = |test: &dyn Fn(&Member) -> bool| -> Vec<MemberIndex> {
             self.members.indices().filter(|index| test(&self.members[*index])).collect()
         };
-        let is_clients = |(from, to): (End, End)| [from, to].contains(&End::Clients);
+        let is_client = |end| !matches!(end, End::Member(host) if !self.members[host].is_app());
+        let is_clients = |(from, to): (End, End)| is_client(from) || is_client(to);
         let inside = indices(&Member::is_in_configuration);
         View {
             names: self.members.iter().map(|member| member.name.clone()).collect(),
             members: inside.len(),
             healthy: inside.into_iter().filter(|index| self.is_healthy(*index)).collect(),
             leader,
+            apps: self.apps().into_iter().filter(|host| self.is_healthy(*host)).collect(),
             has_cuts: !self.active_faults.impaired_links().all(is_clients),
             has_client_cuts: self.active_faults.impaired_links().any(is_clients),
             voters: indices(&|member| member.role == Role::Voter).len(),
@@ -241,7 +250,9 @@ impl Runner<'_> {
                 member.role == Role::Voter && is_new && !member.has_failed_permanently()
             })
             .len(),
-            spare: indices(&|member| !member.is_in_configuration() && !member.is_up),
+            spare: indices(&|member| {
+                !member.is_in_configuration() && !member.is_up && !member.is_app()
+            }),
             is_config_uncertain: self.is_config_doubtful || !self.is_config_known,
             is_changing: self.is_changing(),
             sees_messages: self.world.capabilities().has(Capability::MessageClasses),

@@ -14,6 +14,8 @@ pub struct View {
     pub members: usize,
     /// Indices of the healthy members, ascending.
     pub healthy: Vec<MemberIndex>,
+    /// The hosts of the applications that run.
+    pub apps: Vec<MemberIndex>,
     /// The current leader.
     pub leader: Option<MemberIndex>,
     /// Some peer links are already cut or degraded.
@@ -56,9 +58,9 @@ impl View {
         self.healthy.iter().copied().filter(|member| !members.contains(member)).collect()
     }
 
-    /// The healthy members for a role, chosen at random if several qualify.
+    /// The healthy members for a role, or one application, chosen at random if several qualify.
     pub fn role(&self, role: &str, stream: &mut Stream) -> Vec<MemberIndex> {
-        let mut healthy = self.healthy.clone();
+        let mut healthy = if role == "app" { &self.apps } else { &self.healthy }.clone();
         stream.shuffle(&mut healthy);
         let leads = |member: &MemberIndex| Some(*member) == self.leader;
         let count = match role {

@@ -1,10 +1,12 @@
-//! Applications: enters their calls into the history.
+//! Enters the calls and claims of applications into the history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{App, ClientId, MemberIndex, OpId, Operation, Outcome, Time, Watched};
+use detsim_record::{
+    App, ClientId, MemberIndex, OpId, Operation, Outcome, Time, TimedClaim, Watched,
+};
 
-use super::runner::Runner;
+use crate::run::runner::{Runner, Stop};
 use crate::world::{AppEvent, CallId};
 
 /// The calls of applications that are under way.
@@ -18,7 +20,7 @@ pub struct AppCalls {
 
 impl Runner<'_> {
     /// The index in `History::apps` of the application on a host.
-    fn app_index(&mut self, host: Option<MemberIndex>) -> usize {
+    pub(super) fn app_index(&mut self, host: Option<MemberIndex>) -> usize {
         let apps = &mut self.history.apps;
         apps.iter().position(|app| app.host == host).unwrap_or_else(|| {
             apps.push(App { host, ..App::default() });
@@ -26,7 +28,11 @@ impl Runner<'_> {
         })
     }
 
-    pub(super) fn app_event(&mut self, host: Option<MemberIndex>, event: AppEvent) {
+    pub(in crate::run) fn app_event(
+        &mut self,
+        host: Option<MemberIndex>,
+        event: AppEvent,
+    ) -> Result<(), Stop> {
         let (index, now) = (self.app_index(host), self.world.now());
         let (history, AppCalls { open, idle }) = (&mut self.history, &mut self.app_calls);
         let (app, idle) = (&mut history.apps[index], idle.entry(index).or_default());
@@ -54,6 +60,14 @@ impl Runner<'_> {
                 history.watched.push(Watched { op: open[&name], at: now, message });
             }
             AppEvent::Unread(why) => _ = app.unread.get_or_insert(why),
+            AppEvent::Claimed(earliest, claim) => {
+                app.claims.push(TimedClaim { earliest, latest: now, claim });
+            }
+            AppEvent::Misbehaved(how) => {
+                let (statement, line) = self.declaration(host.expect("its output is read"));
+                return Err(Stop::App(format!("line {line}: `{statement}` {how}")));
+            }
         }
+        Ok(())
     }
 }

@@ -1,0 +1,117 @@
+//! What applications claim of themselves: their assertions hold, nothing exclusive has two holders
+//! at a time, and no process fails.
+//!
+//! A holder holds from its claim to acquire until its claim to release, or the end of its process.
+//! Only an overlap that is certain counts, where the times of lines are not exact.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{App, AssertionKind, CheckReport, Claim, History, Holding, Severity, Time};
+
+use crate::check::Checker;
+use crate::check::report::{Evidence, Report};
+
+/// Checks every application.
+pub(in crate::check) fn check(history: &History) -> CheckReport {
+    let mut report = Report::new(Checker::App);
+    assertions(history, &mut report);
+    holders(history, &mut report);
+    for exit in &history.exits {
+        let Some(app) = history.app_on(exit.member) else { continue };
+        report.count(&["exit"], 1);
+        if exit.code != 0 && !exit.expected {
+            let (name, line, code) = (history.app_name(app), app.line, exit.code);
+            let last = if exit.reason.is_empty() { "no output" } else { &exit.reason };
+            let text = format!("{name} (line {line}) exits with code {code}: {last}");
+            report.find(Severity::Crash, "exit", evidence(&[app], exit.at), text);
+        }
+    }
+    report.finish()
+}
+
+fn evidence(apps: &[&App], at: Time) -> Evidence {
+    Evidence::internal(apps.iter().filter_map(|app| app.host).collect(), at)
+}
+
+fn assertions(history: &History, report: &mut Report) {
+    let all = history.apps.iter().flat_map(|app| app.assertions().map(move |it| (it, app)));
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|((at, _), _)| *at);
+    let (mut evaluated, mut violated) = (BTreeSet::new(), BTreeSet::new());
+    for ((at, assertion), app) in all {
+        let (rule, how) = match assertion.kind {
+            AssertionKind::Always | AssertionKind::AlwaysOrUnreachable => ("always", "fails"),
+            AssertionKind::Unreachable => ("unreachable", "is reached"),
+            AssertionKind::Sometimes | AssertionKind::Reachable => continue,
+        };
+        if assertion.holds.is_some() && evaluated.insert(&assertion.message) {
+            report.count(&[rule], 1);
+        }
+        if assertion.is_violated() && violated.insert(&assertion.message) {
+            let mut text = format!("\"{}\" {how} in {}", assertion.message, history.app_name(app));
+            for (joint, part) in [(" at ", &assertion.location), (", with ", &assertion.details)] {
+                text.extend([joint, part].into_iter().filter(|_| !part.is_empty()));
+            }
+            report.safety(rule, evidence(&[app], at), text);
+        }
+    }
+    report.note(evaluated.len(), "assertions of applications");
+    for (message, _) in history.app_goals().into_iter().filter(|(_, is_reached)| !is_reached) {
+        report.not_checked(format!("\"{message}\": this run has not reached it"));
+    }
+}
+
+/// An interval in which something was certainly held.
+struct Tenure<'a> {
+    from: Time,
+    until: Time,
+    app: &'a App,
+    holding: &'a Holding,
+}
+
+fn tenures(app: &App, ended: Time) -> Vec<Tenure<'_>> {
+    let (mut all, mut open) = (Vec::new(), BTreeMap::new());
+    for it in &app.claims {
+        match &it.claim {
+            Claim::Acquire(holding) => _ = open.entry(holding).or_insert(it.latest),
+            Claim::Release(holding) => {
+                let tenure = |from| Tenure { from, until: it.earliest, app, holding };
+                all.extend(open.remove(holding).map(tenure));
+            }
+            Claim::Assertion(_) => {}
+        }
+    }
+    all.extend(open.into_iter().map(|(holding, from)| Tenure { from, until: ended, app, holding }));
+    all
+}
+
+fn holders(history: &History, report: &mut Report) {
+    let mut all: Vec<_> = history.apps.iter().flat_map(|it| tenures(it, history.ended)).collect();
+    report.checked(&["two-holders"], all.len(), "times that applications held something exclusive");
+    all.retain(|it| it.from <= it.until);
+    all.sort_by_key(|it| it.from);
+    let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
+        "" => history.app_name(app).to_owned(),
+        holder => format!("{holder} in {}", history.app_name(app)),
+    };
+    // By name, the tenure that ends last of those that have begun.
+    let mut longest: BTreeMap<&str, &Tenure<'_>> = BTreeMap::new();
+    for next in &all {
+        let earlier = longest.insert(&next.holding.name, next);
+        let Some(earlier) = earlier.filter(|it| next.from < it.until) else { continue };
+        let text = format!(
+            "{} acquires \"{}\" while {} holds it, and both hold it for {} ms",
+            who(next),
+            next.holding.name,
+            who(earlier),
+            next.until.min(earlier.until).since(next.from).as_millis()
+        );
+        report.safety("two-holders", evidence(&[next.app, earlier.app], next.from), text);
+        if earlier.until > next.until {
+            longest.insert(&next.holding.name, earlier);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+use detsim_record::{Assertion, MemberIndex, MemberName, TimedClaim};
+
+use super::*;
+
+/// The explanations for two applications' claims, each with its earliest and latest time in ms.
+fn found(claims: [Vec<(u64, u64, Claim)>; 2]) -> Vec<String> {
+    let ms = |it: u64| Time(it * 1_000_000);
+    let timed = |(from, to, claim)| TimedClaim { earliest: ms(from), latest: ms(to), claim };
+    let app = |(host, claims): (MemberIndex, Vec<_>)| App {
+        host: Some(host),
+        claims: claims.into_iter().map(timed).collect(),
+        ..App::default()
+    };
+    let apps = MemberIndex::enumerate(claims).map(app).collect();
+    let members = ["a1", "a2"].map(|name| MemberName(name.to_owned())).to_vec();
+    let history = History { members, apps, ended: ms(100), ..History::default() };
+    check(&history).findings.into_iter().map(|it| it.explanation).collect()
+}
+
+fn held(name: &str, (acquired, released): ((u64, u64), (u64, u64))) -> Vec<(u64, u64, Claim)> {
+    let holding = Holding { name: name.to_owned(), holder: String::new() };
+    let acquire = (acquired.0, acquired.1, Claim::Acquire(holding.clone()));
+    vec![acquire, (released.0, released.1, Claim::Release(holding))]
+}
+
+#[test]
+fn holders_must_overlap_for_certain() {
+    let first = || held("x", ((0, 0), (20, 30)));
+    assert_eq!(found([first(), held("x", ((10, 20), (50, 50)))]), [""; 0]);
+    assert_eq!(found([first(), held("y", ((5, 5), (50, 50)))]), [""; 0]);
+    let text = "a2 acquires \"x\" while a1 holds it, and both hold it for 5 ms";
+    assert_eq!(found([first(), held("x", ((15, 15), (50, 50)))]), [text]);
+}
+
+#[test]
+fn a_long_tenure_overlaps_each_of_several_short_ones() {
+    let never_released = held("x", ((0, 0), (0, 0)))[..1].to_vec();
+    let short = [held("x", ((10, 10), (20, 20))), held("x", ((30, 30), (40, 40)))].concat();
+    assert_eq!(found([never_released, short]).len(), 2);
+}
+
+#[test]
+fn only_assertions_about_every_run_can_be_violated() {
+    use AssertionKind::{Always, Reachable, Sometimes, Unreachable};
+    let of = |kind, holds| {
+        let (message, location, details) = ("m".to_owned(), "f.go:3".to_owned(), String::new());
+        let claim =
+            Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details }));
+        found([vec![(1, 1, claim.clone())], vec![(2, 2, claim)]])
+    };
+    assert_eq!(of(Always, Some(false)), ["\"m\" fails in a1 at f.go:3"]);
+    assert_eq!(of(Unreachable, Some(false)), ["\"m\" is reached in a1 at f.go:3"]);
+    for (kind, holds) in
+        [(Always, Some(true)), (Unreachable, None), (Sometimes, Some(false)), (Reachable, None)]
+    {
+        assert_eq!(of(kind, holds), [""; 0], "{kind:?}");
+    }
+}

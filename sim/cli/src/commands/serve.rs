@@ -1,0 +1,77 @@
+//! `detsim serve`: a scenario in real time, for a program that the user runs by hand.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use detsim::language::ast::{Line, Statement};
+use detsim_campaign::Usage;
+use detsim_campaign::campaign::{self, Job, Keep};
+use detsim_campaign::folder::Folder;
+use detsim_campaign::interrupt::Interrupt;
+use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::output::replay_command;
+use detsim_campaign::worlds::{Audience, Choice, WorldArgs};
+use detsim_record::words::seconds;
+use detsim_record::{Time, Verdict};
+use detsim_reports::run_summary::RunSummary;
+use detsim_reports::story;
+
+/// How long the cluster stays after the scenario's last line, unless it is interrupted.
+const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// What to serve.
+#[derive(Args, Debug)]
+pub struct Serve {
+    /// A scenario's name or file.
+    scenario: String,
+    /// Decides the random choices of nemeses and workloads.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The server: `etcd=3.7`, `etcd=PATH` or `detcd=PATH`. Default: the `detcd` beside `detsim`.
+    #[arg(long, value_name = "NAME=PATH")]
+    server: Vec<String>,
+    /// Members and clients use mutual TLS. It needs a build with `--features tls`.
+    #[arg(long)]
+    tls: bool,
+    /// Where the page and the record go: an empty folder. Default: a new one under
+    /// `reports/out/serve` in the project, and `detsim-out/serve` elsewhere.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+/// Plays the scenario until an interrupt, and checks what has happened until then.
+pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
+    let Serve { scenario, seed, server, tls, out } = command;
+    let world = WorldArgs { world: Some("process".to_owned()), server, tls, hash_memory: false };
+    let (choice, scenario) = (Choice::new(&world)?, endless(Library::find().one(&scenario)?));
+    let mut folder = Folder::open(out.as_deref(), "serve")?;
+    let interrupt = Interrupt::catch()?.shared();
+    let announce = |at: Time, what: &str| println!("{:>8} s  {what}", seconds(at.0, 3));
+    eprintln!("serving {} with seed {seed}; Ctrl-C ends it, and checks the history", scenario.name);
+    let watched = choice.watched_by(Audience { announce, interrupt });
+    let (record, _) =
+        campaign::run_one(&Job { scenario: &scenario, seed }, &watched, Keep::Nothing);
+    print!("\n{}", story::render(&record, story::Detail::Brief));
+    if record.verdict == Verdict::Skipped {
+        return Ok(Verdict::Undecided.exit_code());
+    }
+    let command = replay_command(&scenario, &record, &choice).replacen(" replay ", " serve ", 1);
+    let command = command.replacen(" --world process", "", 1);
+    let (name, location) = (folder.name(&record), shown(folder.path()));
+    let kept = folder.keep(&name, &record, &mut RunSummary { command, ..RunSummary::of(&record) });
+    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
+    println!("{location}/{name}.html");
+    Ok(record.verdict.exit_code())
+}
+
+/// The scenario with a wait at its end, and with all checkers unless it names some.
+fn endless(mut scenario: Loaded) -> Loaded {
+    let script = &mut scenario.script;
+    let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
+    let check = (!has_check).then(|| Statement::Check { checkers: vec!["all".to_owned()] });
+    for statement in check.into_iter().chain([Statement::Wait(FOREVER)]) {
+        script.lines.push(Line { statement: Some(statement), ..Line::default() });
+    }
+    scenario
+}

@@ -1,0 +1,112 @@
+//! Applications: their hosts, their exits, and their end. To faults, an application's host is like
+//! that of a member which is in no cluster.
+
+mod calls;
+
+use std::time::Duration;
+
+use detsim_record::{MemberIndex, MemberName, PerMember, ProcessExit};
+
+pub use self::calls::AppCalls;
+use super::member::{Member, Role, launch};
+use super::runner::{Runner, Stop};
+use crate::fault::Fault;
+use crate::language::ast::Statement;
+use crate::language::value::Settings;
+use crate::world::Exit;
+
+/// How long an application may take to handle SIGTERM when clients end.
+const GRACE: Duration = Duration::from_secs(5);
+
+impl Runner<'_> {
+    /// Makes the host of an application, whose program must exist.
+    pub(super) fn add_app(&mut self, name: &str, settings: &Settings) -> Result<(), Stop> {
+        let host = self.world.add_app(&MemberName(name.to_owned()))?;
+        assert_eq!(host.0, self.members.len(), "worlds number hosts in order");
+        let app = Some(settings.clone());
+        self.members.push(Member { app, ..Member::new(name, Vec::new(), Role::Outside) });
+        self.history.members.push(MemberName(name.to_owned()));
+        let index = self.app_index(Some(host));
+        self.history.apps[index].line = self.line;
+        Ok(self.world.check_flags(&launch(&*self.world, &self.members, host, &[], false))?)
+    }
+
+    /// The hosts of applications.
+    pub(super) fn apps(&self) -> Vec<MemberIndex> {
+        self.members.indices().filter(|host| self.members[*host].is_app()).collect()
+    }
+
+    /// The hosts of members, also of those that are in no cluster.
+    pub(super) fn servers(&self) -> Vec<MemberIndex> {
+        self.members.indices().filter(|host| !self.members[*host].is_app()).collect()
+    }
+
+    /// An application's statement and its line, for messages.
+    fn declaration(&self, host: MemberIndex) -> (Statement, u32) {
+        let Member { name, app, .. } = &self.members[host];
+        let (name, settings) = (name.clone(), app.clone().unwrap_or_default());
+        (Statement::App { name, settings }, self.history.app_on(host).map_or(0, |app| app.line))
+    }
+
+    /// Records an exit that was not asked for, and restarts the application if it says so.
+    pub(super) fn app_exited(&mut self, host: MemberIndex, exit: &Exit) {
+        let (at, member) = (self.world.now(), &mut self.members[host]);
+        let restart = member.app.as_ref().and_then(|app| app.duration("restart"));
+        member.is_downed = restart.is_some();
+        self.returning.extend(restart.map(|delay| (at.after(delay), host)));
+        member.exit = Some(self.history.exits.len());
+        self.history.exits.push(ProcessExit {
+            at,
+            member: host,
+            code: exit.code,
+            reason: exit.reason.clone(),
+            panicked: false,
+            expected: restart.is_some(),
+            causes: Vec::new(),
+        });
+    }
+
+    /// Ends the applications, as a supervisor would: SIGTERM, and later SIGKILL.
+    pub(super) fn stop_apps(&mut self) -> Result<(), Stop> {
+        let apps = self.apps();
+        for &host in &apps {
+            let is_awake = self.is_awake(host);
+            let app = &mut self.members[host];
+            (app.is_downed, app.restart, app.is_stopping) = (false, None, is_awake);
+            if is_awake {
+                self.world.inject(Fault::Stop(host))?;
+            }
+        }
+        let until = self.world.now().after(GRACE);
+        self.pass_until(until, &mut |runner| !apps.iter().any(|host| runner.is_awake(*host)))?;
+        for host in apps {
+            if self.members[host].is_up {
+                self.world.inject(Fault::Kill(host))?;
+                self.went_down(host);
+                self.nemesis_event(vec![host], format!("kill {}", self.members[host].name));
+                // Its calls and its claims end with it.
+                self.pass(Duration::from_millis(1))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Remarks on the applications that have tested nothing.
+    pub(super) fn note_idle_apps(&mut self) {
+        for host in self.apps() {
+            let app = self.history.app_on(host).expect("it was declared");
+            let (member, exits) = (&self.members[host], &self.history.exits);
+            let why = match exits.iter().rfind(|exit| exit.member == host) {
+                _ if !app.clients.is_empty() || app.unread.is_some() => continue,
+                _ if !app.claims.is_empty() => continue,
+                _ if member.launch.is_none() => {
+                    format!("was never started: `start {}`", member.name)
+                }
+                Some(exit) => format!("exited with code {} before it called a member", exit.code),
+                None => "never called a member: does it use `${endpoints}`?".to_owned(),
+            };
+            let (statement, line) = self.declaration(host);
+            self.omissions.leave_out(&statement, &format!("at line {line} {why}"));
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Shows the world what passes the relays between applications and members.
+
+use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
+
+use detsim_record::MemberIndex;
+use mio::Waker;
+
+/// What has happened on the connection with this number.
+#[derive(Debug)]
+pub enum Overheard {
+    /// The application on a host, or a program outside the run, has connected to a member.
+    Opened(u64, Option<MemberIndex>, MemberIndex),
+    /// It has sent bytes. They go on when the sender is dropped.
+    Sent(u64, Vec<u8>, SyncSender<()>),
+    /// It is about to receive bytes.
+    Received(u64, Vec<u8>),
+    Closed(u64),
+}
+
+#[derive(Debug)]
+pub struct Tap {
+    world: Sender<Overheard>,
+    waker: Waker,
+}
+
+impl Tap {
+    pub fn new(waker: Waker) -> (Tap, Receiver<Overheard>) {
+        let (world, overheard) = channel();
+        (Tap { world, waker }, overheard)
+    }
+
+    /// Tells the world, unless that is gone.
+    pub fn tell(&self, overheard: Overheard) {
+        let _ = self.world.send(overheard);
+        let _ = self.waker.wake();
+    }
+
+    /// Waits until the calls in these bytes are in the history: none may take effect before that.
+    pub fn sent(&self, number: u64, bytes: &[u8]) {
+        let (hold, held) = sync_channel(0);
+        self.tell(Overheard::Sent(number, bytes.to_vec(), hold));
+        let _ = held.recv();
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClientId, History, MemberIndex, Operation, Time};
+use super::{ClientId, History, MemberIndex, Operation, ProcessExit, Time};
 
 /// An application whose calls are in the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,40 @@ impl Assertion {
     }
 }
 
+/// An interval in which an application has certainly held something.
+#[derive(Clone, Copy, Debug)]
+#[allow(missing_docs)]
+pub struct Tenure<'a> {
+    pub from: Time,
+    /// Before `from`, if no instant is certain.
+    pub until: Time,
+    pub app: &'a App,
+    pub holding: &'a Holding,
+}
+
 impl App {
+    /// What it has held, in a run that ends at this time.
+    pub fn tenures(&self, ended: Time) -> Vec<Tenure<'_>> {
+        let (mut all, mut open, app) = (Vec::new(), BTreeMap::new(), self);
+        for it in &self.claims {
+            match &it.claim {
+                Claim::Acquire(holding) => _ = open.entry(holding).or_insert(it.latest),
+                Claim::Release(holding) => {
+                    let tenure = |from| Tenure { from, until: it.earliest, app, holding };
+                    all.extend(open.remove(holding).map(tenure));
+                }
+                Claim::Assertion(_) => {}
+            }
+        }
+        all.extend(open.into_iter().map(|(holding, from)| Tenure {
+            from,
+            until: ended,
+            app,
+            holding,
+        }));
+        all
+    }
+
     /// Its assertions, in order.
     pub fn assertions(&self) -> impl Iterator<Item = (Time, &Assertion)> {
         self.claims.iter().filter_map(|it| match &it.claim {
@@ -124,9 +157,24 @@ impl History {
         self.apps.iter().find(|app| app.host == Some(host))
     }
 
+    /// Whether an application has come to its own end on this host at this time, which is no fault.
+    pub fn is_app_done(&self, host: MemberIndex, at: Time) -> bool {
+        let is_success = |it: &ProcessExit| (it.member, it.at, it.code) == (host, at, 0);
+        self.app_on(host).is_some() && self.exits.iter().any(is_success)
+    }
+
     /// An application's name.
     pub fn app_name(&self, app: &App) -> &str {
         app.host.map_or("the application", |host| &self.members[host.0].0)
+    }
+
+    /// A client's number, after the name of the application that it stands for: `a1/3`.
+    pub fn client_name(&self, client: ClientId) -> String {
+        match self.app_of(client).map(|app| app.host) {
+            None => client.0.to_string(),
+            Some(None) => format!("app/{}", client.0),
+            Some(Some(host)) => format!("{}/{}", self.members[host.0].0, client.0),
+        }
     }
 
     /// The operations of the harness's own clients, whose deadlines, links and logins are known.

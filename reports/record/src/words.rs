@@ -86,6 +86,7 @@ pub fn call(call: &Call) -> String {
         Call::Compact { revision, physical } => {
             format!("compact {revision}{}", if *physical { " physically" } else { "" })
         }
+        Call::LeaseGrant { id: 0, ttl_s } => format!("grant a lease for {ttl_s} s"),
         Call::LeaseGrant { id, ttl_s } => format!("grant lease {id} for {ttl_s} s"),
         Call::LeaseRevoke { id } => format!("revoke lease {id}"),
         Call::LeaseKeepAlive { id } => format!("keep lease {id} alive"),

@@ -43,6 +43,8 @@ function endOf(op) { return neverEnded(op) ? run.ended : ops.completed[op]; }
 
 function memberName(place) { return run.members[place] ?? "?"; }
 
+function clientName(number) { return run.client_names?.[number] ?? `${number}`; }
+
 // The member that an operation was sent to, after `word`; nothing if the history does not say.
 function target(op, word) {
   const name = run.members[ops.member[op]];

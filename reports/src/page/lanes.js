@@ -190,16 +190,29 @@ function drawMembers() {
       paint.fillRect(left, top, size, MEMBER);
       const text = what <= UP ? STATES[what] : what === FOLLOWER ? `term ${term}` : `${STATES[what]} · term ${term}`;
       const colour = what === LEADER ? "#ffffff" : what === FOLLOWER ? colours.dim : colours.text;
-      write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
+      const isCovered = what === UP && run.tenures?.some((it) => it[2] === place);
+      if (!isCovered) write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
       if (from >= state.from) {
         paint.fillStyle = colours.ground;
         paint.fillRect(left, top, 1, MEMBER);
       }
     }
+    drawTenures(place, top);
     drawOnMember(place, top);
     drawService(place, top + MEMBER + 1);
   });
   for (const [at, place, what] of run.disks) drawDisk(at, memberTop(place), what.toUpperCase());
+}
+
+// Draws what an application held, as a member's leadership is drawn.
+function drawTenures(place, top) {
+  for (const [from, to, host, name] of run.tenures ?? []) {
+    if (host !== place || to < state.from || from > state.to) continue;
+    const left = Math.max(x(from), labels), size = Math.max(Math.min(x(to), width) - left, 1);
+    paint.fillStyle = colours.leader;
+    paint.fillRect(left, top, size, MEMBER);
+    write(name, left + 5, top + MEMBER / 2 + 0.5, size - 8, "#ffffff");
+  }
 }
 
 // Draws a member's availability below its lane; blank where it got no requests.

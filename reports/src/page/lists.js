@@ -93,13 +93,13 @@ const log = new ScrollList(byId("log"), 22, (row, at) => {
   const cells = [element("span", "n", seconds(time))];
   if (kind === "op") {
     cells.push(element("span", "n dim", neverEnded(what) ? "…" : span(endOf(what) - time)),
-      element("span", "", `${ops.client[what]}${target(what, "→")}`),
+      element("span", "", `${clientName(ops.client[what])}${target(what, "→")}`),
       element("span", "v", `${label(what)} ${ops.call[what]}`),
       element("span", `v ${outcomeName(what)}`, ops.result[what]));
     mark(row, what);
   } else if (kind === "watch") {
     const [, op, words] = run.watched[what];
-    cells.push(element("span"), element("span", "dim", `${ops.client[op]}${target(op, "←")}`),
+    cells.push(element("span"), element("span", "dim", `${clientName(ops.client[op])}${target(op, "←")}`),
       element("span", "v dim", `${label(op)} ${ops.call[op]}`), element("span", "v", words));
     mark(row, op);
   } else {
@@ -161,7 +161,7 @@ const keyList = new ScrollList(byId("history"), 22, (row, at) => {
   const writer = element("span");
   if (op >= 0) {
     const how = acknowledged ? "" : revision > 0 ? " unknown outcome, took effect" : " unknown outcome, never seen";
-    writer.append(opLink(op), ` client ${ops.client[op]} at ${moment(ops.invoked[op], 3)}${how}`);
+    writer.append(opLink(op), ` client ${clientName(ops.client[op])} at ${moment(ops.invoked[op], 3)}${how}`);
     mark(row, op);
   } else {
     writer.append(element("span", "dim", by || "not by a known operation"));

@@ -260,7 +260,7 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
     let named = |text: String| Cell::from(&*names.replace_ids(&text));
     cells![
         Cell::default().markup(link(run, operation.id)),
-        Cell::from(format!("{}{target}", operation.client.0)).class("name"),
+        Cell::from(format!("{}{target}", run.history.client_name(operation.client))).class("name"),
         time(operation.invoked),
         time(operation.completed),
         named(words::call(&operation.call)).class("v"),

@@ -21,7 +21,7 @@ function showSelected() {
   const took = neverEnded(op) ? "never completed" : span(endOf(op) - ops.invoked[op]);
   const end = neverEnded(op) ? "" : ` to ${moment(endOf(op))}`;
   facts.append(
-    fact("client", `${ops.client[op]}${target(op, "at")}`),
+    fact("client", `${clientName(ops.client[op])}${target(op, "at")}`),
     fact("time", `${moment(ops.invoked[op])}${end}${run.is_timed || neverEnded(op) ? `, ${took}` : ""}`));
   if (ops.term[op] > 0) facts.append(fact("term of the reply", String(ops.term[op])));
   const around = [["before", neighbour(op, -1)], ["after", neighbour(op, 1)]];
@@ -60,7 +60,7 @@ on("selection", () => showInLog(state.selected));
 on("selection", () => showKeyOf(state.selected));
 
 const clients = [...new Set(ops.client)].sort((one, other) => one - other);
-fill(filters.client, clients.slice(0, 5000).map((it) => [it, `client ${it}`]));
+fill(filters.client, clients.slice(0, 5000).map((it) => [it, `client ${clientName(it)}`]));
 fill(filters.member, run.members.map((name, place) => [place, name]).filter(([, name]) => name));
 // What an imported history does not record has no place on its page.
 filters.member.hidden = filters.member.length === 1;

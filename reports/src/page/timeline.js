@@ -169,7 +169,7 @@ function describe(hit) {
   if (hit.op !== undefined) {
     const op = hit.op;
     return [`${label(op)} ${ops.call[op]}`, ops.result[op],
-      `client ${ops.client[op]}${target(op, "at")}, ${moment(ops.invoked[op])}, ${span(endOf(op) - ops.invoked[op])}`];
+      `client ${clientName(ops.client[op])}${target(op, "at")}, ${moment(ops.invoked[op])}, ${span(endOf(op) - ops.invoked[op])}`];
   }
   if (hit.band) {
     const { band } = hit;
@@ -182,6 +182,9 @@ function describe(hit) {
   const lines = [`${memberName(hit.member)}: ${STATES[what]}${what > UP ? ` in term ${term}` : ""}`];
   if (what === FOLLOWER) lines.push(leader >= 0 ? `follows ${memberName(leader)}` : "knows no leader");
   lines.push(`${seconds(from)} s to ${seconds(to)} s (${span(to - from)})`);
+  for (const [since, until, host, name] of run.tenures ?? []) {
+    if (host === hit.member && since <= hit.at && hit.at < until) lines.push(`holds "${name}" for ${span(until - since)}`);
+  }
   const service = run.services[hit.member]?.find(([from, to]) => from <= hit.at && hit.at < to);
   if (service) lines.push(service[2] ? "answers clients" : "does not answer clients");
   for (const band of run.bands) {

@@ -49,6 +49,12 @@ pub struct View<'a> {
     services: Vec<Vec<(u64, u64, u8)>>,
     /// Disk replacements: time, member, kind.
     disks: Vec<(u64, MemberIndex, &'static str)>,
+    /// What applications held: from, to, host, name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tenures: Vec<(u64, u64, Option<MemberIndex>, &'a str)>,
+    /// The names of the clients that stand for applications, by number.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    client_names: BTreeMap<u32, String>,
     bands: Vec<BandView<'a>>,
     /// Time, description, members.
     nemesis_events: Vec<(u64, String, &'a [MemberIndex])>,
@@ -141,6 +147,8 @@ impl<'a> View<'a> {
         });
         let expected = run.expected.iter().map(|finding| (finding, true));
         let findings = run.findings.iter().map(|finding| (finding, false)).chain(expected);
+        let tenures = history.apps.iter().flat_map(|app| app.tenures(history.ended));
+        let of_apps = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
             healed: history.healed.map(|at| at.0),
@@ -157,6 +165,10 @@ impl<'a> View<'a> {
                 .map(|it| it.iter().map(|it| (it.from, it.to, u8::from(it.is_served))).collect())
                 .collect(),
             disks: disks(run),
+            tenures: tenures
+                .map(|it| (it.from.0, it.until.0, it.app.host, &*it.holding.name))
+                .collect(),
+            client_names: of_apps.map(|client| (client.0, history.client_name(*client))).collect(),
             bands: story.bands.iter().map(|it| BandView::of(it, &story.names)).collect(),
             nemesis_events: history
                 .nemesis_events

@@ -56,6 +56,10 @@ pub fn bands(run: &RunRecord, lives: &MemberTimelines) -> Vec<Band> {
             }
         }
         let Some(down) = down(position, event, lives) else { continue };
+        if down.members.iter().all(|host| run.history.is_app_done(*host, event.at)) {
+            bands.push(Band { to: Some(down.from), kind: "moment", ..down });
+            continue;
+        }
         let asked = down.members.iter().filter(|member| stopping.remove(member)).count();
         // A graceful restart that takes no time has its band already.
         if asked < down.members.len() || down.to != Some(down.from) {

@@ -133,7 +133,7 @@ fn line(run: &RunRecord, operation: &Operation) -> String {
     format!(
         "{} client {}{member}: {} from {invoked}: {}",
         run.label(operation.id),
-        operation.client.0,
+        run.history.client_name(operation.client),
         words::call(&operation.call),
         words::outcome(operation)
     )

@@ -1,6 +1,7 @@
 //! End-to-end tests of the `detsim` command.
 
 #[cfg(test)]
+mod apps;
 #[cfg(test)]
 mod browser;
 #[cfg(test)]

@@ -13,7 +13,7 @@ import (
 	recipe "go.etcd.io/etcd/client/v3/experimental/recipes"
 )
 
-const key = "migration"
+const key = "barrier"
 
 var (
 	endpoints = flag.String("endpoints", "", "the members, separated by commas")

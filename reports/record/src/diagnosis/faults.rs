@@ -110,6 +110,7 @@ fn struck<'a>(history: &History, event: &'a NemesisEvent, now: Time) -> Option<S
             FaultEvent::PowerLost(member) => (4, one(["# lost power"; 2], member)),
             FaultEvent::ToolKilled(member) => (5, one(["a tool was killed on #"; 2], member)),
             FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => (6, of_fault(fault)?),
+            FaultEvent::Ended(host) if history.is_app_done(*host, event.at) => return None,
             FaultEvent::Ended(member) if has_exited(member) => (7, one(["# exited"; 2], member)),
             FaultEvent::Ended(member) if is_back(member) => (9, one(["# restarted"; 2], member)),
             FaultEvent::Ended(member) => (8, one(["# went down"; 2], member)),

@@ -5,6 +5,8 @@
 //! * In `console`, each line after `$ ` is run by bash, and the lines below it are its output.
 //!   There, `...` stands for any text, and on a line of its own for any lines.
 //! * `console etcd` is the same with a real etcd in `$ETCD`, and is skipped without one.
+//! * `console full` needs Go, Python or packages, and is skipped unless `DETSIM_FULL_GUIDES` is set.
+//!   `$REPO` is the repository.
 //! * `rust from=PATH` is a passage of that file of the repository.
 //! * `sh` takes too long to run. Only the command lines of its `detsim` calls are parsed.
 
@@ -76,7 +78,7 @@ impl Shell {
         bash.args(["-c", &format!("exec 2>&1\n{command}")]).current_dir(&self.workdir.0);
         bash.env("PATH", std::env::join_paths(path).unwrap()).env_remove("GITHUB_ACTIONS");
         bash.envs(self.etcd.iter().map(|etcd| ("ETCD", etcd))).stdin(Stdio::null());
-        text(&bash.output().unwrap().stdout)
+        text(&bash.env("REPO", root()).output().unwrap().stdout)
     }
 
     /// Runs the commands of a transcript, and describes those that print something else.
@@ -117,7 +119,8 @@ fn follow(name: &str, document: &str) -> Vec<String> {
     for Fence { line, info, body } in fences {
         let found = match info.split(' ').collect::<Vec<_>>()[..] {
             ["console", "etcd"] if shell.etcd.is_none() => continue,
-            ["console"] | ["console", "etcd"] => shell.transcript(&body),
+            ["console", "full"] if std::env::var_os("DETSIM_FULL_GUIDES").is_none() => continue,
+            ["console"] | ["console", "etcd" | "full"] => shell.transcript(&body),
             ["sh"] => shell.parse(&body),
             [_] => continue,
             ["rust", from] if let Some(file) = from.strip_prefix("from=") => {

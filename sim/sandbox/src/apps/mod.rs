@@ -4,6 +4,7 @@
 mod world;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 use std::time::Duration;
 
 use detsim::app::{self, Output, Stream};
@@ -11,17 +12,31 @@ use detsim::capability::{Capabilities, Capability};
 use detsim::client::tap::Taps;
 use detsim::hosts::{self, OnKernel, host_of};
 use detsim::world::{AppEvent, Exit, Program, WorldError, WorldEvent};
+use detsim_guest::protocol::{self, Stalls};
 use detsim_kernel::{Event, HostId};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 use rand_chacha::rand_core::RngCore;
 
 use crate::affinity::Pinned;
+use crate::probe;
 use crate::process::{CERTIFICATES, Command, Process, Report, Traffic};
-use crate::{probe, symbols};
+use crate::symbols::{self, Symbols};
 
 /// The device to which a guest's SDK writes, and the number of its stream.
 const SDK_DEVICE: (&str, u32) = ("/dev/claims", 3);
+
+/// The functions of Go's runtime in which a goroutine polls a channel. Programs do that in loops
+/// that only another goroutine ends, as client-go does while an event broadcaster shuts down.
+const POLLS: [&str; 2] = ["runtime.selectgo", "runtime.chanrecv"];
+
+/// Makes `POLLS` scheduling points: places of a stall that practically never strikes.
+fn preemption_points(program: &Path) -> Stalls {
+    let symbols = Symbols::of(program);
+    let polls = symbols.functions.iter().filter(|(_, name)| POLLS.contains(&name.as_str()));
+    let functions = polls.map(|(address, _)| *address).collect();
+    Stalls { functions, one_in: u32::MAX, longest: 1, ..Stalls::default() }
+}
 
 /// A world that also runs applications. It must stay on the thread that has made it.
 #[derive(Debug)]
@@ -99,6 +114,7 @@ impl<W: OnKernel> WithApps<W> {
         let environment = environment.into_iter().chain([own]);
         Ok(Command {
             program: app::locate(program)?,
+            name: program.name.rsplit('/').next().map(str::to_owned),
             arguments,
             environment: environment.map(|(name, value)| format!("{name}={value}")).collect(),
             files,
@@ -122,7 +138,8 @@ impl<W: OnKernel> WithApps<W> {
             kernel.wipe_disk(host_of(host));
         }
         let process = Process::start(kernel, host_of(host), command, seed);
-        let process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
+        let mut process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
+        process.post(&protocol::Event::Stall { stalls: preemption_points(&process.program) });
         let app = self.app(host);
         (app.process, app.exit) = (Some(process), None);
         app.output.begin_process();

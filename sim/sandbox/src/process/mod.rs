@@ -53,6 +53,8 @@ pub fn address_of(host: HostId) -> Ipv4Addr {
 pub struct Command {
     /// The program on the real machine. The guest sees only its file name.
     pub program: PathBuf,
+    /// Its `argv[0]`, if that is not `guest`.
+    pub name: Option<String>,
     pub arguments: Vec<String>,
     /// Each is `NAME=VALUE`.
     pub environment: Vec<String>,
@@ -137,6 +139,7 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let Command {
             program,
+            name,
             mut arguments,
             environment,
             files,
@@ -146,7 +149,7 @@ impl Process {
         } = command;
         let mut child = Child::start()?;
         // So that a run does not depend on where the binary is.
-        arguments.insert(0, "guest".to_owned());
+        arguments.insert(0, name.unwrap_or_else(|| "guest".to_owned()));
         let (path, ip) = (program.display().to_string(), address_of(host).to_bits());
         child.post(&protocol::Event::Seed { seed });
         child.post(&protocol::Event::Boot {

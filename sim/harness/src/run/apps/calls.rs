@@ -28,6 +28,12 @@ impl Runner<'_> {
         })
     }
 
+    /// A host starts a process, which knows nothing of what the last one was told.
+    pub(in crate::run) fn retire_app_clients(&mut self, host: MemberIndex) {
+        let index = self.history.apps.iter().position(|app| app.host == Some(host));
+        index.iter().for_each(|index| _ = self.app_calls.idle.remove(index));
+    }
+
     pub(in crate::run) fn app_event(
         &mut self,
         host: Option<MemberIndex>,

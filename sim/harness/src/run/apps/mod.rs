@@ -18,6 +18,11 @@ use crate::world::Exit;
 /// How long an application may take to handle SIGTERM when clients end.
 const GRACE: Duration = Duration::from_secs(5);
 
+/// How long after its exit an application is started again, if it is.
+fn restart(host: &Member) -> Option<Duration> {
+    host.app.as_ref()?.duration("restart")
+}
+
 impl Runner<'_> {
     /// Makes the host of an application, whose program must exist.
     pub(super) fn add_app(&mut self, name: &str, settings: &Settings) -> Result<(), Stop> {
@@ -51,7 +56,7 @@ impl Runner<'_> {
     /// Records an exit that was not asked for, and restarts the application if it says so.
     pub(super) fn app_exited(&mut self, host: MemberIndex, exit: &Exit) {
         let (at, member) = (self.world.now(), &mut self.members[host]);
-        let restart = member.app.as_ref().and_then(|app| app.duration("restart"));
+        let restart = restart(member);
         member.is_downed = restart.is_some();
         self.returning.extend(restart.map(|delay| (at.after(delay), host)));
         member.exit = Some(self.history.exits.len());
@@ -99,6 +104,8 @@ impl Runner<'_> {
             let why = match exits.iter().rfind(|exit| exit.member == host) {
                 _ if !app.clients.is_empty() || app.unread.is_some() => continue,
                 _ if !app.claims.is_empty() => continue,
+                // The scenario has asked what became of it.
+                Some(exit) if exit.expected && restart(member).is_none() => continue,
                 _ if member.launch.is_none() => {
                     format!("was never started: `start {}`", member.name)
                 }

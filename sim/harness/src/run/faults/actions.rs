@@ -399,6 +399,7 @@ impl Runner<'_> {
         self.world
             .start(index, &Launch { is_verbatim: self.expects_bad_flag, ..launch.clone() })?;
         self.note_flags(index, &launch);
+        self.retire_app_clients(index);
         let was_started = self.was_started(index);
         let before = self.members[index].launch.as_ref();
         if before.is_some_and(|before| before.flag("data-dir") != launch.flag("data-dir")) {

@@ -9,7 +9,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{App, AssertionKind, CheckReport, Claim, History, Holding, Severity, Time};
+use detsim_record::{App, AssertionKind, CheckReport, History, Severity, Tenure, Time};
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
@@ -64,32 +64,8 @@ fn assertions(history: &History, report: &mut Report) {
     }
 }
 
-/// An interval in which something was certainly held.
-struct Tenure<'a> {
-    from: Time,
-    until: Time,
-    app: &'a App,
-    holding: &'a Holding,
-}
-
-fn tenures(app: &App, ended: Time) -> Vec<Tenure<'_>> {
-    let (mut all, mut open) = (Vec::new(), BTreeMap::new());
-    for it in &app.claims {
-        match &it.claim {
-            Claim::Acquire(holding) => _ = open.entry(holding).or_insert(it.latest),
-            Claim::Release(holding) => {
-                let tenure = |from| Tenure { from, until: it.earliest, app, holding };
-                all.extend(open.remove(holding).map(tenure));
-            }
-            Claim::Assertion(_) => {}
-        }
-    }
-    all.extend(open.into_iter().map(|(holding, from)| Tenure { from, until: ended, app, holding }));
-    all
-}
-
 fn holders(history: &History, report: &mut Report) {
-    let mut all: Vec<_> = history.apps.iter().flat_map(|it| tenures(it, history.ended)).collect();
+    let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
     report.checked(&["two-holders"], all.len(), "times that applications held something exclusive");
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);

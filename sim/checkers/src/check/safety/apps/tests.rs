@@ -1,4 +1,4 @@
-use detsim_record::{Assertion, MemberIndex, MemberName, TimedClaim};
+use detsim_record::{Assertion, Claim, Holding, MemberIndex, MemberName, TimedClaim};
 
 use super::*;
 

@@ -1,0 +1,175 @@
+//! Applications, tried with programs that are on every machine, and with etcd's own `etcdctl`.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+
+use detsim_record::{Call, Outcome, RunRecord};
+
+use super::{Workdir, interrupt, skip, text};
+
+/// What a run of a scenario with seed 1 prints, or `None` if its world cannot run applications.
+fn printed(workdir: &Workdir, scenario: &str, options: &str) -> Option<String> {
+    std::fs::write(workdir.0.join("it.scenario"), scenario).unwrap();
+    let line = format!("run it.scenario --seed 1 --shrink 0s {options}");
+    let output = workdir.run(&line.split_whitespace().collect::<Vec<_>>());
+    let printed = text(&output.stdout) + &text(&output.stderr);
+    if printed.contains("cannot run applications") {
+        skip(printed.trim());
+        return None;
+    }
+    Some(printed)
+}
+
+/// The options of the loop world, and of the process world if there is a real etcd.
+fn worlds(test: &str) -> Vec<String> {
+    let real = scripts::peers::etcd(test);
+    let process = real.map(|it| format!("--world process --server etcd={}", it.display()));
+    std::iter::once(String::new()).chain(process).collect()
+}
+
+fn assert_prints(workdir: &Workdir, scenario: &str, options: &str, expected: &str) {
+    let Some(printed) = printed(workdir, scenario, options) else { return };
+    assert!(printed.contains(expected), "{scenario}{options} lacks `{expected}`:\n{printed}");
+}
+
+#[test]
+fn a_command_that_tests_nothing_is_named_with_its_line() {
+    let workdir = Workdir::new("idle-apps");
+    for options in worlds("idle-apps") {
+        for (command, expected) in [
+            ("no-such-program", "line 2: `app a1 cmd=no-such-program`: there is no executable"),
+            ("false", "a1 (line 2) exits with code 1"),
+            ("true", "at line 2 exited with code 0 before it called a member"),
+            ("yes", "line 2: `app a1 cmd=yes` floods its output"),
+            ("sleep 100", "at line 2 never called a member"),
+        ] {
+            let scenario =
+                format!("cluster n1\napp a1 cmd=\"{command}\"\nstart all\nstart a1\nwait 1s\n");
+            assert_prints(&workdir, &scenario, &options, expected);
+        }
+    }
+}
+
+#[test]
+fn an_application_has_the_faults_of_a_member() {
+    let scenario = "cluster n1\napp a1 cmd=\"sleep 2\"\napp a2 cmd=\"date -u +%Y-%j\"\nstart all\n\
+                    start a1\nwait 1s\npause a1\nexpect a1 running for=5s\nresume a1\n\
+                    expect a1 exits code=0 within=100ms\n\
+                    start a2\nexpect a2 exits code=0 log=-001\n\
+                    clock a2 jump=+48h\nstart a2\nexpect a2 exits code=0 log=-003\n\
+                    start a1\nwait 1s\nkill a1\nexpect a1 exits within=5s\n";
+    assert_prints(&Workdir::new("faulty-apps"), scenario, "", "a1 does not exit within 5s");
+}
+
+#[test]
+fn two_holders_and_a_violated_assertion_are_findings() {
+    let workdir = Workdir::new("claiming-apps");
+    let assertion = |kind: &str| {
+        let content = format!(r#""display_type":"{kind}","message":"it is so","condition":false"#);
+        format!("{{\"antithesis_assert\":{{{content}}}}}\n")
+    };
+    let acquire = "{\"detsim_acquire\":{\"name\":\"lock\"}}\n";
+    std::fs::write(workdir.0.join("holds"), acquire).unwrap();
+    std::fs::write(workdir.0.join("always"), assertion("Always")).unwrap();
+    std::fs::write(workdir.0.join("sometimes"), assertion("Sometimes")).unwrap();
+    let scenario = |command: &str, between: &str| {
+        let file = command.split(' ').next_back().unwrap();
+        let settings = format!("cmd=\"{command}\" files={file}");
+        let apps = format!("app a1 {settings}\napp a2 {settings}");
+        format!(
+            "cluster n1\n{apps}\nstart all\nstart a1\nwait 500ms\n{between}start a2\nwait 500ms\n"
+        )
+    };
+    for options in worlds("claiming-apps") {
+        let holder = "tail ---disable-inotify -f holds";
+        for (scenario, expected) in [
+            (scenario(holder, ""), "a2 acquires \"lock\" while a1 holds it"),
+            (scenario(holder, "kill a1\n"), " 1  passed"),
+            (scenario("cat always", ""), "safety app/always (it is so)"),
+            (scenario("cat sometimes", ""), "never: it is so"),
+        ] {
+            assert_prints(&workdir, &scenario, &options, expected);
+        }
+    }
+}
+
+/// A scenario in which `etcdctl` writes beside a workload, and whose last expectation is wrong.
+fn with_etcdctl(test: &str, arguments: &str) -> Option<String> {
+    let etcdctl = scripts::peers::tool(test, "etcdctl", &scripts::peers::minor())?;
+    let command = format!("{} --endpoints=${{endpoints}} {arguments}", etcdctl.display());
+    Some(format!(
+        "cluster n1 heartbeat-interval=20 election-timeout=200\n\
+         app a1 cmd=\"{command}\" restart=200ms\nstart all\nexpect all ready\nstart a1\n\
+         workload register rate=20/s\nexpect a1 log=OK\nrun 1s\ncheck all\nget theirs; expect none\n"
+    ))
+}
+
+#[test]
+fn the_writes_of_an_application_are_in_the_history_of_every_world() {
+    let Some(scenario) = with_etcdctl("tapped-apps", "put theirs 1") else { return };
+    let mut worlds = worlds("tapped-apps");
+    worlds.push(worlds[1].replace("process", "sandbox"));
+    for options in worlds {
+        let workdir = Workdir::new("tapped-apps");
+        let Some(printed) = printed(&workdir, &scenario, &format!("{options} --out out")) else {
+            continue;
+        };
+        let record = std::fs::read_to_string(workdir.0.join("out/it-1.json")).expect(&printed);
+        let RunRecord { history, findings, .. } = RunRecord::from_json(&record).unwrap();
+        let rules: Vec<String> = findings.iter().map(|it| it.signature()).collect();
+        assert_eq!(rules, ["expect/answer"], "{printed}");
+        let mut theirs = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
+        let put = theirs.next().expect("it has called");
+        assert!(matches!((&put.call, &put.outcome), (Call::Put(_), Some(Outcome::Ok(_)))));
+    }
+}
+
+#[test]
+fn fresh_processes_repeat_a_run_with_an_application() {
+    let Some(scenario) = with_etcdctl("repeated-apps", "put theirs 1") else { return };
+    let workdir = Workdir::new("repeated-apps");
+    assert_prints(&workdir, &scenario, "--check-determinism", "1 of 1 run repeated");
+}
+
+#[test]
+fn a_plan_starts_no_command_of_this_machine_unasked() {
+    let workdir = Workdir::new("foreign-plan");
+    let plan =
+        "# World: process\nseed 1\ncluster n1\napp a1 cmd=\"touch here\"\nstart a1\nwait 1s\n";
+    std::fs::write(workdir.0.join("it.plan"), format!("{plan}start n1\n")).unwrap();
+    let output = workdir.run(&["replay", "it.plan"]);
+    assert!(text(&output.stderr).contains("say --world process"), "{output:?}");
+    assert!(!workdir.0.join("here").exists());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_served_cluster_records_a_stranger_until_it_is_interrupted() {
+    let Some(etcd) = scripts::peers::etcd("served") else { return };
+    let workdir = Workdir::new("served");
+    let scenario = "cluster n1\nstart all\nexpect all ready\nput ours 1\npause n1\nresume n1\n";
+    std::fs::write(workdir.0.join("it.scenario"), scenario).unwrap();
+    let server = format!("etcd={}", etcd.display());
+    let arguments = ["serve", "it.scenario", "--server", &server, "--out", "out"];
+    let mut child = workdir.detsim(&arguments).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let first = lines.next().unwrap();
+    let (_, address) = first.split_once("endpoints http://").expect(&first);
+    assert!(lines.any(|line| line.ends_with("resume n1")));
+
+    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    let body = r#"{"key":"dGhlaXJz","value":"MQ=="}"#;
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nConnection: close";
+    write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.contains("\"revision\":\"3\""), "{response}");
+
+    interrupt(&child);
+    let rest: Vec<String> = lines.collect();
+    assert_eq!(child.wait().unwrap().code(), Some(0), "{rest:?}");
+    let record = std::fs::read_to_string(workdir.0.join("out/it-1.json")).unwrap();
+    let history = RunRecord::from_json(&record).unwrap().history;
+    let last = history.operations.last().unwrap();
+    assert!(history.client_name(last.client).starts_with("app/"), "{last:?}");
+    assert!(matches!(last.outcome, Some(Outcome::Ok(_))), "{last:?}");
+}

@@ -1,22 +1,32 @@
 #!/usr/bin/env bash
 # Regenerates docs/pictures: screenshots of the pages of the scenarios and histories that the README
 # and the guides show. A picture NAME.png comes from the fence `text file=NAME.scenario`, with seed
-# 1, from `text file=NAME.edn`, or else from the example on turmoil whose test has that name.
+# 1, or from `text file=NAME.edn`. Or else it is the first page of that name that the commands of
+# the fences `console full` write, or that of the example on turmoil whose test has that name.
 #
-#   scripts/pictures.sh [FOLDER-WITH-DETSIM]      default: target/debug
+#   scripts/pictures.sh [FOLDER-WITH-DETSIM [DOCUMENT...]]      default: target/debug, all
 #
-# Needs chromium, or $CHROMIUM.
+# Needs chromium, or $CHROMIUM, and what those commands need.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 # Pages show the command as it was called.
 PATH=$(realpath "${1:-$root/target/debug}"):$PATH
-documents=("$root/README.md" "$root"/docs/*.md)
+documents=("$root/README.md" "$root"/docs/*.md "$root"/docs/*/*.md)
+[ $# -le 1 ] || mapfile -t documents < <(realpath "${@:2}")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 
 # fence FILE DOCUMENT: prints the document's fence that is to be saved as this file.
 fence() { awk -v first="\`\`\`text file=$1" '/^```/ { inside = $0 == first; next } inside' "$2"; }
+
+# follow DOCUMENT: runs its commands that need packages, once.
+follow() {
+    [ ! -d "followed/$1" ] || return 0
+    mkdir -p "followed/$1"
+    awk '/^```/ { inside = $0 == "```console full"; next } inside && sub(/^\$ /, "")' "$1" |
+        (cd "followed/$1" && REPO=$root ETCD=3.7 bash >/dev/null 2>&1) || true
+}
 
 # page NAME DOCUMENT: writes NAME.html. A failure is what most pictures are to show.
 page() {
@@ -27,6 +37,10 @@ page() {
     elif [ -s "$1.edn" ]; then
         detsim check "$1.edn" --out "$1" >/dev/null || true
         cp "$1"/*.html "$1.html"
+    elif grep -q '^```console full' "$2"; then
+        follow "$2"
+        found=$(find followed -name "$1-*-small.html" -o -name "$1-1.html" | sort | head -n 1)
+        [ -z "$found" ] || cp "$found" "$1.html"
     else
         "$root/sim/hosted/cargo.sh" test --quiet --test on_turmoil -- --nocapture "$1" |
             grep '\.html$' | xargs -r -I{} cp {} "$1.html"

@@ -1,4 +1,4 @@
-//! Applications: users' programs that are clients of the cluster, and their claims about themselves.
+//! Applications: users' programs that are clients of the cluster, and their claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 

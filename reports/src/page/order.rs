@@ -169,7 +169,9 @@ impl Figure {
             svg width=(self.width) height=(self.rows.len() * ROW + 4) role="img"
                 aria-label="the end of the longest legal order" {
                 @for (row, client) in self.rows.iter().enumerate() {
-                    text.client x="0" y=(top(row) + BOX / 2 + 4) { "client " (run.history.client_name(*client)) }
+                    text.client x="0" y=(top(row) + BOX / 2 + 4) {
+                        "client " (run.history.client_name(*client))
+                    }
                 }
                 @for (op, bar) in &self.bars {
                     rect class=(class(*op, bar)) x=(bar.left) y=(top(bar.row)) rx="4"

@@ -152,10 +152,10 @@ fn with_clients(root: &Path, peers: Peers, options: Options<'_>, stages: &mut St
         let languages = options.without.iter().filter(|it| **it != ADVISORIES);
         libraries.args(languages.flat_map(|it| ["--without", it]));
         stages.command("clients", libraries.arg(&detcd).args(scenarios::etcd(root, "3.6")));
+        let mut examples = test_binary(root, "command");
+        examples.arg("guides::").env("DETSIM_GUIDE", "applications").env("DETSIM_FULL_GUIDES", "1");
+        stages.command("applications", &mut examples);
     }
-    let mut examples = test_binary(root, "command");
-    examples.arg("guides::").env("DETSIM_GUIDE", "applications").env("DETSIM_FULL_GUIDES", "1");
-    stages.command("applications", &mut examples);
     stages.command("hostile", Command::new(scenarios::built("examples/hostile")).arg(detcd));
 }
 

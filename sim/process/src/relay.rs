@@ -397,8 +397,8 @@ fn close(socket: &TcpStream) {
     let _ = socket.shutdown(Shutdown::Both);
 }
 
-/// Who holds the other end of a connection, if that is known, and whether it is a client whose calls
-/// the history would lack: an application, or a program outside the run.
+/// Who holds the other end of a connection, if that is known, and whether it is a client whose
+/// calls the history would lack: an application, or a program outside the run.
 #[cfg(target_os = "linux")]
 fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
     let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());

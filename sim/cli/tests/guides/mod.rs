@@ -5,8 +5,8 @@
 //! * In `console`, each line after `$ ` is run by bash, and the lines below it are its output.
 //!   There, `...` stands for any text, and on a line of its own for any lines.
 //! * `console etcd` is the same with a real etcd in `$ETCD`, and is skipped without one.
-//! * `console full` needs Go, Python or packages, and is skipped unless `DETSIM_FULL_GUIDES` is set.
-//!   `$REPO` is the repository.
+//! * `console full` also needs Go, Python or packages, and is skipped unless
+//!   `DETSIM_FULL_GUIDES` is set. `$REPO` is the repository.
 //! * `rust from=PATH` is a passage of that file of the repository.
 //! * `sh` takes too long to run. Only the command lines of its `detsim` calls are parsed.
 
@@ -112,7 +112,8 @@ fn root() -> PathBuf {
 /// Follows a document, and describes where it does not hold.
 fn follow(name: &str, document: &str) -> Vec<String> {
     let fences = fences(document);
-    let needs_etcd = fences.iter().any(|fence| fence.info == "console etcd");
+    let needs_etcd =
+        fences.iter().any(|fence| matches!(fence.info, "console etcd" | "console full"));
     let etcd = needs_etcd.then(|| scripts::peers::etcd(name)).flatten();
     let shell = Shell { workdir: Workdir::new(&name.replace('/', "-")), etcd };
     let mut wrong = Vec::new();
@@ -147,8 +148,10 @@ fn follow(name: &str, document: &str) -> Vec<String> {
 #[test]
 fn the_readme_and_the_guides_print_what_they_say() {
     let root = root();
-    let guides = std::fs::read_dir(root.join("docs")).unwrap();
-    let guides = guides.map(|entry| format!("docs/{}", entry.unwrap().file_name().display()));
+    let guides = ["docs", "docs/applications"].into_iter().flat_map(|folder| {
+        let entries = std::fs::read_dir(root.join(folder)).unwrap();
+        entries.map(move |entry| format!("{folder}/{}", entry.unwrap().file_name().display()))
+    });
     let mut names: Vec<String> = guides.filter(|name| name.ends_with(".md")).collect();
     names.push("README.md".to_owned());
     names.sort();

@@ -96,14 +96,16 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Remarks on the applications that have tested nothing.
+    /// Remarks on the applications that have tested nothing, or keep checkers from it.
     pub(super) fn note_idle_apps(&mut self) {
         for host in self.apps() {
             let app = self.history.app_on(host).expect("it was declared");
             let (member, exits) = (&self.members[host], &self.history.exits);
             let why = match exits.iter().rfind(|exit| exit.member == host) {
-                _ if !app.clients.is_empty() || app.unread.is_some() => continue,
-                _ if !app.claims.is_empty() => continue,
+                _ if let Some(why) = &app.unread => {
+                    format!("has calls that cannot be read, so much is not checked: {why}")
+                }
+                _ if !app.clients.is_empty() || !app.claims.is_empty() => continue,
                 // The scenario has asked what became of it.
                 Some(exit) if exit.expected && restart(member).is_none() => continue,
                 _ if member.launch.is_none() => {

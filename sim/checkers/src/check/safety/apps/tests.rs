@@ -1,3 +1,5 @@
+//! Claims that are findings, and claims that only come close.
+
 use detsim_record::{Assertion, Claim, Holding, MemberIndex, MemberName, TimedClaim};
 
 use super::*;

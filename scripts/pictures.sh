@@ -40,7 +40,7 @@ page() {
     elif grep -q '^```console full' "$2"; then
         follow "$2"
         found=$(find followed -name "$1-*-small.html" -o -name "$1-1.html" | sort | head -n 1)
-        [ -z "$found" ] || cp "$found" "$1.html"
+        [ -z "$found" ] || sed 's|etcd=/[^ <"]*|etcd=3.7|g' "$found" >"$1.html"
     else
         "$root/sim/hosted/cargo.sh" test --quiet --test on_turmoil -- --nocapture "$1" |
             grep '\.html$' | xargs -r -I{} cp {} "$1.html"

@@ -26,9 +26,12 @@ impl Runner<'_> {
         member.is_blank |= exits::is_join_error(&exit.reason);
         let was_requested = std::mem::take(&mut member.is_stopping);
         member.is_up = false;
-        // The last line of an application that succeeds is no reason.
-        let reason = if member.is_app() && exit.code == 0 { "" } else { &exit.reason };
-        let what = format!("{} exits code={} {reason}", member.name, exit.code);
+        let what = match member.is_app() {
+            true if was_requested => format!("{} stops", member.name),
+            // Its last line is no reason.
+            true if exit.code == 0 => format!("{} exits code=0", member.name),
+            _ => format!("{} exits code={} {}", member.name, exit.code, exit.reason),
+        };
         match member.is_app() {
             true if !was_requested => self.app_exited(index, exit),
             false if !was_requested || exit.code == RUST_PANIC => self.record_exit(index, exit),

@@ -3,7 +3,7 @@
 //!
 //! A `Test` runs a scenario beside the nodes that you add to a madsim runtime. They reach the
 //! members through a `Channel`, which the real crate `etcd-client` and any tonic client take. Their
-//! calls are checked with the rest of the history. `docs/rust-applications.md` is the guide.
+//! calls are checked with the rest of the history. `docs/applications/rust.md` is the guide.
 //!
 //! [madsim]: https://docs.rs/madsim
 #![cfg(madsim)]

@@ -2,7 +2,7 @@
 //!
 //! A [`Test`] runs a scenario beside the hosts that you add to a turmoil simulation. They reach the
 //! members through a [`Channel`], which the crate `etcd-client` and any tonic client take. Their
-//! calls are checked with the rest of the history. `docs/rust-applications.md` is the guide.
+//! calls are checked with the rest of the history. `docs/applications/rust.md` is the guide.
 
 use std::io;
 use std::net::IpAddr;

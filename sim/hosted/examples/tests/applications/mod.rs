@@ -18,5 +18,5 @@ fn fails_with(result: Result<(), Failure>, words: &str) {
     let failure = result.expect_err("some seed finds the bug").to_string();
     println!("{failure}");
     assert!(failure.contains(words));
-    assert!(include_str!("../../../../../docs/rust-applications.md").contains(words));
+    assert!(include_str!("../../../../../docs/applications/rust.md").contains(words));
 }

@@ -49,7 +49,7 @@ pub trait OnKernel: World + Simulation {
 }
 
 /// Why such a world runs no applications by itself.
-pub const NEEDS_APPS: &str = "only `detsim_sandbox::WithApps` adds them";
+pub const NEEDS_APPS: &str = "try `--world loop`, or in a library `detsim_sandbox::WithApps`";
 
 /// The host of all clients.
 pub const CLIENTS: HostId = HostId(0);

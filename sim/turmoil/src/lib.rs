@@ -70,6 +70,8 @@ impl Simulator for Turmoil {
         let mut builder = Builder::new();
         // By default its epoch is the real time. This is that of the members.
         builder.epoch(UNIX_EPOCH + Duration::from_secs(1_735_689_600));
+        // With none, a host could dial another in the first step, before that has begun to listen.
+        builder.min_message_latency(Duration::from_micros(100));
         builder.max_message_latency(Duration::from_millis(1)).enable_random_order();
         builder
     }

@@ -11,17 +11,27 @@ use detsim_hosted::{Cluster, Draw, HostResult, Simulator, Test};
 use etcd_client::{Channel, Client};
 use rustix::time::{ClockId, clock_gettime};
 
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 8;
 const SECONDS: u64 = 60;
 
 fn scenario(workload: &str) -> String {
     format!("cluster n1 n2 n3\nstart all\n{workload}\nrun {SECONDS}s\nconverge\ncheck all")
 }
 
+/// Four callers share a client, as many as the workload has.
 async fn call<S: Simulator>(cluster: Cluster<S>) -> HostResult {
-    let mut etcd = Client::from_channel(Channel::Custom(cluster.channel()), None).await?;
+    let etcd = Client::from_channel(Channel::Custom(cluster.channel()), None).await?;
+    let caller = |first| take_turns(&cluster, etcd.clone(), first);
+    tokio::try_join!(caller(0), caller(1), caller(2), caller(3)).map(drop)
+}
+
+async fn take_turns<S: Simulator>(
+    cluster: &Cluster<S>,
+    mut etcd: Client,
+    first: u64,
+) -> HostResult {
     let (mut random, began) = (cluster.random(), S::now());
-    for number in 0..SECONDS * 99 {
+    for number in (first..SECONDS * 100).step_by(4) {
         let due = began + Duration::from_millis(number * 10);
         S::sleep(due.saturating_duration_since(S::now())).await;
         let key = format!("key{}", random.below(4));

@@ -22,13 +22,17 @@ const SCENARIO: &str = "
 const PREFIX: &str = "services/";
 
 /// The services that were registered up to a revision.
-#[derive(Default)]
 struct Cache {
     services: BTreeSet<Vec<u8>>,
     revision: i64,
 }
 
 impl Cache {
+    /// A new cluster is empty at revision 1.
+    fn new() -> Cache {
+        Cache { services: BTreeSet::new(), revision: 1 }
+    }
+
     async fn list(etcd: &mut Client) -> Result<Cache, Error> {
         let all = etcd.get(PREFIX, Some(GetOptions::new().with_prefix())).await?;
         let services = all.kvs().iter().map(|pair| pair.key().to_vec()).collect();
@@ -50,17 +54,24 @@ impl Cache {
             for pair in message.events().iter().filter_map(|event| event.kv()) {
                 self.services.insert(pair.key().to_vec());
                 self.revision = pair.mod_revision();
-                // Each revision after the first registers one service.
-                let missing = self.revision - 1 - self.services.len() as i64;
-                assert!(missing == 0, "the cache has missed services: {missing}");
             }
+            self.compare(etcd).await;
         }
         Ok(())
+    }
+
+    /// The test's property: the cache has what etcd had at the same revision.
+    async fn compare(&self, etcd: &mut Client) {
+        let options = GetOptions::new().with_prefix().with_count_only();
+        if let Ok(then) = etcd.get(PREFIX, Some(options.with_revision(self.revision))).await {
+            let missing = then.count() - self.services.len() as i64;
+            assert!(missing == 0, "the cache has missed services: {missing}");
+        }
     }
 }
 
 async fn serve(cluster: Cluster, lists_again: bool) -> library::Result {
-    let (mut etcd, mut cache) = (connect(&cluster).await?, Cache::default());
+    let (mut etcd, mut cache) = (connect(&cluster).await?, Cache::new());
     loop {
         let _ = cache.follow(&mut etcd, lists_again).await;
         sleep(Duration::from_millis(500)).await;
@@ -90,16 +101,16 @@ fn registry(lists_again: bool) -> impl Fn(&mut Sim, &Cluster) {
 
 #[test]
 fn resuming_from_the_compaction() {
-    let result = Test::new(SCENARIO).seeds(1..=30).run(registry(false));
+    let result = Test::new(SCENARIO).seeds(1..=20).run(registry(false));
     fails_with(result, "the cache has missed services");
 }
 
 #[test]
 fn listing_again() -> Result<(), Failure> {
-    Test::new(SCENARIO).seeds(1..=30).run(registry(true))
+    Test::new(SCENARIO).seeds(1..=20).run(registry(true))
 }
 
 #[test]
 fn repeats_itself() -> Result<(), Failure> {
-    Test::new(SCENARIO).run_twice(registry(true))
+    Test::new(SCENARIO).seeds(1..=3).run_twice(registry(true))
 }

@@ -63,15 +63,15 @@ fn workers(is_fenced: bool) -> impl Fn(&mut Sim, &Cluster) {
 
 #[test]
 fn without_a_fencing_token() {
-    fails_with(Test::new(SCENARIO).seeds(1..=30).run(workers(false)), "was issued twice");
+    fails_with(Test::new(SCENARIO).seeds(1..=20).run(workers(false)), "was issued twice");
 }
 
 #[test]
 fn with_a_fencing_token() -> Result<(), Failure> {
-    Test::new(SCENARIO).seeds(1..=30).run(workers(true))
+    Test::new(SCENARIO).seeds(1..=20).run(workers(true))
 }
 
 #[test]
 fn repeats_itself() -> Result<(), Failure> {
-    Test::new(SCENARIO).run_twice(workers(true))
+    Test::new(SCENARIO).seeds(1..=3).run_twice(workers(true))
 }

@@ -61,7 +61,7 @@ fn provided(name: &'static str) -> Result<MakeHosted, Usage> {
 const fn hosted(name: &'static str) -> WorldKind {
     WorldKind {
         name,
-        capabilities: loop_world::CAPABILITIES,
+        capabilities: loop_world::CARRIED_CAPABILITIES,
         probe: |name| provided(name).map(|_| None),
         make: |choice, scenario, _, seed| {
             let make = provided(choice.kind.name).map_err(|it| WorldError::Harness(it.0))?;

@@ -25,6 +25,7 @@ macro_rules! capabilities {
 
 capabilities! {
     VirtualTime "virtual-time" "run in virtual time";
+    ExactLatency "exact-latency" "keep to the latency of a link";
     Internals "internals" "look into its members";
     RealProcesses "real-processes" "run real processes";
     SharedFiles "shared-files" "let members open each other's files";

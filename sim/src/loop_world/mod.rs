@@ -251,6 +251,7 @@ pub fn loop_world(script: &Script, seed: u64) -> LoopWorld {
 pub fn carried(script: &Script, seed: u64) -> LoopWorld {
     let mut world = with_wire(&crate::run::Options::of(script, seed), seed, Wire::Bytes);
     world.shared.kernel.use_carrier();
+    world.capabilities.deny(Capability::ExactLatency, "the other simulator's network adds its own");
     world
 }
 
@@ -277,6 +278,8 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
 
 /// What the loop world can do, if it is built and set up for it.
 pub const CAPABILITIES: &[Capability] = &[
+    Capability::Apps,
+    Capability::ExactLatency,
     Capability::VirtualTime,
     Capability::Internals,
     Capability::LinkFaults,
@@ -288,13 +291,15 @@ pub const CAPABILITIES: &[Capability] = &[
     Capability::FullDisks,
     Capability::ClockFaults,
     Capability::SlowProcessors,
-    Capability::Apps,
     Capability::Backups,
     Capability::Imports,
     Capability::RangeStream,
     Capability::Detcd,
     Capability::PlantedDefects,
 ];
+
+/// Those that are left with a carrier: all but the first two.
+pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
 
 fn capabilities(options: &Options) -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);

@@ -41,6 +41,7 @@ use crate::{Event, Kernel, NAME, Task, cannot, probe};
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] = &[
     Capability::VirtualTime,
+    Capability::ExactLatency,
     Capability::RealProcesses,
     Capability::LinkFaults,
     Capability::HostNames,

@@ -70,8 +70,13 @@ fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
     let has_check = script.statements().any(|(_, it)| matches!(it, Statement::Check { .. }));
     let check = (!has_check).then(|| Statement::Check { checkers: vec!["all".to_owned()] });
-    for statement in check.into_iter().chain([Statement::Wait(FOREVER)]) {
-        script.lines.push(Line { statement: Some(statement), ..Line::default() });
-    }
+    let line = |statement| Line { statement: Some(statement), ..Line::default() };
+    script.lines.extend(check.map(line));
+    // Before the last checks, which would end the applications.
+    let acts = |it: &Line| {
+        !matches!(it.statement, None | Some(Statement::Check { .. })) || it.repeat.is_some()
+    };
+    let end = script.lines.iter().rposition(acts).map_or(0, |last| last + 1);
+    script.lines.insert(end, line(Statement::Wait(FOREVER)));
     scenario
 }

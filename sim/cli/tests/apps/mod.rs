@@ -125,6 +125,39 @@ fn the_writes_of_an_application_are_in_the_history_of_every_world() {
 }
 
 #[test]
+fn what_an_operator_does_is_no_finding() {
+    let Some(etcdctl) = scripts::peers::tool("operator", "etcdctl", &scripts::peers::minor())
+    else {
+        return;
+    };
+    let workdir = Workdir::new("operator");
+    // That is the ID of n3, which follows from its address.
+    for arguments in ["member remove fe9c64eaf3991d47", "snapshot save backup.db"] {
+        let command = format!("{} --endpoints=${{n1.client}} {arguments}", etcdctl.display());
+        let scenario = format!(
+            "cluster n1 n2 n3\napp a1 cmd=\"{command}\"\nstart all\nwait 6s\nstart a1\n\
+             expect a1 exits code=0\nwait 3s\nconverge\ncheck all\n"
+        );
+        assert_prints(&workdir, &scenario, "--strict", " 1  passed");
+    }
+}
+
+#[test]
+fn a_known_defect_that_an_application_meets_is_named() {
+    let Some(etcdctl) = scripts::peers::tool("known-to-apps", "etcdctl", "3.7") else { return };
+    let command = format!("{} --endpoints=${{endpoints}} get k --keys-only", etcdctl.display());
+    let scenario = format!(
+        "cluster n1\napp a1 cmd=\"{command}\"\nstart all\nlease-grant 7 ttl=60s\nput k v lease=7\n\
+         start a1\nexpect a1 exits code=0\ncheck all\n"
+    );
+    let etcd = etcdctl.with_file_name("etcd");
+    let options = format!("--world sandbox --server etcd={}", etcd.display());
+    let workdir = Workdir::new("known-to-apps");
+    assert_prints(&workdir, &scenario, &options, "passed, but `option reproduce=22209`");
+    assert_prints(&workdir, &format!("option reproduce=22209\n{scenario}"), &options, "safety");
+}
+
+#[test]
 fn fresh_processes_repeat_a_run_with_an_application() {
     let Some(scenario) = with_etcdctl("repeated-apps", "put theirs 1") else { return };
     let workdir = Workdir::new("repeated-apps");

@@ -1,9 +1,12 @@
 //! Works around the known defects of a world's servers, except those that the script reproduces.
 
-use detsim_record::{Call, FaultEvent, Finding, History, Severity, Time, lasting_faults};
+use detsim_record::{
+    Call, FaultEvent, Finding, History, OpId, Operation, Severity, Time, lasting_faults,
+};
 
 use super::runner::Runner;
 use super::{Options, matches};
+use crate::workload::mixed::avoid::Avoid;
 use crate::world::{Bypass, KnownDefect, Trigger};
 
 impl Runner<'_> {
@@ -50,6 +53,9 @@ fn explained(
     history: &History,
     founders: usize,
 ) -> Vec<String> {
+    if let Bypass::Avoid(word) = defect.bypass {
+        return provoked(word, findings, history);
+    }
     let (Bypass::Allow(symptoms) | Bypass::Corrupt(symptoms)) = defect.bypass else {
         return Vec::new();
     };
@@ -69,6 +75,27 @@ fn explained(
     let follows =
         |finding: &Finding| !matches!(finding.severity, Severity::Crash | Severity::Harness);
     later.filter(|it| is_symptom(it) || is_corrupt && follows(it)).map(Finding::signature).collect()
+}
+
+/// Workloads avoid what `word` names, and applications cannot. Returns the signatures whose findings
+/// all cite such a request of an application.
+fn provoked(word: &str, findings: &[Finding], history: &History) -> Vec<String> {
+    let avoid = Avoid::of(&[word.to_owned()]);
+    let provokes = |op: &OpId| {
+        let Operation { client, call, .. } = &history.operations[op.0 as usize];
+        history.app_of(*client).is_some()
+            && match call {
+                Call::Watch(watch) => word == "previous" && watch.prev_kv,
+                call => avoid.sanitize(call.clone()) != *call,
+            }
+    };
+    let is_provoked = |finding: &&Finding| {
+        let is_symptom = word != "previous" || finding.rule == "prev-kv";
+        is_symptom && finding.operations.iter().any(provokes)
+    };
+    let (provoked, others): (Vec<_>, Vec<_>) = findings.iter().partition(is_provoked);
+    let signatures = provoked.into_iter().map(Finding::signature);
+    signatures.filter(|signature| others.iter().all(|it| it.signature() != *signature)).collect()
 }
 
 /// When a trigger occurred.

@@ -44,6 +44,8 @@ pub struct Member {
     pub flags: Vec<(String, String)>,
     /// The settings of its `app` statement, if the host runs an application and no member.
     pub app: Option<Settings>,
+    /// Its application was ended with the workloads.
+    pub is_ended: bool,
     /// Its most recent launch.
     pub launch: Option<Launch>,
     /// Its process is running, according to the events so far.
@@ -101,6 +103,7 @@ impl Member {
             aliases: Vec::new(),
             flags,
             app: None,
+            is_ended: false,
             launch: None,
             is_up: false,
             is_stopping: false,

@@ -149,6 +149,8 @@ fn database_for(statement: &Statement) -> Option<&'static str> {
         matches!(request, Request::Save { .. } | Request::Defragment).then_some(PAGES)
     };
     match statement {
+        // It may ask for a snapshot or a defragmentation.
+        Statement::App { .. } => Some(PAGES),
         Statement::Restore(_) | Statement::DefragmentOffline { .. } | Statement::Import { .. } => {
             Some(PAGES)
         }

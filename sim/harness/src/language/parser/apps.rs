@@ -6,6 +6,12 @@ use super::super::error::Problem;
 use super::Scope;
 use super::cursor::{Cursor, Parsed};
 
+/// The variables for the addresses of all applications in a script's text.
+pub(super) fn hosts(script: &str) -> Vec<String> {
+    let names = script.lines().filter_map(|it| it.trim_start().strip_prefix("app "));
+    names.filter_map(|it| Some(format!("${{{}.host}}", it.split_whitespace().next()?))).collect()
+}
+
 impl Scope {
     pub(super) fn app(&mut self, cursor: &mut Cursor) -> Parsed<Statement> {
         let name = self.new_name(cursor)?;
@@ -19,12 +25,13 @@ impl Scope {
         if split(command).is_none() {
             return invalid("`cmd=` needs a program, and quotes that are closed");
         }
-        let rest = VARIABLES.iter().fold(command.to_owned(), |text, it| text.replace(it, ""));
+        let rest = VARIABLES.into_iter().chain(self.app_hosts.iter().map(String::as_str));
+        let rest = rest.fold(command.to_owned(), |text, it| text.replace(it, ""));
         if self.check_variables(cursor, &rest).is_err() {
             let known = VARIABLES.join(", ");
             return invalid(&format!(
                 "`cmd=` knows {known}, and ${{NAME.client}}, ${{NAME.host}} and ${{NAME.port}} of \
-                 a member or an application that is declared above"
+                 a member that is declared above, and ${{NAME.host}} of any application"
             ));
         }
         if settings.duration("restart").is_some_and(|it| it.is_zero()) {

@@ -87,6 +87,8 @@ struct Scope {
     vocabulary: Vocabulary,
     members: Vec<String>,
     apps: Vec<String>,
+    /// `${NAME.host}` for every application, also those below: two may need each other's address.
+    app_hosts: Vec<String>,
     bound: Vec<String>,
     /// Names of saved snapshots.
     backups: Vec<String>,
@@ -107,6 +109,7 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
         vocabulary,
         members: Vec::new(),
         apps: Vec::new(),
+        app_hosts: apps::hosts(text),
         bound: Vec::new(),
         backups: Vec::new(),
         has_cluster: false,

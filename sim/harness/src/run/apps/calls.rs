@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    App, ClientId, MemberIndex, OpId, Operation, Outcome, Time, TimedClaim, Watched,
+    App, Call, ClientId, MemberIndex, OpId, Operation, Outcome, Time, TimedClaim, Watched,
 };
 
 use crate::run::runner::{Runner, Stop};
@@ -28,6 +28,20 @@ impl Runner<'_> {
         })
     }
 
+    /// After an application's change of membership, `converge` must ask who the members are, and one
+    /// that is removed may exit.
+    fn note_reconfiguring(&mut self, call: &Call) {
+        if let Call::MemberRemove { id } = call {
+            for member in self.servers() {
+                self.members[member].is_leaving |= self.world.status(member).identity == Some(*id);
+            }
+        }
+        self.is_config_doubtful |= matches!(
+            call,
+            Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
+        );
+    }
+
     /// A host starts a process, which knows nothing of what the last one was told.
     pub(in crate::run) fn retire_app_clients(&mut self, host: MemberIndex) {
         let index = self.history.apps.iter().position(|app| app.host == Some(host));
@@ -39,6 +53,9 @@ impl Runner<'_> {
         host: Option<MemberIndex>,
         event: AppEvent,
     ) -> Result<(), Stop> {
+        if let AppEvent::Invoked(_, _, call) = &event {
+            self.note_reconfiguring(call);
+        }
         let (index, now) = (self.app_index(host), self.world.now());
         let (history, AppCalls { open, idle }) = (&mut self.history, &mut self.app_calls);
         let (app, idle) = (&mut history.apps[index], idle.entry(index).or_default());

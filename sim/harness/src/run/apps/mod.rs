@@ -77,6 +77,7 @@ impl Runner<'_> {
         for &host in &apps {
             let is_awake = self.is_awake(host);
             let app = &mut self.members[host];
+            app.is_ended |= app.is_up;
             (app.is_downed, app.restart, app.is_stopping) = (false, None, is_awake);
             if is_awake {
                 self.world.inject(Fault::Stop(host))?;

@@ -426,7 +426,7 @@ impl Runner<'_> {
         member.is_up = true;
         member.is_blank = false;
         member.started = now;
-        member.is_stopping = false;
+        (member.is_stopping, member.is_ended) = (false, false);
         (member.is_downed, member.is_healed) = (false, false);
         member.restart = None;
         member.exit = None;

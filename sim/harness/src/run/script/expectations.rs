@@ -207,10 +207,8 @@ impl Runner<'_> {
             words.push(match (member.is_up, member.exit.filter(|_| !member.is_up)) {
                 (true, _) if self.is_paused(index) => format!("{name} paused"),
                 (true, _) if member.is_app() => format!("{name} runs"),
-                (false, None)
-                    if member.is_app() && member.launch.is_some() && !member.is_downed =>
-                {
-                    format!("{name} down (`settle`, `converge` and `check` end applications)")
+                (false, None) if member.is_app() && member.is_ended => {
+                    format!("{name} ended by `settle`, `converge` or `check`")
                 }
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),
                 (true, _) => format!(

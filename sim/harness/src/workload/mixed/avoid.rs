@@ -17,7 +17,7 @@ pub const ANCHOR: &str = "-anchor";
 
 /// What to avoid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Avoid {
+pub struct Avoid {
     /// Reads at given revisions in transactions that write.
     past_in_txn: bool,
     /// Reads of keys without their values.
@@ -30,7 +30,7 @@ pub(super) struct Avoid {
 
 impl Avoid {
     /// Parses the values of `avoid=`.
-    pub(super) fn of(words: &[String]) -> Avoid {
+    pub fn of(words: &[String]) -> Avoid {
         let has = |word: &str| words.iter().any(|given| given == word);
         Avoid {
             past_in_txn: has("past-in-txn"),
@@ -41,7 +41,7 @@ impl Avoid {
     }
 
     /// Strips the avoided options from a call.
-    pub(super) fn sanitize(self, mut call: Call) -> Call {
+    pub fn sanitize(self, mut call: Call) -> Call {
         match &mut call {
             Call::Range(range) => self.range(range, false),
             Call::DeleteRange(delete) => self.delete(delete),

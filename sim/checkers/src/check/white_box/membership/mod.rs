@@ -56,7 +56,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let Body::Members { added, members } = &reply.body else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
         judged += 1;
-        listed(log, operation, (*added, members), &mut report);
+        let is_unlinked = log.is_inferred || history.app_of(operation.client).is_some();
+        listed((log, is_unlinked), operation, (*added, members), &mut report);
     }
     report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");
     report.finish()
@@ -188,7 +189,7 @@ fn ignored(history: &History, internals: &Internals, logs: &Logs, report: &mut R
 
 /// Checks that a reply's member list is one of the states it may return.
 fn listed(
-    log: &Log,
+    (log, is_unlinked): (&Log, bool),
     operation: &Operation,
     (added, members): (Option<u64>, &[MemberEntry]),
     report: &mut Report,
@@ -201,7 +202,7 @@ fn listed(
         Call::MemberList { linearizable: false } => {
             ("wrong-local-list", log.between(Default::default(), until).iter().collect())
         }
-        call => ("wrong-reply", after_its_change(log, operation, call)),
+        _ => ("wrong-reply", after_its_change(log, operation, is_unlinked)),
     };
     let is_own = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {
@@ -235,22 +236,23 @@ fn listed(
 }
 
 /// The states that the reply to a change may show. A promotion forwarded to the leader has no entry
-/// linked to its operation, so it is matched by its effect; as is any change in an inferred log.
+/// linked to its operation, so it is matched by its effect; as is any change that `is_unlinked`:
+/// one in an inferred log, or of an application.
 fn after_its_change<'a>(
     log: &'a Log,
     operation: &Operation,
-    call: &Call,
+    is_unlinked: bool,
 ) -> Vec<&'a Configuration> {
     if let Some(index) = log.entry(operation.id) {
         let state = log.after(index);
         return if state.index == index { vec![state] } else { Vec::new() };
     }
-    let predicate = |state: &&Configuration| match (call, &state.change) {
+    let predicate = |state: &&Configuration| match (&operation.call, &state.change) {
         (Call::MemberPromote { id }, Some(Change::Promote(promoted))) => promoted == id,
-        (Call::MemberAdd { .. }, Some(Change::Add(_))) => log.is_inferred,
+        (Call::MemberAdd { .. }, Some(Change::Add(_))) => is_unlinked,
         (Call::MemberRemove { id }, Some(Change::Remove(changed)))
         | (Call::MemberUpdate { id, .. }, Some(Change::Update(changed))) => {
-            log.is_inferred && changed == id
+            is_unlinked && changed == id
         }
         _ => false,
     };

@@ -77,8 +77,8 @@ fn explained(
     later.filter(|it| is_symptom(it) || is_corrupt && follows(it)).map(Finding::signature).collect()
 }
 
-/// Workloads avoid what `word` names, and applications cannot. Returns the signatures whose findings
-/// all cite such a request of an application.
+/// Workloads avoid what `word` names, and applications cannot. Returns the signatures whose
+/// findings all cite such a request of an application.
 fn provoked(word: &str, findings: &[Finding], history: &History) -> Vec<String> {
     let avoid = Avoid::of(&[word.to_owned()]);
     let provokes = |op: &OpId| {

@@ -28,8 +28,8 @@ impl Runner<'_> {
         })
     }
 
-    /// After an application's change of membership, `converge` must ask who the members are, and one
-    /// that is removed may exit.
+    /// After an application's change of membership, `converge` must ask who the members are, and
+    /// one that is removed may exit.
     fn note_reconfiguring(&mut self, call: &Call) {
         if let Call::MemberRemove { id } = call {
             for member in self.servers() {

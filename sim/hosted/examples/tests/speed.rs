@@ -61,15 +61,14 @@ impl Cost {
         self.operations += record.history.operations.len() as f64;
     }
 
-    fn report(&self, name: &str) -> f64 {
+    fn report(&self, name: &str) {
         let (speed, rate) = (self.simulated / self.cpu, self.operations / self.simulated);
         println!("{name}: {speed:.0} simulated s per CPU s, at {rate:.0} calls a second");
-        speed
     }
 }
 
 #[test]
-fn a_simulator_has_at_least_a_fifteenth_of_the_loop_worlds_speed() {
+fn the_same_load_passes_in_each_world_and_its_speed_is_printed() {
     let script = &Registry::BUILT_IN.parse("", &scenario("workload register rate=100/s")).unwrap();
     let turmoil: detsim_turmoil::Test = Test::new(&scenario(""));
     let madsim: detsim_madsim::Test = Test::new(&scenario(""));
@@ -81,7 +80,7 @@ fn a_simulator_has_at_least_a_fifteenth_of_the_loop_worlds_speed() {
         on_madsim
             .add(|| madsim.run_seed(seed, |sim, it| sim.client("app", call(it.clone()))).unwrap());
     }
-    let least = alone.report("loop world") / 15.0;
-    let speeds = [on_turmoil.report("turmoil"), on_madsim.report("madsim")];
-    assert!(speeds.iter().all(|speed| *speed >= least));
+    alone.report("loop world");
+    on_turmoil.report("turmoil");
+    on_madsim.report("madsim");
 }

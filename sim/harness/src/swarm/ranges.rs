@@ -94,7 +94,7 @@ fn value(entry: &str, parameter: &Parameter, stream: &mut Stream) -> Option<Valu
             parameter.kind.read(chosen).or_else(|| by_kind(parameter, stream))
         }
         Some(Range::Some) => match parameter.kind {
-            ValueType::Words(words) => Some(some(words, stream)),
+            ValueType::Words(words) => Some(some(&drawable(words), stream)),
             _ => by_kind(parameter, stream),
         },
         Some(Default) => None,
@@ -126,13 +126,18 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Words(words) => match parameter.kind {
             // A one-word default means a single choice; otherwise the value is a set.
             ValueType::Words(all) if words.len() == 1 => {
-                Some(Value::Words(vec![(*stream.pick(all)).to_owned()]))
+                Some(Value::Words(vec![(*stream.pick(&drawable(all))).to_owned()]))
             }
-            ValueType::Words(all) => Some(some(all, stream)),
+            ValueType::Words(all) => Some(some(&drawable(all), stream)),
             _ => None,
         },
         Value::Integer(_) | Value::Text(_) | Value::Switch => None,
     }
+}
+
+/// The words that can take effect in a generated scenario, which has no application.
+fn drawable<'a>(words: &[&'a str]) -> Vec<&'a str> {
+    words.iter().copied().filter(|word| *word != "app").collect()
 }
 
 /// A nonempty subset: one random word, and each other with probability one half.

@@ -37,6 +37,7 @@ fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
         });
         assert_eq!(read.to_string(), text, "seed {seed}");
         assert_eq!(planned_seed(&read), Some(seed));
+        assert!(text.split([' ', '\n', '=', ',']).all(|word| word != "app"), "seed {seed}");
         let given =
             |script: &Script| script.statements().map(|it| it.1.clone()).collect::<Vec<_>>();
         assert_eq!(given(&read), given(&drawn.script), "seed {seed}");

@@ -43,6 +43,18 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// A finding that cites no operation and no member.
+    pub fn without_evidence(
+        (checker, rule): (&str, &str),
+        severity: Severity,
+        explanation: String,
+        at: Time,
+    ) -> Finding {
+        let (checker, rule) = (checker.to_owned(), rule.to_owned());
+        let (operations, members) = Default::default();
+        Finding { checker, rule, severity, explanation, operations, members, at }
+    }
+
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.
     pub fn signature(&self) -> String {
         format!("{}/{}", self.checker, self.rule)

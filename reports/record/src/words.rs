@@ -58,6 +58,13 @@ pub fn and(mut items: Vec<String>) -> String {
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
 }
 
+/// The text of a caught panic.
+pub fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
+    let text = payload.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic without a message").to_owned()
+}
+
 /// Nanoseconds in the unit that suits them: `4.759 s`, `206.373 ms`.
 pub fn duration(nanos: u64) -> String {
     match nanos {

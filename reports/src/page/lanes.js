@@ -180,7 +180,7 @@ const STATE_COLOURS = ["down", "up", "follower", "candidate", "candidate", "lead
 
 function drawMembers() {
   run.lives.forEach((life, place) => {
-    const top = memberTop(place);
+    const top = memberTop(place), hasTenures = run.tenures?.some((it) => it[2] === place);
     for (const [from, to, what, term] of life) {
       if (to < state.from || from > state.to) continue;
       const left = Math.max(x(from), labels), right = Math.min(x(to), width);
@@ -190,8 +190,7 @@ function drawMembers() {
       paint.fillRect(left, top, size, MEMBER);
       const text = what <= UP ? STATES[what] : what === FOLLOWER ? `term ${term}` : `${STATES[what]} · term ${term}`;
       const colour = what === LEADER ? "#ffffff" : what === FOLLOWER ? colours.dim : colours.text;
-      const isCovered = what === UP && run.tenures?.some((it) => it[2] === place);
-      if (!isCovered) write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
+      if (what !== UP || !hasTenures) write(text, left + 5, top + MEMBER / 2 + 0.5, size - 8, colour);
       if (from >= state.from) {
         paint.fillStyle = colours.ground;
         paint.fillRect(left, top, 1, MEMBER);

@@ -193,15 +193,8 @@ pub fn inspect<T: Default>(
 
 /// The record of a run in which the harness itself failed.
 fn broken(setup: &Setup<'_>, what: String) -> RunRecord {
-    let finding = Finding {
-        checker: "harness".to_owned(),
-        rule: "broken".to_owned(),
-        severity: Severity::Harness,
-        explanation: what,
-        operations: Vec::new(),
-        members: Vec::new(),
-        at: Time::ZERO,
-    };
+    let finding =
+        Finding::without_evidence(("harness", "broken"), Severity::Harness, what, Time::ZERO);
     RunRecord {
         verdict: Verdict::Harness,
         signature: finding.signature(),

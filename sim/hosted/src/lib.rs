@@ -14,7 +14,8 @@ mod world;
 
 pub use channel::{Channel, ChannelOptions};
 pub use cluster::{Cluster, InvalidAction};
+pub use detsim::record::words::panic_message;
 pub use detsim::seed::Draw;
-pub use simulator::{HostResult, Runtime, Simulator, panic_message, run_once};
+pub use simulator::{HostResult, Runtime, Simulator, run_once};
 pub use test::{Failure, Test};
 pub use world::HostedWorld;

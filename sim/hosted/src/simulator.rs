@@ -1,6 +1,5 @@
 //! What a cluster needs of the simulator that hosts it.
 
-use std::any::Any;
 use std::cell::Cell;
 use std::error::Error;
 use std::io;
@@ -80,11 +79,4 @@ pub fn run_once<F: Future<Output = HostResult> + 'static>(
         let task = task.take().ok_or_else(|| refusal.clone());
         Box::pin(async move { task?.await })
     }
-}
-
-/// The text of a panic.
-pub fn panic_message(payload: &(dyn Any + Send)) -> String {
-    let text = payload.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-    text.unwrap_or("a panic without a message").to_owned()
 }

@@ -45,9 +45,7 @@ pub struct HostedWorld<S: Simulator> {
 
 /// A finding about the application.
 pub(crate) fn finding(rule: &str, severity: Severity, explanation: String, at: Time) -> Finding {
-    let (checker, rule) = ("application".to_owned(), rule.to_owned());
-    let (operations, members) = Default::default();
-    Finding { checker, rule, severity, explanation, operations, members, at }
+    Finding::without_evidence(("application", rule), severity, explanation, at)
 }
 
 impl<S: Simulator> HostedWorld<S> {

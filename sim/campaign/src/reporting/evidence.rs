@@ -52,6 +52,22 @@ pub fn write_logs(folder: &Path, record: &RunRecord) -> io::Result<()> {
     Ok(())
 }
 
+/// Keeps the only run of a command in its folder. Returns the path of its page, for display.
+///
+/// # Errors
+///
+/// If a file cannot be written.
+pub fn keep_run(
+    folder: &mut Folder,
+    record: &RunRecord,
+    summary: &mut RunSummary,
+) -> Result<String, Usage> {
+    let (name, location) = (folder.name(record), shown(folder.path()));
+    let kept = folder.keep(&name, record, summary);
+    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
+    Ok(format!("{location}/{name}.html"))
+}
+
 /// Keeps a replay with real servers that found something, for their logs, and because in real time
 /// the next one would be another run. Says on standard error where it is.
 ///
@@ -64,10 +80,8 @@ pub fn keep_replay(record: &RunRecord, command: &str) -> Result<(), Usage> {
         return Ok(());
     }
     let mut folder = Folder::open(None, "replay")?;
-    let (name, location) = (folder.name(record), shown(folder.path()));
-    let kept = folder.keep(&name, record, &mut run_summary);
-    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
-    eprintln!("{location}/{name}.html");
+    eprintln!("{}", keep_run(&mut folder, record, &mut run_summary)?);
+    let location = shown(folder.path());
     summary::evidence(&run_summary, &location).iter().for_each(|line| eprintln!("{line}"));
     Ok(())
 }

@@ -349,15 +349,12 @@ fn compare(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
 
 /// Records a failed determinism check. More severe findings keep the verdict and the signature.
 fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
-    let finding = Finding {
-        checker: "determinism".to_owned(),
-        rule: "trace-hash".to_owned(),
-        severity: Severity::Harness,
+    let finding = Finding::without_evidence(
+        ("determinism", "trace-hash"),
+        Severity::Harness,
         explanation,
-        operations: Vec::new(),
-        members: Vec::new(),
-        at: detsim_record::Time(record.simulated_ns),
-    };
+        detsim_record::Time(record.simulated_ns),
+    );
     record.findings.push(finding);
     detsim_record::diagnosis::rank(record);
 }

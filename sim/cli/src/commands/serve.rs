@@ -6,10 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::ast::{Line, Statement};
 use detsim_campaign::Usage;
-use detsim_campaign::campaign::{self, Job, Keep};
+use detsim_campaign::campaign::run_in;
+use detsim_campaign::evidence::keep_run;
 use detsim_campaign::folder::Folder;
 use detsim_campaign::interrupt::Interrupt;
-use detsim_campaign::library::{Library, Loaded, shown};
+use detsim_campaign::library::{Library, Loaded};
 use detsim_campaign::output::replay_command;
 use detsim_campaign::worlds::{Audience, Choice, WorldArgs};
 use detsim_record::words::seconds;
@@ -50,18 +51,15 @@ pub(crate) fn serve(command: Serve) -> Result<u8, Usage> {
     let announce = |at: Time, what: &str| println!("{:>8} s  {what}", seconds(at.0, 3));
     eprintln!("serving {} with seed {seed}; Ctrl-C ends it, and checks the history", scenario.name);
     let watched = choice.watched_by(Audience { announce, interrupt });
-    let (record, _) =
-        campaign::run_one(&Job { scenario: &scenario, seed }, &watched, Keep::Nothing);
+    let record = run_in(&watched, &scenario, seed);
     print!("\n{}", story::render(&record, story::Detail::Brief));
     if record.verdict == Verdict::Skipped {
         return Ok(Verdict::Undecided.exit_code());
     }
     let command = replay_command(&scenario, &record, &choice).replacen(" replay ", " serve ", 1);
     let command = command.replacen(" --world process", "", 1);
-    let (name, location) = (folder.name(&record), shown(folder.path()));
-    let kept = folder.keep(&name, &record, &mut RunSummary { command, ..RunSummary::of(&record) });
-    kept.map_err(|error| Usage(format!("cannot write reports to {location}: {error}")))?;
-    println!("{location}/{name}.html");
+    let mut summary = RunSummary { command, ..RunSummary::of(&record) };
+    println!("{}", keep_run(&mut folder, &record, &mut summary)?);
     Ok(record.verdict.exit_code())
 }
 

@@ -274,15 +274,12 @@ fn omitted(runner: &mut Runner<'_>, verdict: Verdict, reports: &[CheckReport]) -
 }
 
 fn harness_finding(findings: &mut Vec<Finding>, at: Time, what: &str) {
-    findings.push(Finding {
-        checker: "harness".to_owned(),
-        rule: "script".to_owned(),
-        severity: Severity::Harness,
-        explanation: what.to_owned(),
-        operations: Vec::new(),
-        members: Vec::new(),
+    findings.push(Finding::without_evidence(
+        ("harness", "script"),
+        Severity::Harness,
+        what.to_owned(),
         at,
-    });
+    ));
 }
 
 /// Whether a finding is what a scenario expects: by its checker, its rule, or both.
@@ -326,13 +323,5 @@ fn absent_checks(findings: &mut Vec<Finding>, checked: &[String], expected: &[St
 }
 
 fn unmet(rule: &str, explanation: String, at: Time) -> Finding {
-    Finding {
-        checker: "expect".to_owned(),
-        rule: rule.to_owned(),
-        severity: Severity::Unmet,
-        explanation,
-        operations: Vec::new(),
-        members: Vec::new(),
-        at,
-    }
+    Finding::without_evidence(("expect", rule), Severity::Unmet, explanation, at)
 }

@@ -356,10 +356,15 @@ impl<'w> Runner<'w> {
     fn add_member(&mut self, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
         let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
         let member = self.world.add_member(&MemberName(name.to_owned()))?;
-        assert_eq!(member.0, self.members.len(), "worlds number members in order");
-        self.members.push(Member::new(name, flags, role));
-        self.history.members.push(MemberName(name.to_owned()));
+        self.note_host(member, Member::new(name, flags, role));
         Ok(())
+    }
+
+    /// Records the host that the world has just added.
+    pub(in crate::run) fn note_host(&mut self, index: MemberIndex, host: Member) {
+        assert_eq!(index.0, self.members.len(), "worlds number members in order");
+        self.history.members.push(MemberName(host.name.clone()));
+        self.members.push(host);
     }
 
     /// Chooses a value for each flag with several. Each draw has its own stream, named after the

@@ -13,6 +13,7 @@ use detsim::world::{
     World, WorldError, WorldEvent,
 };
 use detsim_guest::protocol::Event;
+use detsim_kernel::{HostId, Kernel};
 use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, Time};
 
 use super::WithApps;
@@ -61,18 +62,7 @@ impl<W: OnKernel> World for WithApps<W> {
     }
 
     fn advance(&mut self, until: Time) -> WorldEvent {
-        loop {
-            if let Some(event) = self.happened.pop_front().or_else(|| self.inner.take_event()) {
-                return event;
-            }
-            let Some((id, event)) = self.inner.kernel().next(detsim_kernel::Time(until.0)) else {
-                return WorldEvent::Reached;
-            };
-            match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
-                Some(host) => self.handle(host, event),
-                None => self.inner.dispatch(id, event),
-            }
-        }
+        self.advance_alone(until)
     }
 
     fn backups(&mut self) -> Option<&mut dyn Backups> {
@@ -85,6 +75,26 @@ impl<W: OnKernel> World for WithApps<W> {
 
     fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> {
         Some(self)
+    }
+}
+
+impl<W: OnKernel> OnKernel for WithApps<W> {
+    type Message = W::Message;
+    type Task = W::Task;
+
+    fn kernel(&mut self) -> &mut Kernel<W::Message, W::Task> {
+        self.inner.kernel()
+    }
+
+    fn dispatch(&mut self, id: HostId, event: detsim_kernel::Event<W::Message, W::Task>) {
+        match id.0.checked_sub(1).map(MemberIndex).filter(|it| self.apps.contains_key(it)) {
+            Some(host) => self.handle(host, event),
+            None => self.inner.dispatch(id, event),
+        }
+    }
+
+    fn take_event(&mut self) -> Option<WorldEvent> {
+        self.happened.pop_front().or_else(|| self.inner.take_event())
     }
 }
 

@@ -49,13 +49,7 @@ fn install() {
 
 /// Formats a caught panic's location and message.
 fn describe(payload: Box<dyn Any + Send>) -> String {
-    let message = match payload.downcast::<String>() {
-        Ok(message) => *message,
-        Err(payload) => match payload.downcast::<&'static str>() {
-            Ok(message) => (*message).to_owned(),
-            Err(_) => "a panic without a message".to_owned(),
-        },
-    };
+    let message = detsim_record::words::panic_message(&*payload);
     let location = LOCATION.take();
     format!("panicked at {location}: {message}")
 }

@@ -60,7 +60,11 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
 }
 
 /// Whether the world cannot tell which entry is an operation's.
-fn is_unattributed(history: &History, internals: &Internals, operation: &Operation) -> bool {
+pub(in crate::check) fn is_unattributed(
+    history: &History,
+    internals: &Internals,
+    operation: &Operation,
+) -> bool {
     internals.is_inferred || history.app_of(operation.client).is_some()
 }
 

@@ -13,9 +13,9 @@ use crate::world::{AppEvent, CallId};
 #[derive(Debug, Default)]
 pub struct AppCalls {
     open: BTreeMap<CallId, OpId>,
-    /// The clients that have no operation, by their index in `History::apps`. A client is
+    /// The clients that have no operation, by their host. A client is
     /// sequential, and is retired after an unknown outcome.
-    idle: BTreeMap<usize, BTreeSet<ClientId>>,
+    idle: BTreeMap<Option<MemberIndex>, BTreeSet<ClientId>>,
 }
 
 impl Runner<'_> {
@@ -44,8 +44,7 @@ impl Runner<'_> {
 
     /// A host starts a process, which knows nothing of what the last one was told.
     pub(in crate::run) fn retire_app_clients(&mut self, host: MemberIndex) {
-        let index = self.history.apps.iter().position(|app| app.host == Some(host));
-        index.iter().for_each(|index| _ = self.app_calls.idle.remove(index));
+        self.app_calls.idle.remove(&Some(host));
     }
 
     pub(in crate::run) fn app_event(
@@ -58,7 +57,7 @@ impl Runner<'_> {
         }
         let (index, now) = (self.app_index(host), self.world.now());
         let (history, AppCalls { open, idle }) = (&mut self.history, &mut self.app_calls);
-        let (app, idle) = (&mut history.apps[index], idle.entry(index).or_default());
+        let (app, idle) = (&mut history.apps[index], idle.entry(host).or_default());
         match event {
             AppEvent::Invoked(name, member, call) => {
                 let client = idle.pop_first().unwrap_or_else(|| self.traffic.new_client());

@@ -27,10 +27,8 @@ impl Runner<'_> {
     /// Makes the host of an application, whose program must exist.
     pub(super) fn add_app(&mut self, name: &str, settings: &Settings) -> Result<(), Stop> {
         let host = self.world.add_app(&MemberName(name.to_owned()))?;
-        assert_eq!(host.0, self.members.len(), "worlds number hosts in order");
         let app = Some(settings.clone());
-        self.members.push(Member { app, ..Member::new(name, Vec::new(), Role::Outside) });
-        self.history.members.push(MemberName(name.to_owned()));
+        self.note_host(host, Member { app, ..Member::new(name, Vec::new(), Role::Outside) });
         let index = self.app_index(Some(host));
         self.history.apps[index].line = self.line;
         Ok(self.world.check_flags(&launch(&*self.world, &self.members, host, &[], false))?)

@@ -207,7 +207,7 @@ impl Runner<'_> {
             words.push(match (member.is_up, member.exit.filter(|_| !member.is_up)) {
                 (true, _) if self.is_paused(index) => format!("{name} paused"),
                 (true, _) if member.is_app() => format!("{name} runs"),
-                (false, None) if member.is_app() && member.is_ended => {
+                (false, None) if member.is_ended => {
                     format!("{name} ended by `settle`, `converge` or `check`")
                 }
                 (true, _) if !status.ready => format!("{name} not ready, {leader}"),

@@ -57,7 +57,7 @@ pub(super) struct Log {
     entries: BTreeMap<OpId, u64>,
     /// The index of the last entry.
     pub last: u64,
-    pub is_inferred: bool,
+    is_inferred: bool,
 }
 
 /// The inputs, besides the list, that decide whether a change takes effect.

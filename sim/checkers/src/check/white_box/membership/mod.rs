@@ -24,6 +24,7 @@ use self::log::{Change, Configuration, Log, Rules};
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
+use crate::check::support::attribution::is_unattributed;
 use crate::check::support::describe::{self, identities};
 
 /// Replayed logs by cluster id.
@@ -56,7 +57,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         let Body::Members { added, members } = &reply.body else { continue };
         let Some(log) = logs.get(&reply.header.cluster_id) else { continue };
         judged += 1;
-        let is_unlinked = log.is_inferred || history.app_of(operation.client).is_some();
+        let is_unlinked = is_unattributed(history, internals, operation);
         listed((log, is_unlinked), operation, (*added, members), &mut report);
     }
     report.checked(rules::MEMBER_LISTS, judged, "member lists checked against the log");

@@ -7,6 +7,7 @@ use detsim_record::{
     Blob, Body, Call, KeyValue, Outcome, Range, RangeReply, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
+use super::avoid::ANCHOR;
 use crate::model::Refusal;
 use crate::seed::{Draw, Stream};
 
@@ -110,8 +111,24 @@ impl Observed {
         if range.range_end.is_empty() && reply.kvs.is_empty() {
             self.kvs.remove(&range.key);
         }
-        for kv in &reply.kvs {
+        // A key that is known may be deleted, or attached to a lease.
+        for kv in reply.kvs.iter().filter(|kv| *kv.key.0 != *ANCHOR.as_bytes()) {
             self.kvs.insert(kv.key.clone(), kv.clone());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_of_all_keys_does_not_make_the_anchor_a_target() {
+        let keys = [ANCHOR, "m0"].map(Blob::text);
+        let kvs = keys.iter().map(|key| KeyValue { key: key.clone(), ..KeyValue::default() });
+        let mut observed = Observed::default();
+        observed
+            .range(&Range::default(), &RangeReply { kvs: kvs.collect(), more: false, count: 2 });
+        assert_eq!(keys.map(|key| observed.get(&key).is_some()), [false, true]);
     }
 }

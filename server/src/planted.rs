@@ -56,6 +56,12 @@ defects! {
     SnapOrder "snap.order";
     /// B23: the log before a received snapshot is purged before the snapshot record is durable.
     WalReleaseBeforeSync "wal.release_before_sync";
+    /// The temporary file of a snapshot transfer that broke off is kept.
+    SnapTmpKept "snap.tmp_kept";
+    /// A contender wins when its predecessor leaves, though there may be an older one.
+    LockSkipsOlder "lock.skips_older";
+    /// Observers are told of a new leader, but not of what it proclaims.
+    ElectionProclaimUnseen "election.proclaim_unseen";
     /// B26: the temporary file of an interrupted snapshot transfer is used as the database.
     SnapTmpUsed "snap.tmp_used";
     /// B25: the consistent index covers an alarm request that is not in the log yet.

@@ -210,6 +210,7 @@ impl Measured {
             call,
             completed: Time::NEVER,
             outcome: None,
+            login: None,
         });
     }
 

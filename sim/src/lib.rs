@@ -40,6 +40,7 @@ pub mod convert;
 pub mod disk;
 pub mod hosts;
 pub mod loop_world;
+pub mod requests;
 
 pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_checkers::{check, import, model, objects};

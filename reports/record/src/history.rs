@@ -72,6 +72,10 @@ pub struct Operation {
     pub completed: Time,
     /// The outcome; `None` while pending, which counts as unknown.
     pub outcome: Option<Outcome>,
+    /// The login whose token it presents, if its client logs in by itself; such a login names
+    /// itself. All other clients share the latest login of the script.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub login: Option<OpId>,
 }
 
 /// A message that a watch received.
@@ -148,6 +152,8 @@ pub struct Settings {
     pub compaction_batch_limit: u64,
     /// The longest `--compaction-sleep-interval` of any member.
     pub compaction_sleep_ms: u64,
+    /// The shortest `--auth-token-ttl` of any member.
+    pub auth_token_ttl_s: u64,
 }
 
 impl Default for Settings {
@@ -162,6 +168,7 @@ impl Default for Settings {
             max_request_bytes: 1536 << 10,
             compaction_batch_limit: 1_000,
             compaction_sleep_ms: 10,
+            auth_token_ttl_s: 300,
         }
     }
 }

@@ -356,6 +356,69 @@ pub struct ResourceSample {
     /// The quota, if there is one.
     #[serde(default)]
     pub quota_bytes: Option<u64>,
+    /// What it holds for transfers and defragmentations.
+    #[serde(default)]
+    pub held: Held,
+    /// How often it has taken some rare paths.
+    #[serde(default)]
+    pub paths: RarePaths,
+}
+
+/// What a process needs only while a database is transferred or copied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// Pinned states of its database, but for those that raft has not decided to send yet.
+    pub pins: u64,
+    /// Databases that are being received.
+    pub receipts: u64,
+    /// Files in its `snap` directory that are neither a database nor a snapshot.
+    pub temporary_files: u64,
+}
+
+/// Counts since a process started, for the goals of sweeps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RarePaths {
+    /// How often a round of reads has waited for more readers.
+    pub lingered: u64,
+    /// Acknowledgements of appends that were posted, for lack of a stream.
+    pub posted_acknowledgements: u64,
+    /// Databases whose transfer to this process broke off.
+    pub abandoned_transfers: u64,
+}
+
+/// How much history automatic compaction keeps.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retention {
+    /// It is off.
+    #[default]
+    All,
+    /// So many milliseconds.
+    Period(u64),
+    /// So many revisions.
+    Revisions(i64),
+}
+
+/// The flags of a process whose promises the checker `flags` holds it to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessFlags {
+    /// When the process started.
+    pub at: Time,
+    /// The member's index.
+    pub member: MemberIndex,
+    /// `--auto-compaction-mode` and `--auto-compaction-retention`.
+    pub retention: Retention,
+    /// `--snapshot-count`.
+    pub snapshot_count: u64,
+    /// `--pre-vote`.
+    pub pre_vote: bool,
+    /// `--strict-reconfig-check`.
+    pub strict_reconfig_check: bool,
+    /// `--max-request-bytes`.
+    pub max_request_bytes: u64,
+    /// `--watch-progress-notify-interval`.
+    pub progress_interval_ms: u64,
+    /// `--auth-token-ttl`, unless tokens are signed.
+    pub token_ttl_ms: Option<u64>,
 }
 
 /// What a member has answered to a Status call that is not in the history.
@@ -395,6 +458,9 @@ pub struct Internals {
     /// Resource samples, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub measured: Vec<ResourceSample>,
+    /// The flags of each process, in the order of their starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flags: Vec<ProcessFlags>,
     /// Repairs of torn logs, in order.
     #[serde(default)]
     pub repairs: Vec<Repair>,

@@ -47,6 +47,7 @@ impl History {
             call,
             completed: Time::NEVER,
             outcome: None,
+            login: None,
         });
         self.reach(at);
         id

@@ -177,6 +177,10 @@ fn auth(requested: &AuthCall) -> String {
         AuthCall::RoleRevoke { role, key, range_end } => {
             format!("revoke from {role} {}", span(key, range_end))
         }
+        AuthCall::UserGet { user } => format!("get the roles of {user}"),
+        AuthCall::UserList => "list users".to_owned(),
+        AuthCall::RoleGet { role } => format!("get role {role}"),
+        AuthCall::RoleList => "list roles".to_owned(),
     }
 }
 
@@ -331,6 +335,13 @@ pub fn body(body: &Body) -> String {
         }
         Body::Acquired { key, .. } => format!("acquired as {}", blob(key)),
         Body::Leader(kv) => format!("{} = {}", blob(&kv.key), blob(&kv.value)),
+        Body::Observed(all) => {
+            listed(all, |it| format!("{} = {}", blob(&it.kv.key), blob(&it.kv.value)))
+        }
+        Body::Names(names) => listed(names, String::clone),
+        Body::Permissions(all) => {
+            listed(all, |it| format!("{} {}", it.right.word(), span(&it.key, &it.range_end)))
+        }
         Body::WatchClosed => "closed".to_owned(),
         Body::Alarms(alarms) if alarms.is_empty() => "no alarm".to_owned(),
         Body::Alarms(alarms) => listed(alarms, alarm),
@@ -528,6 +539,7 @@ mod tests {
                 call,
                 completed: at,
                 outcome: end,
+                login: None,
             })
         };
         let saw = |kvs: Vec<KeyValue>| {

@@ -106,6 +106,7 @@ mod tests {
             call: Call::Status,
             completed: Time(to),
             outcome: (to > 0).then(|| Outcome::Fail(String::new())),
+            login: None,
         }
     }
 

@@ -49,6 +49,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "allocator",
             "disk",
             "convert",
+            "requests",
             "backup",
             "client",
             "hosts",

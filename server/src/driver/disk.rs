@@ -347,6 +347,11 @@ impl DiskQueue {
         self.database.push_back(job);
     }
 
+    /// White box: how many states are pinned, and how many databases are being received.
+    pub fn transfers(&self) -> (usize, usize) {
+        (self.held.len(), self.arriving.len())
+    }
+
     /// Queues a task on the whole database.
     pub fn work(&mut self, id: DatabaseTaskId, task: DatabaseTask) {
         self.database.push_back(DatabaseJob::Whole(id, task));

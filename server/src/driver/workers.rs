@@ -63,6 +63,12 @@ impl DatabaseWorker {
         self.backend.size()
     }
 
+    /// White box: as `DiskQueue::transfers`, for the jobs that have run.
+    pub fn transfers(&self) -> (usize, usize) {
+        let (pins, arriving) = self.backend.transfers();
+        (pins.max(self.exports.len()).max(self.sent.len()), arriving)
+    }
+
     /// Takes the lines logged since the last call.
     pub fn take_lines(&mut self) -> Vec<LogLine> {
         let mut lines = self.backend.take_lines();

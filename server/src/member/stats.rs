@@ -24,6 +24,10 @@ pub struct MemberStats {
     pub snapshot: u64,
     /// How many times the database has been pinned.
     pub holds: u64,
+    /// Pinned states that raft has not decided to send yet.
+    pub offers: u64,
+    /// How often a round of reads has waited for more readers.
+    pub lingered: u64,
     /// Whether log compaction is suspended for a peer.
     pub is_log_held: bool,
     /// Open watch streams.
@@ -68,6 +72,8 @@ impl Member {
             covered: keeps.then(|| running.persistence.durable_index()),
             snapshot,
             holds,
+            offers: running.snapshots.offers() as u64,
+            lingered: running.waiting.reads.lingered,
             is_log_held,
             streams: counts.streams as u64,
             watchers: counts.watchers as u64,

@@ -416,8 +416,17 @@ pub trait Clients {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration);
     /// Closes a watch.
     fn close(&mut self, op: OpId);
-    /// Makes all clients authenticate with this token from now on.
-    fn log_in(&mut self, token: &str);
+    /// Makes clients authenticate with this token.
+    fn log_in(&mut self, token: &str, scope: LoginScope);
+}
+
+/// Who presents a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginScope {
+    /// All clients, from now on.
+    All,
+    /// Only the operation that is invoked next.
+    NextOperation,
 }
 
 /// Saved snapshots, and the tools that work on a member's files while it is down.

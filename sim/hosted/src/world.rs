@@ -11,8 +11,8 @@ use detsim::language::Script;
 use detsim::loop_world::{self, LoopWorld};
 use detsim::record::{Call, Evidence, Finding, MemberIndex, MemberName, OpId, Severity, Time};
 use detsim::world::{
-    Backups, Clients, Faults, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
-    WorldError, WorldEvent, host_address,
+    Backups, Clients, Faults, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation,
+    World, WorldError, WorldEvent, host_address,
 };
 use detsim_kernel::net::SocketId;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -231,7 +231,7 @@ impl<S: Simulator> Clients for HostedWorld<S> {
         self.inner.close(op);
     }
 
-    fn log_in(&mut self, token: &str) {
-        self.inner.log_in(token);
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.inner.log_in(token, scope);
     }
 }

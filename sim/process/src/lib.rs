@@ -32,12 +32,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use detcd::member::io::Credentials;
 use detsim::capability::{Capabilities, Capability};
 use detsim::client;
 use detsim::world::{
-    Backups, Clients, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World, WorldError,
-    WorldEvent,
+    Backups, Clients, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation, World,
+    WorldError, WorldEvent,
 };
 use detsim_record::{
     Call, Evidence, MemberIndex, MemberName, NemesisEvent, OpId, PerMember, Time, file_stem,
@@ -485,8 +484,8 @@ impl Clients for ProcessWorld {
         self.clients.close_watch(&mut self.sockets, op);
     }
 
-    fn log_in(&mut self, token: &str) {
-        self.clients.credentials = Credentials::Token(token.to_owned().into());
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.clients.log_in(token, scope);
     }
 }
 

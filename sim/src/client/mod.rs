@@ -17,14 +17,16 @@ use std::time::Duration;
 use detcd::api::{ApiError, CallError, Request, Response};
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
-use detsim_record::{Call, OpId, Outcome, Time, WatchMessage};
+use detsim_record::{
+    Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
+};
 
 pub use self::frame::{ClientFrame, ServerFrame};
 use self::pool::Pool;
 pub use self::pool::{ConnectionId, Sockets};
 use self::watches::{WatchState, WatchStream};
 use crate::convert::{self, Shape};
-use crate::world::WorldEvent;
+use crate::world::{LoginScope, WorldEvent};
 
 /// How clients use their connections.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +75,8 @@ enum Awaited {
     /// The end of a streamed range, whose chunks so far are merged.
     Range(Option<Box<pb::RangeResponse>>),
     Watch(Box<WatchState>),
+    /// Its timeout, until which it observes an election: the last header, and all responses.
+    Timeout(Header, Vec<Observation>),
 }
 
 #[derive(Debug)]
@@ -84,6 +88,8 @@ struct Pending {
     /// Its request, until its connection is ready.
     unsent: Option<Shape>,
     awaited: Awaited,
+    /// What it presents in place of the shared credentials.
+    credentials: Option<Credentials>,
 }
 
 /// An RPC, named after the operation that began it.
@@ -111,6 +117,8 @@ enum Timer {
 pub struct Clients {
     /// What all clients present from now on.
     pub credentials: Credentials,
+    /// What the next operation presents instead.
+    own_credentials: Option<Credentials>,
     /// What has happened, for the host to take.
     pub events: VecDeque<ClientEvent>,
     settings: Settings,
@@ -183,6 +191,7 @@ impl Clients {
     pub fn new(settings: Settings) -> Clients {
         Clients {
             credentials: Credentials::None,
+            own_credentials: None,
             events: VecDeque::new(),
             pool: Pool::new(settings.calls_per_connection),
             settings,
@@ -190,6 +199,15 @@ impl Clients {
             calls: BTreeMap::new(),
             joinable: BTreeMap::new(),
             timers: BinaryHeap::new(),
+        }
+    }
+
+    /// Presents a token from now on.
+    pub fn log_in(&mut self, token: &str, scope: LoginScope) {
+        let credentials = Credentials::Token(token.to_owned().into());
+        match scope {
+            LoginScope::All => self.credentials = credentials,
+            LoginScope::NextOperation => self.own_credentials = Some(credentials),
         }
     }
 
@@ -208,10 +226,14 @@ impl Clients {
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
             Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
             Call::Range(range) if range.streamed => (op, Awaited::Range(None)),
+            Call::Concurrency(it) if matches!(**it, ConcurrencyCall::Observe { .. }) => {
+                (op, Awaited::Timeout(Header::default(), Vec::new()))
+            }
             _ => (op, Awaited::Reply),
         };
         let connection = self.open_call(sockets, call, endpoint).connection;
-        let pending = Pending { call, is_read: request.is_read(), unsent: Some(shape), awaited };
+        let (is_read, credentials) = (request.is_read(), self.own_credentials.take());
+        let pending = Pending { call, is_read, unsent: Some(shape), awaited, credentials };
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((sockets.now().after(timeout), op, Timer::Timeout)));
         if self.pool.is_ready(connection) {
@@ -246,7 +268,7 @@ impl Clients {
                 // cluster may never reach.
                 let is_login =
                     matches!(&shape, Shape::Unary(it) if matches!(**it, Request::Authenticate(_)));
-                let credentials = match &self.credentials {
+                let credentials = match pending.credentials.as_ref().unwrap_or(&self.credentials) {
                     Credentials::Token(_) if is_login => Credentials::None,
                     credentials => credentials.clone(),
                 };
@@ -322,13 +344,16 @@ impl Clients {
 
     fn time_out(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = &self.pending[&op];
-        let outcome = pending.unanswered(match (&pending.awaited, &pending.unsent) {
+        let outcome = match (&pending.awaited, &pending.unsent) {
             (Awaited::Watch(watch), _) if watch.is_created => return,
-            (_, None) => "context deadline exceeded",
-            (_, Some(_)) => {
-                "context deadline exceeded while waiting for connections to become ready"
+            (Awaited::Timeout(header, all), _) if !all.is_empty() => {
+                Outcome::Ok(Reply { header: *header, body: Body::Observed(all.clone()) })
             }
-        });
+            (_, None) => pending.unanswered("context deadline exceeded"),
+            (_, Some(_)) => pending.unanswered(
+                "context deadline exceeded while waiting for connections to become ready",
+            ),
+        };
         self.cancel(sockets, op);
         self.complete(sockets, op, outcome);
     }
@@ -361,6 +386,12 @@ impl Clients {
             }
             (StreamItem::Range(chunk), Some(Awaited::Range(all))) => {
                 merge_chunk(all, chunk);
+                self.consumed(sockets, name, bytes);
+            }
+            (StreamItem::Observe(response), Some(Awaited::Timeout(header, all))) => {
+                *header = convert::header(response.header);
+                let kv = response.kv.map(convert::key_value).unwrap_or_default();
+                all.push(Observation { at: sockets.now(), revision: header.revision, kv });
                 self.consumed(sockets, name, bytes);
             }
             (item, awaited) => assert!(awaited.is_none(), "{item:?} does not answer {awaited:?}"),

@@ -1,14 +1,14 @@
 //! Converts etcd requests to calls.
 
 use detcd::api::{AuthRequest, Request};
-use detcd::proto::authpb::permission::Type;
 use detcd::proto::{etcdserverpb as pb, v3electionpb};
 use detsim_record::{
     AlarmEntry, AuthCall, Blob, Call, Compare, ConcurrencyCall, Contender, DeleteRange,
-    DowngradeAction, Operator, Put, Range, Right, SortOrder, SortTarget, Target, Txn, TxnOp, Watch,
+    DowngradeAction, Operator, Permission, Put, Range, SortOrder, SortTarget, Target, Txn, TxnOp,
+    Watch,
 };
 
-use super::reply::alarm;
+use super::reply::{alarm, permission};
 
 /// A request may change the cluster's state, and no [`Call`] stands for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -105,23 +105,17 @@ fn auth_call(request: AuthRequest) -> Option<AuthCall> {
         AuthRequest::RoleAdd(it) => AuthCall::RoleAdd { role: it.name },
         AuthRequest::RoleDelete(it) => AuthCall::RoleDelete { role: it.role },
         AuthRequest::RoleGrantPermission(it) => {
-            let granted = it.perm?;
-            let right = match granted.perm_type() {
-                Type::Read => Right::Read,
-                Type::Write => Right::Write,
-                Type::Readwrite => Right::ReadWrite,
-            };
-            let (key, range_end) = (Blob(granted.key.into()), Blob(granted.range_end.into()));
+            let Permission { key, range_end, right } = permission(it.perm?);
             AuthCall::RoleGrant { role: it.name, right, key, range_end }
         }
         AuthRequest::RoleRevokePermission(it) => {
             let (key, range_end) = (Blob(it.key.into()), Blob(it.range_end.into()));
             AuthCall::RoleRevoke { role: it.role, key, range_end }
         }
-        AuthRequest::UserGet(_)
-        | AuthRequest::UserList(_)
-        | AuthRequest::RoleGet(_)
-        | AuthRequest::RoleList(_) => return None,
+        AuthRequest::UserGet(it) => AuthCall::UserGet { user: it.name },
+        AuthRequest::UserList(_) => AuthCall::UserList,
+        AuthRequest::RoleGet(it) => AuthCall::RoleGet { role: it.role },
+        AuthRequest::RoleList(_) => AuthCall::RoleList,
     })
 }
 

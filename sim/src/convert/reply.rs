@@ -1,10 +1,10 @@
 //! Converts responses and watch messages to their form in the history.
 
 use detcd::api::{AuthResponse, Response};
-use detcd::proto::{etcdserverpb as pb, mvccpb};
+use detcd::proto::{authpb, etcdserverpb as pb, mvccpb};
 use detsim_record::{
-    Alarm, AlarmEntry, Blob, Body, Event, Header, KeyValue, MemberEntry, RangeReply, Reply,
-    TxnOpReply, TxnReply, WatchMessage,
+    Alarm, AlarmEntry, Blob, Body, Event, Header, KeyValue, MemberEntry, Permission, RangeReply,
+    Reply, Right, TxnOpReply, TxnReply, WatchMessage,
 };
 
 /// Converts a unary response. `None` for a response to a request that no `Call` makes.
@@ -85,8 +85,21 @@ fn auth(response: AuthResponse) -> Body {
         AuthResponse::Status(r) => {
             Body::AuthStatus { is_enabled: r.enabled, revision: r.auth_revision }
         }
-        _ => Body::Auth,
+        AuthResponse::UserGet(r) => Body::Names(r.roles),
+        AuthResponse::UserList(r) => Body::Names(r.users),
+        AuthResponse::RoleList(r) => Body::Names(r.roles),
+        AuthResponse::RoleGet(r) => Body::Permissions(r.perm.into_iter().map(permission).collect()),
+        AuthResponse::Done(_) => Body::Auth,
     }
+}
+
+pub(super) fn permission(granted: authpb::Permission) -> Permission {
+    let right = match granted.perm_type() {
+        authpb::permission::Type::Read => Right::Read,
+        authpb::permission::Type::Write => Right::Write,
+        authpb::permission::Type::Readwrite => Right::ReadWrite,
+    };
+    Permission { key: Blob(granted.key.into()), range_end: Blob(granted.range_end.into()), right }
 }
 
 /// Converts a list of active alarms.

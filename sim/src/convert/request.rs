@@ -72,7 +72,7 @@ pub fn shape(call: &Call) -> Shape {
             Request::Authenticate(pb::AuthenticateRequest { name, password })
         }
         Call::Auth(requested) => Request::Auth(Box::new(auth_request(requested))),
-        Call::Concurrency(requested) => concurrency_request(requested),
+        Call::Concurrency(requested) => return concurrency_request(requested),
         Call::Foreign { what } => panic!("`{what}` is not an etcd request"),
         Call::Snapshot { .. } => {
             let message = StreamMessage::Snapshot(pb::SnapshotRequest {});
@@ -90,14 +90,14 @@ pub fn shape(call: &Call) -> Shape {
     Shape::Unary(Box::new(request))
 }
 
-fn concurrency_request(requested: &ConcurrencyCall) -> Request {
+fn concurrency_request(requested: &ConcurrencyCall) -> Shape {
     let name = requested.name().0.to_bytes();
     let value = requested.value().map(|value| value.0.to_bytes()).unwrap_or_default();
     let leader = |it: &Contender, rev: i64| {
         let (name, key, lease) = (it.name.0.to_bytes(), it.key().0.to_bytes(), it.lease);
         Some(v3electionpb::LeaderKey { name, key, rev, lease })
     };
-    match requested {
+    Shape::Unary(Box::new(match requested {
         ConcurrencyCall::Lock(it) => Request::Lock(v3lockpb::LockRequest { name, lease: it.lease }),
         ConcurrencyCall::Unlock(it) => {
             Request::Unlock(v3lockpb::UnlockRequest { key: it.key().0.to_bytes() })
@@ -114,7 +114,11 @@ fn concurrency_request(requested: &ConcurrencyCall) -> Request {
             Request::Resign(v3electionpb::ResignRequest { leader })
         }
         ConcurrencyCall::Leader { .. } => Request::Leader(v3electionpb::LeaderRequest { name }),
-    }
+        ConcurrencyCall::Observe { .. } => {
+            let message = StreamMessage::Observe(v3electionpb::LeaderRequest { name });
+            return Shape::Stream(StreamKind::Observe, Box::new(message));
+        }
+    }))
 }
 
 fn auth_request(requested: &AuthCall) -> AuthRequest {
@@ -145,6 +149,14 @@ fn auth_request(requested: &AuthCall) -> AuthRequest {
             let (name, role) = both(user, role);
             AuthRequest::UserRevokeRole(pb::AuthUserRevokeRoleRequest { name, role })
         }
+        AuthCall::UserGet { user } => {
+            AuthRequest::UserGet(pb::AuthUserGetRequest { name: user.clone() })
+        }
+        AuthCall::UserList => AuthRequest::UserList(pb::AuthUserListRequest {}),
+        AuthCall::RoleGet { role } => {
+            AuthRequest::RoleGet(pb::AuthRoleGetRequest { role: role.clone() })
+        }
+        AuthCall::RoleList => AuthRequest::RoleList(pb::AuthRoleListRequest {}),
         AuthCall::RoleAdd { role } => {
             AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name: role.clone() })
         }

@@ -7,6 +7,7 @@ mod wal;
 
 use std::io;
 use std::ops::{Deref, Range};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use detcd::storage::disk::{Disk, File, Mapped, Path};
@@ -32,7 +33,16 @@ pub struct Damage {
 /// A handle to a simulated disk; clones share the disk. As a `Disk`, it is valid only for the
 /// current process: after a kill or power loss, the next process needs a new handle from `mount`.
 #[derive(Clone, Debug)]
-pub struct VirtualDisk(pub kernel::Disk);
+pub struct VirtualDisk(pub kernel::Disk, pub Maps);
+
+/// Which files can be mapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maps {
+    /// Only databases that were restored from an imported snapshot. Others are read page by page.
+    Imported,
+    /// All, as by the operating system.
+    All,
+}
 
 impl Deref for VirtualDisk {
     type Target = kernel::Disk;
@@ -45,19 +55,19 @@ impl Deref for VirtualDisk {
 impl VirtualDisk {
     /// An empty disk.
     pub fn new(times: DiskTimes, rng: Stream) -> VirtualDisk {
-        VirtualDisk(kernel::Disk::new(times, rng))
+        VirtualDisk(kernel::Disk::new(times, rng), Maps::Imported)
     }
 
     /// A handle for a new process.
     #[must_use]
     pub fn mount(&self) -> VirtualDisk {
-        VirtualDisk(self.0.mount())
+        VirtualDisk(self.0.mount(), self.1)
     }
 
     /// An independent copy of the disk, whose faults are drawn from `seed`.
     #[must_use]
     pub fn fork(&self, seed: u64) -> VirtualDisk {
-        VirtualDisk(self.0.fork(seed))
+        VirtualDisk(self.0.fork(seed), self.1)
     }
 
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
@@ -90,11 +100,11 @@ fn join(dir: &Path, name: &str) -> String {
 
 impl Disk for VirtualDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(VirtualFile(self.0.open(path)?)))
+        Ok(Box::new(VirtualFile(self.0.open(path)?, self.1, None)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(VirtualFile(self.0.create(path)?)))
+        Ok(Box::new(VirtualFile(self.0.create(path)?, self.1, None)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -122,8 +132,9 @@ impl Disk for VirtualDisk {
     }
 }
 
+/// A file. Its last field lives for as long as its mapping may share pages.
 #[derive(Debug)]
-struct VirtualFile(kernel::File);
+struct VirtualFile(kernel::File, Maps, Option<Arc<()>>);
 
 impl File for VirtualFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -131,6 +142,7 @@ impl File for VirtualFile {
     }
 
     fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.2 = None;
         self.0.write_at(offset, data)
     }
 
@@ -139,6 +151,7 @@ impl File for VirtualFile {
     }
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
+        self.2 = None;
         self.0.set_len(len)
     }
 
@@ -151,15 +164,25 @@ impl File for VirtualFile {
     }
 
     fn map(&mut self, len: u64) -> Option<Box<dyn Mapped>> {
-        Some(Box::new(Mapping(self.0.map(len)?)))
+        (self.1 == Maps::All || self.0.shares_base()).then_some(())?;
+        let unchanged = Arc::downgrade(self.2.get_or_insert_default());
+        Some(Box::new(Mapping { pages: self.0.map(len)?, unchanged }))
     }
 }
 
 #[derive(Debug)]
-struct Mapping(kernel::Pages);
+struct Mapping {
+    pages: kernel::Pages,
+    unchanged: Weak<()>,
+}
 
 impl Mapped for Mapping {
     fn share(&self, range: Range<usize>) -> Bytes {
-        self.0.share(range)
+        // A real mapping would show the later write, and this copy would hide that.
+        assert!(
+            self.unchanged.strong_count() > 0,
+            "a page is shared before its file is written or closed"
+        );
+        self.pages.share(range)
     }
 }

@@ -45,7 +45,7 @@ use self::outside::Outside;
 use self::process::Process;
 use crate::capability::{Capabilities, Capability};
 use crate::client::{self, ClientFrame, Clients, ServerFrame};
-use crate::disk::{DiskTimes, VirtualDisk};
+use crate::disk::{DiskTimes, Maps, VirtualDisk};
 use crate::fault::{CrashPoint, LinkQuality, MessageClass};
 use crate::hosts::{CLIENTS, NEEDS_APPS, Step, host_of};
 use crate::language::Script;
@@ -84,6 +84,8 @@ pub struct Options {
     pub wal: WalSettings,
     /// The kind of database that members keep.
     pub database: DatabaseKind,
+    /// Which databases members map.
+    pub maps: Maps,
     /// Planted defects of the members; they need a build with the `planted` feature.
     pub planted: Planted,
 }
@@ -103,6 +105,7 @@ impl Options {
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
             database: DatabaseKind::None,
+            maps: Maps::Imported,
             planted: Planted::NONE,
         }
     }
@@ -200,7 +203,7 @@ impl Shared {
 
     /// A handle to a member's disk for its current process.
     fn disk(&self, index: MemberIndex) -> VirtualDisk {
-        VirtualDisk(self.kernel.disk(host_of(index)).mount())
+        VirtualDisk(self.kernel.disk(host_of(index)).mount(), self.options.maps)
     }
 
     /// The random seed of a member's current process.
@@ -263,6 +266,7 @@ fn with_wire(options: &crate::run::Options, seed: u64, wire: Wire) -> LoopWorld 
     settings.wire = wire;
     settings.wal.segment_bytes = options.wal_segment();
     settings.database = options.database();
+    settings.maps = if options.mmap() { Maps::All } else { Maps::Imported };
     settings.direct_follower_reads = options.direct_follower_reads();
     settings.thrifty_reads = options.thrifty_reads();
     match options.planted().map_or(Ok(Planted::NONE), str::parse) {

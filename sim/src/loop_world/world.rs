@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use detcd::member::io::Credentials;
 use detsim_kernel::{Event, HostId};
 use detsim_record::{Call, Evidence, Internals, MemberIndex, MemberName, OpId, PerMember, Time};
 
@@ -13,8 +12,8 @@ use crate::capability::Capabilities;
 use crate::hosts::OnKernel;
 use crate::seed::RandomSource;
 use crate::world::{
-    Backups, Clients, DiskState, Hosts, KnownDefect, Launch, MemberStatus, Simulation, World,
-    WorldError, WorldEvent,
+    Backups, Clients, DiskState, Hosts, KnownDefect, Launch, LoginScope, MemberStatus, Simulation,
+    World, WorldError, WorldEvent,
 };
 
 impl World for LoopWorld {
@@ -153,8 +152,8 @@ impl Clients for LoopWorld {
         self.with_clients(|clients, host| clients.close_watch(host, op));
     }
 
-    fn log_in(&mut self, token: &str) {
-        self.shared.clients.credentials = Credentials::Token(token.to_owned().into());
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.shared.clients.log_in(token, scope);
     }
 }
 

@@ -208,6 +208,7 @@ fn add(record: &mut RunRecord, member: usize, call: Call, invoked: Time, takes: 
         call,
         completed,
         outcome,
+        login: None,
     });
 }
 

@@ -3,8 +3,10 @@
 mod active_faults;
 mod exemptions;
 mod explorer;
+mod flags;
 mod hints;
 mod nemeses;
 mod registry;
 mod runs;
 mod shrinking;
+mod subjects;

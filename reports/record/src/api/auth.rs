@@ -20,10 +20,31 @@ pub enum AuthCall {
     RoleDelete { role: String },
     RoleGrant { role: String, right: Right, key: Blob, range_end: Blob },
     RoleRevoke { role: String, key: Blob, range_end: Blob },
+    UserGet { user: String },
+    UserList,
+    RoleGet { role: String },
+    RoleList,
+}
+
+impl AuthCall {
+    /// Whether it changes nothing.
+    pub const fn is_read(&self) -> bool {
+        use AuthCall::{RoleGet, RoleList, Status, UserGet, UserList};
+        matches!(self, Status | UserGet { .. } | UserList | RoleGet { .. } | RoleList)
+    }
+}
+
+/// What a role grants; fields as in etcd's `Permission`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub struct Permission {
+    pub key: Blob,
+    pub range_end: Blob,
+    pub right: Right,
 }
 
 /// What a role may do with keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Right {
     Read,

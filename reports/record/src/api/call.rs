@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::auth::AuthCall;
-use super::concurrency::ConcurrencyCall;
+use super::auth::{AuthCall, Permission};
+use super::concurrency::{ConcurrencyCall, Observation};
 use super::maintenance::{AlarmEntry, DowngradeAction};
 use crate::blob::Blob;
 
@@ -367,6 +367,10 @@ pub enum Body {
         is_enabled: bool,
         revision: u64,
     },
+    /// All users, all roles, or the roles of a user.
+    Names(Vec<String>),
+    /// What a role grants.
+    Permissions(Vec<Permission>),
     /// A lock is held, or an election is won, by this key.
     Acquired {
         key: Blob,
@@ -375,6 +379,8 @@ pub enum Body {
     },
     /// The key of an election's leader.
     Leader(Box<KeyValue>),
+    /// What an observer of an election was told until its timeout, in order; at least one thing.
+    Observed(Vec<Observation>),
     /// Any other response of the `Lock` and `Election` services: they have no payload.
     Concurrency,
     /// A watch ended after its messages.
@@ -463,7 +469,7 @@ impl Call {
             | Call::AlarmList
             | Call::Authenticate { .. }
             | Call::Snapshot { .. } => true,
-            Call::Auth(requested) => **requested == AuthCall::Status,
+            Call::Auth(requested) => requested.is_read(),
             Call::Concurrency(requested) => requested.contender().is_none(),
             Call::Txn(txn) => txn.is_read(),
             Call::Put(_)

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::call::KeyValue;
 use crate::blob::Blob;
+use crate::history::Time;
 
 /// A lease that contends for a lock or in an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +24,19 @@ impl Contender {
     }
 }
 
-/// A request, named as in etcd's API. `create_revision` is the leader key's `rev`.
+/// One response of `Election.Observe`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Observation {
+    /// When the client got it.
+    pub at: Time,
+    /// `header.revision`.
+    pub revision: i64,
+    /// The leader's key.
+    pub kv: KeyValue,
+}
+
+/// A request, named as in etcd's API. `create_revision` is the leader key's `rev`. `Observe` stays
+/// open until its client's timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum ConcurrencyCall {
@@ -32,6 +46,7 @@ pub enum ConcurrencyCall {
     Proclaim { contender: Contender, create_revision: i64, value: Blob },
     Resign { contender: Contender, create_revision: i64 },
     Leader { name: Blob },
+    Observe { name: Blob },
 }
 
 impl ConcurrencyCall {
@@ -44,10 +59,11 @@ impl ConcurrencyCall {
             ConcurrencyCall::Proclaim { .. } => "proclaim",
             ConcurrencyCall::Resign { .. } => "resign",
             ConcurrencyCall::Leader { .. } => "leader",
+            ConcurrencyCall::Observe { .. } => "observe",
         }
     }
 
-    /// The contender that makes the request; `None` for `Leader`.
+    /// The contender that makes the request; `None` for a read.
     pub const fn contender(&self) -> Option<&Contender> {
         match self {
             ConcurrencyCall::Lock(contender)
@@ -55,14 +71,14 @@ impl ConcurrencyCall {
             | ConcurrencyCall::Campaign { contender, .. }
             | ConcurrencyCall::Proclaim { contender, .. }
             | ConcurrencyCall::Resign { contender, .. } => Some(contender),
-            ConcurrencyCall::Leader { .. } => None,
+            ConcurrencyCall::Leader { .. } | ConcurrencyCall::Observe { .. } => None,
         }
     }
 
     /// The name of the lock or the election.
     pub fn name(&self) -> &Blob {
         match self {
-            ConcurrencyCall::Leader { name } => name,
+            ConcurrencyCall::Leader { name } | ConcurrencyCall::Observe { name } => name,
             other => &other.contender().expect("all others have one").name,
         }
     }

@@ -38,6 +38,8 @@ pub(in crate::member) struct Reads<W> {
     pub slow: u64,
     /// The number of rounds failed by a leader change.
     pub failed: u64,
+    /// How often a round has waited for more readers.
+    pub lingered: u64,
 }
 
 #[derive(Debug)]
@@ -84,6 +86,7 @@ impl<W> Reads<W> {
             defect,
             slow: 0,
             failed: 0,
+            lingered: 0,
         }
     }
 
@@ -107,6 +110,7 @@ impl<W> Reads<W> {
             return None;
         }
         if self.linger.as_mut().is_some_and(|linger| linger.holds(self.waiting.len(), now)) {
+            self.lingered += 1;
             return None;
         }
         self.round = Some(Round {

@@ -96,6 +96,11 @@ impl Snapshots {
         (self.saved, self.last_pin, self.holds_log(now))
     }
 
+    /// How many pins wait for raft to send their snapshot.
+    pub(in crate::member) fn offers(&self) -> usize {
+        self.pins.values().filter(|pin| !pin.is_sent).count()
+    }
+
     /// Whether log compaction is suspended for a peer.
     fn holds_log(&self, now: Monotonic) -> bool {
         !self.pins.is_empty() || self.hold_until.is_some_and(|until| now < until)

@@ -19,6 +19,7 @@ use crate::member::apply::Answer;
 use crate::member::auth::callers::Owner;
 use crate::member::io::{Credentials, Outputs};
 use crate::member::server::{ProposalWaiter, ReadWaiter};
+use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
 use crate::proto::{v3electionpb, v3lockpb};
@@ -348,7 +349,8 @@ impl Server {
         let before = self.state.store.range(&first_of(&contender.name, Some(contender.created)));
         let before = before.ok().and_then(|range| range.kvs.into_iter().next());
         let has_waited = contender.behind.is_some();
-        match before {
+        let skips = has_waited && self.config.defect().is(Defect::LockSkipsOlder);
+        match before.filter(|_| !skips) {
             Some(KeyValue { key, .. }) => {
                 contender.behind = Some(key.clone());
                 self.concurrency.waiting.insert((key, client));

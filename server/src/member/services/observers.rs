@@ -12,6 +12,7 @@ use crate::id::StreamId;
 use crate::member::Server;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::server::ReadWaiter;
+use crate::planted::Defect;
 use crate::proto::v3electionpb::LeaderResponse;
 use crate::time::Now;
 
@@ -106,13 +107,14 @@ impl Server {
         let Some(name) = &observer.name else { return };
         let Some(kv) = self.leader_of(name) else { return };
         let known = Some((kv.create_revision, kv.mod_revision));
-        if observer.reported == known {
+        let is_same = observer.reported.is_some_and(|(created, _)| created == kv.create_revision);
+        if observer.reported == known
+            || is_same && self.config.defect().is(Defect::ElectionProclaimUnseen)
+        {
             return;
         }
         // The token must be valid for each new leader.
-        if observer.reported.is_none_or(|(created, _)| created != kv.create_revision)
-            && let Some(credentials) = self.streams.credentials(id)
-        {
+        if !is_same && let Some(credentials) = self.streams.credentials(id) {
             self.logins.touch(credentials, &self.state.auth, now, out);
             if let Err(error) = self.may_observe(credentials, name) {
                 return self.observe_fail(id, error, out);

@@ -131,6 +131,11 @@ impl Backend {
         Ok(())
     }
 
+    /// How many states are pinned, and how many databases are being received.
+    pub fn transfers(&self) -> (usize, usize) {
+        (self.pins.len(), self.arriving.len())
+    }
+
     /// The current size of the database.
     pub fn size(&self) -> DatabaseSize {
         self.database.size()
@@ -247,7 +252,8 @@ impl Backend {
     ///
     /// If the partial file cannot be removed.
     pub fn abandon(&mut self, id: CallId) -> Result<(), Cause> {
-        self.arriving.remove(&id).map_or(Ok(()), |file| files::remove(&*self.disk, file.path()))
+        let file = self.arriving.remove(&id).filter(|_| !self.defect.is(Defect::SnapTmpKept));
+        file.map_or(Ok(()), |file| files::remove(&*self.disk, file.path()))
     }
 
     fn received(&mut self, index: u64, file: &NewFile) -> Result<DatabaseImage, Cause> {

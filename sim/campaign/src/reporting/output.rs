@@ -22,7 +22,7 @@ use crate::interrupt::Interrupt;
 use crate::library::{Loaded, shown};
 use crate::shrink::{AutoShrinkArgs, Workers};
 use crate::worlds::Choice;
-use detsim::swarm::requests;
+use detsim::requests;
 
 /// Maximum number of scenarios that get a row each by default.
 const ROWS_MAX: usize = 40;
@@ -287,7 +287,7 @@ impl Output {
 
 /// All requests by all outcomes.
 pub fn request_table() -> Table<'static> {
-    Table { requests: requests::KINDS.to_vec(), endings: requests::ENDINGS.to_vec() }
+    Table { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
 }
 
 /// The line printed as soon as a failure occurs.

@@ -37,9 +37,10 @@ use detsim::capability::Capability;
 use detsim::check::Checker;
 use detsim::language::Script;
 use detsim::language::value::{Value, ValueType, show_duration, show_percent};
+use detsim::requests;
 use detsim::seed::{Draw, Streams};
 use detsim::swarm::explorer::{Explorer, Trial};
-use detsim::swarm::{goals, requests};
+use detsim::swarm::goals;
 
 /// The name of all generated scenarios; the seed identifies each.
 pub const NAME: &str = detsim_reports::nights::GENERATED;

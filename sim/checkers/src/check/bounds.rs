@@ -5,7 +5,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use detsim_record::{Call, Command, ConcurrencyCall, History, Internals, Settings};
+use detsim_record::{
+    Call, Command, ConcurrencyCall, History, Internals, Retention, Settings, Time,
+};
 
 use super::support::steps::each_attempt;
 
@@ -40,6 +42,19 @@ const REWRITE_RATE: u64 = 100 << 20;
 const STREAM_WINDOW: u64 = 64 << 10;
 /// How many expired leases a leader revokes in a second (`leaseRevokeRate` of etcd's lessor).
 const REVOKE_RATE: u64 = 1_000;
+
+/// How often a leader compacts with `--auto-compaction-mode=revision`.
+const REVISION_COMPACTIONS_APART: Duration = Duration::from_secs(300);
+
+/// A client's timeout that outlasts the latest deadline of a request to a small database: its
+/// member has just found a leader, and has lost the proposal.
+pub fn patient_timeout(election: Duration) -> Duration {
+    let settings =
+        Settings { election_timeout_ms: election.as_millis() as u64, ..Settings::default() };
+    let bounds = Bounds { settings, database_bytes: 0, compacted_rows: 0, leases: 0 };
+    let latest = bounds.catch_up() + bounds.round() + bounds.lost_proposal() + TIMER_DELAY;
+    Duration::from_secs(latest.as_secs() + 1)
+}
 
 /// The most database space that a key and a value of `bytes` take. Pages are at least half full.
 pub(super) const fn row_bytes(bytes: usize) -> u64 {
@@ -149,6 +164,7 @@ impl Bounds {
             Call::Concurrency(requested) => match **requested {
                 // A contender waits for as long as another holds the lock or leads.
                 ConcurrencyCall::Lock(_) | ConcurrencyCall::Campaign { .. } => return None,
+                ConcurrencyCall::Observe { .. } => return None,
                 _ => Duration::ZERO,
             },
             // Compactions run one after another, and sleep after each full batch.
@@ -203,6 +219,23 @@ impl Bounds {
     /// proposes and commits the revocation.
     pub fn lease_removal(&self) -> Duration {
         Duration::from_secs(3 + self.leases / REVOKE_RATE)
+    }
+
+    /// How long a working leader may take to compact a revision, and how many newer ones there must
+    /// be. A period is sampled ten times, and passes once more until the next compaction.
+    pub fn compaction_lag(&self, retention: Retention) -> Option<(Duration, i64)> {
+        let (lag, kept) = match retention {
+            Retention::All => return None,
+            Retention::Period(ms) => (Duration::from_millis(ms) * 22 / 10, 0),
+            Retention::Revisions(kept) => (REVISION_COMPACTIONS_APART, kept),
+        };
+        // The revision is applied, an earlier compaction ends, and this one is committed.
+        Some((lag + self.round() * 3, kept))
+    }
+
+    /// Whether the run has lasted for as long as a token does.
+    pub fn may_have_expired_tokens(&self, at: Time) -> bool {
+        at.since(Time::ZERO).as_secs() >= self.settings.auth_token_ttl_s
     }
 
     /// Whether the encoded request may be larger than `--max-request-bytes`.

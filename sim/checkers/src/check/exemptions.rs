@@ -45,11 +45,25 @@ macro_rules! exemptions {
     };
 }
 
+/// The rules that are waived whenever a member cannot serve, and these.
+macro_rules! serving {
+    ($($rule:literal),*) => {
+        &["hangs", "compaction-missed", "snapshot-missed", "unsafe-change", "progress-missed",
+          "token-kept", "token-dropped", $($rule),*]
+    };
+}
+
 /// The rules that need a working leader.
-const LED: &[&str] = &["hangs", "cannot-grow", "no-successor"];
+const LED: &[&str] = serving!("cannot-grow", "no-successor");
 /// The same, and the rules that need a member's timers and responses to be on time.
-const TIMED: &[&str] =
-    &["hangs", "cannot-grow", "no-successor", "kept-without-leader", "needless-end"];
+const TIMED: &[&str] = serving!(
+    "cannot-grow",
+    "no-successor",
+    "kept-without-leader",
+    "needless-end",
+    "unobserved",
+    "compacted-early"
+);
 
 exemptions! {
     /// Raft is available only while a majority runs (Raft paper, section 2).
@@ -94,7 +108,7 @@ exemptions! {
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
     DeadConnection "dead-connection"
-        &["hangs", "unanswered", "undelivered", "progress-unanswered", "not-converged"],
+        serving!("unanswered", "undelivered", "progress-unanswered", "not-converged", "unobserved"),
         "a member lost power or dropped its connections, and its clients were not told",
         "the requests and watches that were open on that member",
         "at once: later requests use new connections";
@@ -110,13 +124,14 @@ exemptions! {
         "when a majority follows it again";
     /// A leader drops proposals while it transfers leadership (Ongaro's thesis, section 3.10), and
     /// a new leader renews all leases.
-    LeaderTransfer "leader-transfer" &["hangs", "no-successor", "not-serving", "expired-late"],
+    LeaderTransfer "leader-transfer" serving!("no-successor", "not-serving", "expired-late"),
         "a client asked for a leadership transfer",
         "the requests in flight and the leases of the whole cluster",
         "at once";
     /// Raft drops a configuration change while another is pending (Ongaro's thesis, section 4.1),
     /// and etcd waits for it as long as its client does. A change may also replace the leader.
-    MembershipChange "membership-change" &["hangs", "unanswered", "not-serving", "expired-late"],
+    MembershipChange "membership-change"
+        &["hangs", "unanswered", "not-serving", "expired-late", "unsafe-change"],
         "a client asked for a membership change",
         "other changes at that time, a change that may have been lost, and the deadlines of leases",
         "with its response";
@@ -140,7 +155,7 @@ exemptions! {
     /// The watches of a stream share its flow-control window (RFC 9113, section 5.2).
     SlowReader "slow-reader"
         &["undelivered", "progress-unanswered", "not-converged", "kept-without-leader",
-          "needless-end"],
+          "needless-end", "progress-missed"],
         "a client reads a watch at a limited rate",
         "when the responses of that watch and its stream arrive",
         "with the stream";
@@ -160,7 +175,7 @@ exemptions! {
         "the first attempt to revoke that lease",
         "one request timeout after the leader applied the change, or at a later client's entry";
     /// A request that timed out may take effect at any later time (etcd's API guarantees).
-    UnknownAuthChange "unknown-auth-change" &["not-allowed", "denied", "outdated"],
+    UnknownAuthChange "unknown-auth-change" &["not-allowed", "denied", "outdated", "wrong-reply"],
         "a change of users or roles has an unknown outcome",
         "the requests whose permission depends on that change",
         "when an acknowledged change makes it irrelevant";

@@ -38,7 +38,7 @@ use self::safety::{
 use self::support::concurrency::Expanded;
 use self::support::generations;
 use self::support::generations::Generation;
-use self::white_box::{membership, raft, replicas, resources};
+use self::white_box::{flags, membership, raft, replicas, resources};
 
 pub use exemptions::{Definition, Exemption};
 pub use health::Health;
@@ -195,10 +195,12 @@ impl Cluster {
             Checker::Anomalies => anomalies::check(history),
             Checker::SetFull => set_full::check(history),
             Checker::Headers => headers::check(own),
-            Checker::Authorization => authorization::check(history, health),
-            Checker::Locks => mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock),
+            Checker::Authorization => authorization::check(history, inside(internals), health),
+            Checker::Locks => {
+                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Lock, health)
+            }
             Checker::Elections => {
-                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election)
+                mutual_exclusion::check(history, mutual_exclusion::ContestKind::Election, health)
             }
             Checker::Informers => informers::check(history, timeline(), health),
             Checker::Replicas => replicas::check(history, inside(internals), health),
@@ -206,7 +208,8 @@ impl Cluster {
             Checker::Responsiveness => responsiveness::check(own, own_internals, health),
             Checker::Raft => raft::check(own, own_internals),
             Checker::Membership => membership::check(own, own_internals),
-            Checker::Resources => resources::check(own, inside(own_internals)),
+            Checker::Resources => resources::check(own, inside(own_internals), health),
+            Checker::Flags => flags::check(own, inside(own_internals), health),
             Checker::Restores | Checker::Process | Checker::App => return None,
         })
     }

@@ -86,6 +86,11 @@ pub(super) const RESOURCES: Rules = &[
     "lease-times-kept",
 ];
 pub(super) const FILES: Rules = &["purge-missed", "files-kept"];
+const FLAGS: &[Rules] = &[
+    &["compacted-early", "compaction-missed", "snapshot-missed", "catchup-cut"],
+    &["no-pre-vote", "too-large", "unsafe-change", "progress-missed"],
+    &["token-kept", "token-dropped"],
+];
 
 impl Checker {
     /// The rules that its findings can name.
@@ -113,9 +118,13 @@ impl Checker {
             Checker::Anomalies => &[DEPENDENCIES],
             Checker::SetFull => &[SET_READS],
             Checker::Headers => &[HEADERS, REVISIONS, KEY_VALUES],
-            Checker::Authorization => &[&["not-allowed", "logged-out", "denied", "outdated"]],
+            Checker::Authorization => {
+                &[&["not-allowed", "logged-out", "denied", "outdated", "wrong-reply"]]
+            }
             Checker::Locks => &[TOKENS, &["two-holders", "stale-fenced-write"]],
-            Checker::Elections => &[TOKENS, &["two-leaders", "stale-proclaim"]],
+            Checker::Elections => {
+                &[TOKENS, &["two-leaders", "stale-proclaim"], &["wrong-observation", "unobserved"]]
+            }
             Checker::Informers => &[
                 LISTS,
                 CACHE_EVENTS,
@@ -145,7 +154,10 @@ impl Checker {
                 &["applied-order", "log-matching", "ack-durable", "read-index", "promoted-unready"],
             ],
             Checker::Membership => &[MEMBER_LISTS, MEMBER_CONFIGURATIONS, &["ignored-change"]],
-            Checker::Resources => &[RESOURCES, FILES, &["log-kept", "quota-exceeded"]],
+            Checker::Resources => {
+                &[RESOURCES, FILES, &["log-kept", "quota-exceeded", "left-behind"]]
+            }
+            Checker::Flags => FLAGS,
             Checker::Restores => &[
                 &["stale-snapshot", "wrong-snapshot", "shared-cluster", "hash-changed"],
                 &["revision-decreased", "token-given-again", "watch-ahead-of-cluster"],

@@ -39,6 +39,7 @@ impl Script {
             call,
             completed: Time::NEVER,
             outcome: None,
+            login: None,
         });
         self.history.ended = self.history.ended.max(us(at));
         id

@@ -69,6 +69,8 @@ checkers! {
     Membership "membership";
     /// White box: members' resource use stays within bounds.
     Resources "resources";
+    /// White box: members do what their flags promise.
+    Flags "flags";
     /// Snapshots are complete, and revisions do not decrease across a restore.
     Restores "restores";
     /// No process panics, or exits without a cause.
@@ -80,8 +82,8 @@ checkers! {
 impl Checker {
     /// Whether it checks nothing without the members' internals.
     pub fn is_white_box(self) -> bool {
-        use Checker::{Log, Membership, Raft, Resources, Responsiveness};
-        matches!(self, Log | Responsiveness | Raft | Membership | Resources)
+        use Checker::{Flags, Log, Membership, Raft, Resources, Responsiveness};
+        matches!(self, Log | Responsiveness | Raft | Membership | Resources | Flags)
     }
 
     /// Whether the checker must know every write: those that a restored cluster has inherited, and

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use detsim::check::{Checker, Definition, Exemption};
 use detsim::language::flags::FLAGS;
+use detsim::language::promises::check_of;
 use detsim::language::statements::STATEMENTS;
 use detsim::language::value::{Entry, Parameter, ValueType};
 use detsim_campaign::folder::write;
@@ -29,7 +30,7 @@ pub enum ListTopic {
     Nemeses,
     /// Run options.
     Options,
-    /// Member flags, with examples.
+    /// Member flags, with examples, and what holds members to them.
     Flags,
     /// The available checkers, with their rules.
     Checkers,
@@ -50,8 +51,13 @@ pub(crate) fn list(what: ListTopic, world: Option<&str>, is_json: bool) -> Resul
         ListTopic::Options => list_parameters("", registry().vocabulary().options, is_json),
         ListTopic::Flags => {
             let example = |name: &str, value: &str| format!("{name}={value}");
-            let rows = FLAGS.iter().map(|(name, value, it)| (*name, example(name, value), *it));
-            list_examples(rows, is_json);
+            let meaning = |name, it| format!("{it}; {}", check_of(name).expect("all have one"));
+            let meanings = FLAGS.map(|(name, _, it)| meaning(name, it));
+            let rows = FLAGS.iter().zip(&meanings);
+            list_examples(
+                rows.map(|(it, meaning)| (it.0, example(it.0, it.1), &**meaning)),
+                is_json,
+            );
         }
         ListTopic::Checkers => {
             for checker in Checker::ALL {

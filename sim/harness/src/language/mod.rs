@@ -14,6 +14,7 @@ mod lexer;
 mod needs;
 mod parser;
 mod print;
+pub mod promises;
 pub mod statements;
 pub mod steps;
 pub mod value;

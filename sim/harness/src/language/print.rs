@@ -536,6 +536,10 @@ fn write_auth(f: &mut fmt::Formatter<'_>, requested: &AuthCall) -> fmt::Result {
         AuthCall::UserRevoke { user, role } => {
             write!(f, "user revoke {} {}", word(user), word(role))
         }
+        AuthCall::UserGet { user } => write!(f, "user get {}", word(user)),
+        AuthCall::UserList => f.write_str("user list"),
+        AuthCall::RoleGet { role } => write!(f, "role get {}", word(role)),
+        AuthCall::RoleList => f.write_str("role list"),
         AuthCall::RoleAdd { role } => write!(f, "role add {}", word(role)),
         AuthCall::RoleDelete { role } => write!(f, "role delete {}", word(role)),
         AuthCall::RoleGrant { role, right, key, range_end } => {

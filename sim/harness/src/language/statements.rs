@@ -17,7 +17,7 @@ const fn phrase(word: &'static str, example: &'static str, meaning: &'static str
 }
 
 /// All statements. Those from `put` on are client operations.
-pub const STATEMENTS: [StatementHelp; 76] = [
+pub const STATEMENTS: [StatementHelp; 77] = [
     phrase("needs", "needs virtual-time", "worlds without this capability skip the scenario"),
     phrase("seed", "seed 7", "the seed to run with; for plans"),
     phrase("from", "from 7.3s draw 5 of=network", "reseeds the run from that time on"),
@@ -100,6 +100,7 @@ pub const STATEMENTS: [StatementHelp; 76] = [
     phrase("proclaim", "proclaim e w lease=7", "changes the value of an election's leader"),
     phrase("resign", "resign e lease=7", "ends its leadership"),
     phrase("leader", "leader e; expect value=v", "reads the key of an election's leader"),
+    phrase("observe", "observe e timeout=2s", "follows an election's leaders until the timeout"),
     phrase("member-add", "member-add n4 learner", "adds a member to the cluster"),
     phrase("member-remove", "member-remove n3", "removes one"),
     phrase("member-update", "member-update n3 urls=http://10.0.0.9:2380", "changes its peer URLs"),
@@ -113,8 +114,12 @@ pub const STATEMENTS: [StatementHelp; 76] = [
     phrase("alarm-disarm", "alarm-disarm nospace n1", "disarms one"),
     phrase("defragment", "defragment via=n1", "defragments a member's database"),
     phrase("auth", "auth enable", "turns authentication on; `disable`, `status`"),
-    phrase("user", "user add anna password=word", "users: `delete`, `password`, `grant`, `revoke`"),
-    phrase("role", "role grant r write a to=b", "a role's permissions: `add`, `delete`, `revoke`"),
+    phrase(
+        "user",
+        "user add anna password=word",
+        "also `delete`, `password`, `grant`, `revoke`, `get`, `list`",
+    ),
+    phrase("role", "role grant r write a to=b", "also `add`, `delete`, `revoke`, `get`, `list`"),
     phrase("login", "login anna password=word", "all clients are this user from now on"),
     phrase("downgrade", "downgrade validate 3.5", "prepares the cluster for an older version"),
     phrase("save", "save monday via=n1", "saves a snapshot under a name"),

@@ -42,6 +42,7 @@ pub use script::{HINTS, budgets};
 
 /// What a nemesis of another crate is made of.
 pub mod nemesis {
+    pub(crate) use super::faults::nemesis::feasible;
     pub use super::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS, View};
 }
 

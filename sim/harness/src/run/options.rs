@@ -40,6 +40,13 @@ pub const OPTIONS: &[Parameter] = &[
         meaning: "client request timeout",
     },
     Parameter {
+        name: "patient-timeout",
+        kind: ValueType::Duration,
+        default: "",
+        meaning: "the timeout of a quarter of the workloads' clients, so that a request that hangs \
+                  is still awaited when its answer is due",
+    },
+    Parameter {
         name: "latency",
         kind: ValueType::Span,
         default: "100us..1ms",
@@ -73,6 +80,12 @@ pub const OPTIONS: &[Parameter] = &[
                   database whose rows the harness holds and whose commits are a small write and a \
                   sync; or one in etcd's own file format; one of several is drawn by the seed. \
                   Unless it is set, a script that needs a database gets one",
+    },
+    Parameter {
+        name: "mmap",
+        kind: ValueType::Switch,
+        default: "",
+        meaning: "members map a database of pages when they open it, as a detcd process does",
     },
     Parameter {
         name: "follower-reads",
@@ -226,6 +239,16 @@ impl Options {
     /// How long a client waits for an answer.
     pub fn client_timeout(&self) -> Duration {
         self.settings.duration("client-timeout").expect("it has a default")
+    }
+
+    /// How long a patient client waits, if there are any.
+    pub fn patient_timeout(&self) -> Option<Duration> {
+        self.settings.duration("patient-timeout")
+    }
+
+    /// Whether members map their databases.
+    pub fn mmap(&self) -> bool {
+        self.settings.get("mmap").is_some()
     }
 
     /// Message latency without faults.

@@ -161,7 +161,7 @@ impl<'w> Runner<'w> {
             streams,
             ends_at: options.until().map_or(Time::NEVER, |at| Time::ZERO.after(at)),
             branches: Vec::new(),
-            traffic: Traffic::new(options.client_timeout()),
+            traffic: Traffic::new(options.client_timeout(), options.patient_timeout()),
             app_calls: AppCalls::default(),
             prefixes: BTreeSet::new(),
             options,
@@ -532,7 +532,8 @@ impl<'w> Runner<'w> {
         self.begin_settling();
         self.stop_apps()?;
         // The world guarantees that every operation completes by its timeout.
-        let until = self.world.now().after(self.traffic.timeout() + Duration::from_secs(60));
+        let until =
+            self.world.now().after(self.traffic.longest_timeout() + Duration::from_secs(60));
         if !self.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
             return Err(Stop::Harness("operations outlive their timeouts".to_owned()));
         }

@@ -11,9 +11,9 @@ use detsim_record::{
     WatchMessage, Watched,
 };
 
-use crate::seed::{Stream, Streams};
+use crate::seed::{Draw, Stream, Streams};
 use crate::workload::{Clients, Workload};
-use crate::world::World;
+use crate::world::{LoginScope, World};
 
 /// The issuer of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +29,8 @@ enum Owner {
 /// The clients of a run.
 pub struct Traffic {
     timeout: Duration,
+    /// The timeout of the patient slots, if there are to be any.
+    patient_timeout: Option<Duration>,
     workloads: Vec<Active>,
     client_table: ClientTable,
     script: ClientId,
@@ -36,7 +38,7 @@ pub struct Traffic {
     login: Option<Login>,
 }
 
-/// The credentials that all clients use after a scripted `login`.
+/// The credentials that clients use after a scripted `login`, unless they log in by themselves.
 struct Login {
     user: String,
     password: String,
@@ -48,6 +50,9 @@ struct Login {
 
 /// The error for an invalid token. Clients then log in again, as etcd's own clients do.
 const LOGGED_OUT: &str = "invalid auth token";
+
+/// One slot in so many is patient.
+const PATIENT_ONE_IN: u64 = 4;
 
 struct Active {
     kind: String,
@@ -64,6 +69,9 @@ struct Slot {
     /// Whether an operation is in flight. A slot has at most one.
     is_busy: bool,
     watch: Option<OpId>,
+    timeout: Duration,
+    /// Its own last login that succeeded, and the token.
+    login: Option<(OpId, String)>,
 }
 
 /// What all clients share.
@@ -93,11 +101,12 @@ pub struct ClientContext<'a> {
 
 impl Traffic {
     /// No clients but the script's.
-    pub fn new(timeout: Duration) -> Traffic {
+    pub fn new(timeout: Duration, patient_timeout: Option<Duration>) -> Traffic {
         let mut client_table = ClientTable::default();
         let script = client_table.new_client();
         Traffic {
             timeout,
+            patient_timeout,
             workloads: Vec::new(),
             client_table,
             script,
@@ -115,12 +124,16 @@ impl Traffic {
         context: &mut ClientContext<'_>,
     ) {
         let index = self.workloads.len();
+        let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
         let slots = (0..workload.slots()).map(|slot| Slot {
             stream: streams.stream(&format!("workload/{index}/{name}/{slot}")),
             client: self.client_table.new_client(),
             timer: None,
             is_busy: false,
             watch: None,
+            timeout: (self.patient_timeout.filter(|_| patience.below(PATIENT_ONE_IN) == 0))
+                .unwrap_or(self.timeout),
+            login: None,
         });
         let slots = slots.collect();
         let kind = name.to_owned();
@@ -168,6 +181,11 @@ impl Traffic {
         self.timeout
     }
 
+    /// The longest timeout of any workload's client.
+    pub fn longest_timeout(&self) -> Duration {
+        self.timeout.max(self.patient_timeout.unwrap_or_default())
+    }
+
     /// When the next timer fires.
     pub fn next_timer(&self) -> Time {
         self.client_table.timers.first().map_or(Time::NEVER, |(at, ..)| *at)
@@ -204,7 +222,9 @@ impl Traffic {
         let outcome = record.outcome.as_ref().expect("it has ended");
         let owner = self.client_table.pending.remove(&record.id);
         let owner = owner.expect("an operation that ends was invoked");
-        self.note_login(record, outcome, context);
+        if record.login.is_none() {
+            self.note_login(record, outcome, context);
+        }
         let is_unknown = matches!(outcome, Outcome::Unknown(_));
         match owner {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
@@ -213,6 +233,9 @@ impl Traffic {
                 self.workloads[workload].is_answered |= matches!(outcome, Outcome::Ok(_));
                 let ended = &mut self.workloads[workload].slots[slot];
                 (ended.is_busy, ended.watch) = (false, None);
+                if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome {
+                    ended.login = Some((record.id, token.clone()));
+                }
                 if is_unknown {
                     ended.client = self.client_table.new_client();
                 }
@@ -223,7 +246,7 @@ impl Traffic {
         }
     }
 
-    /// Tracks the clients' credentials, and logs in again when their token is rejected.
+    /// Tracks the shared credentials, and logs in again when their token is rejected.
     fn note_login(
         &mut self,
         ended: &Operation,
@@ -235,7 +258,7 @@ impl Traffic {
             if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome
                 && is_newest
             {
-                context.world.log_in(token);
+                context.world.log_in(token, LoginScope::All);
                 let (user, password) = (user.clone(), password.clone());
                 self.login = Some(Login { user, password, is_asking: false, by: ended.id });
             } else if let Some(login) = &mut self.login {
@@ -278,6 +301,7 @@ impl Traffic {
             call,
             completed: at,
             outcome: Some(Outcome::Ok(Reply { header: Header::default(), body })),
+            login: None,
         });
     }
 
@@ -342,7 +366,6 @@ impl Traffic {
             slots,
             client_table: &mut self.client_table,
             context,
-            timeout: self.timeout,
             is_settling: self.is_settling,
         };
         what(workload.as_mut(), &mut session);
@@ -362,8 +385,8 @@ fn invoke(
     client_table.pending.insert(id, owner);
     let invoked = context.world.now();
     context.world.invoke(id, member, &call, timeout);
-    let (completed, outcome) = (Time::NEVER, None);
-    let operation = Operation { id, client, member, invoked, call, completed, outcome };
+    let (completed, outcome, login) = (Time::NEVER, None, None);
+    let operation = Operation { id, client, member, invoked, call, completed, outcome, login };
     context.history.operations.push(operation);
     id
 }
@@ -374,7 +397,6 @@ struct Session<'a, 'w> {
     slots: &'a mut Vec<Slot>,
     client_table: &'a mut ClientTable,
     context: &'a mut ClientContext<'w>,
-    timeout: Duration,
     is_settling: bool,
 }
 
@@ -399,8 +421,17 @@ impl Clients for Session<'_, '_> {
         let was_busy = std::mem::replace(&mut self.slots[slot].is_busy, true);
         assert!(!was_busy, "a slot does one operation at a time");
         let is_watch = matches!(call, Call::Watch(_));
-        let client = self.slots[slot].client;
-        let op = invoke(self.client_table, self.context, owner, client, member, call, self.timeout);
+        let Slot { client, timeout, ref login, .. } = self.slots[slot];
+        let login = match (&call, login) {
+            (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
+            (_, Some((login, token))) => {
+                self.context.world.log_in(token, LoginScope::NextOperation);
+                Some(*login)
+            }
+            (_, None) => None,
+        };
+        let op = invoke(self.client_table, self.context, owner, client, member, call, timeout);
+        self.context.history.operations[op.0 as usize].login = login;
         if is_watch {
             self.slots[slot].watch = Some(op);
         }

@@ -20,6 +20,8 @@ pub fn statements(record: &RunRecord, began: Time, lasts: Duration) -> Vec<State
         .iter()
         .filter(|it| it.invoked >= began && it.invoked < began.after(lasts));
     let written = during.filter_map(|operation| {
+        // A script has one login for all.
+        operation.login.is_none().then_some(())?;
         let via = &history.members.at(operation.member)?.0;
         let requested = Operation {
             request: request(&operation.call)?,

@@ -1,21 +1,34 @@
 //! Keeps a generated scenario to what its world and servers can do, so that no seed is skipped.
 
+use std::time::Duration;
+
 use super::profiles::ProfileLines;
-use super::{Swarm, lines};
+use super::{SPARE, Swarm, lines};
 use crate::capability::Capability;
 use crate::fault::CrashTrigger;
 use crate::language::ast::{Flag, Named, Statement};
 use crate::language::value::{Entry, Settings, Value};
 use crate::language::{CRASH_TRIGGERS, flags, statement_needs};
-use crate::run::{Options, VOCABULARY};
+use crate::run::{Options, VOCABULARY, nemesis};
 use crate::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use crate::world::Bypass;
 
 /// The options that say how simulated members are built.
-const OF_MEMBERS: [&str; 5] = ["database", "wire", "wal-segment", "follower-reads", "read-rounds"];
+const OF_MEMBERS: [&str; 6] =
+    ["database", "mmap", "wire", "wal-segment", "follower-reads", "read-rounds"];
 
 /// What makes members compare hashes that they compute on demand.
 const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck"];
+
+/// Where drawn nemeses act.
+pub(super) struct Stage<'a> {
+    /// The number of members.
+    pub members: usize,
+    /// Their flags.
+    pub flags: &'a [Flag],
+    /// How long each phase of faults lasts.
+    pub phase: Duration,
+}
 
 impl Swarm {
     fn has(&self, capability: Capability) -> bool {
@@ -79,11 +92,33 @@ impl Swarm {
         (is_avoided && compares).then(|| lines(&format!("put \"{ANCHOR}\" stays")).next())?
     }
 
-    fn fit_workload(&self, mut workload: Named) -> Named {
+    pub(super) fn fit_workload(&self, mut workload: Named) -> Named {
         if !self.has(Capability::RangeStream) {
             workload.settings.0.retain(|(name, _)| name != "streams");
         }
+        // Only the members' internals show for whom a service has written.
+        if !self.has(Capability::Internals) {
+            workload.settings.0.retain(|(name, _)| name != "service");
+        }
         workload
+    }
+
+    /// A nemesis that strikes in a phase of faults in this cluster, if there is such a variant.
+    pub(super) fn fit_stage(&self, nemesis: Named, stage: &Stage) -> Option<Named> {
+        let mut nemesis =
+            nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;
+        let entry = VOCABULARY.nemeses.iter().find(|it| it.name == nemesis.kind)?;
+        let (low, high) = nemesis.settings.with_defaults(entry.parameters).span("every")?;
+        if high > stage.phase {
+            let share = |time: Duration| {
+                Duration::from_millis(
+                    (time.as_millis() * stage.phase.as_millis() / high.as_millis() / 2) as u64,
+                )
+            };
+            nemesis.settings.0.retain(|(name, _)| name != "every");
+            nemesis.settings.0.push(("every".to_owned(), Value::Span(share(low), share(high))));
+        }
+        Some(nemesis)
     }
 
     /// A nemesis with only the choices that are possible. A power loss becomes a kill.

@@ -7,6 +7,7 @@
 //! To add one, add a line to `GOALS` and a function of the run's `Evidence`.
 
 mod evidence;
+mod subjects;
 #[cfg(test)]
 mod tests;
 
@@ -122,6 +123,98 @@ pub const GOALS: &[Goal] = &[
     goal("lease-outlived-leader", "a lease was renewed under two leaders", lease_outlived_leader),
     goal("stale-serializable-read", "a serializable read saw an old revision", stale_serializable),
     goal("write-race", "two clients wrote a key at the same time", write_race),
+    goal(
+        "transfer-abandoned",
+        "the transfer of a database broke off at its receiver",
+        subjects::transfer_abandoned,
+    )
+    .inside(),
+    goal("round-lingered", "a round of reads waited for more readers", subjects::round_lingered)
+        .inside(),
+    goal("posts-only", "a follower without streams kept up by posts", subjects::posts_only)
+        .inside(),
+    goal(
+        "append-window-full",
+        "a leader had as many appends in flight as it may",
+        subjects::window_full,
+    )
+    .inside(),
+    goal("member-replaced", "a member was added after one was removed", subjects::member_replaced),
+    goal(
+        "conf-changes-in-a-second",
+        "the voters changed twice within a second",
+        subjects::changes_in_a_second,
+    ),
+    goal("single-voter-left", "removals left one voter", subjects::single_voter_left).inside(),
+    goal(
+        "unsafe-change-refused",
+        "a membership change was refused for the quorum's sake",
+        subjects::unsafe_change_refused,
+    ),
+    goal(
+        "transfer-timed-out",
+        "a leadership transfer did not complete",
+        subjects::transfer_timed_out,
+    ),
+    goal(
+        "term-raised-alone",
+        "a candidate without pre-vote campaigned again",
+        subjects::term_raised_alone,
+    ),
+    goal("messages-reordered", "a raft message overtook another", subjects::messages_reordered)
+        .inside(),
+    goal(
+        "watched-across-snapshot",
+        "a member with open watches installed a snapshot",
+        subjects::watched_across_snapshot,
+    )
+    .inside(),
+    goal(
+        "lease-checkpointed",
+        "a leader logged the remaining TTL of leases",
+        subjects::lease_checkpointed,
+    )
+    .inside(),
+    goal("range-streamed", "a range was read in chunks", subjects::range_streamed)
+        .needing(&[Capability::RangeStream]),
+    goal("request-denied", "a request lacked permission", subjects::request_denied).inside(),
+    goal(
+        "request-outdated",
+        "users or roles changed while a request was in flight",
+        subjects::request_outdated,
+    )
+    .inside(),
+    goal("right-revoked", "a user lost a role, or a role a grant", subjects::right_revoked)
+        .inside(),
+    goal(
+        "lock-handed-over",
+        "a call of the lock or election service waited for a release",
+        subjects::lock_handed_over,
+    )
+    .inside(),
+    goal(
+        "read-delayed",
+        "a linearizable read succeeded after half a second or more",
+        subjects::read_delayed,
+    ),
+    goal(
+        "overloaded",
+        "a member refused writes because it was behind in applying",
+        subjects::overloaded,
+    )
+    .inside(),
+    goal("defragmented", "a member defragmented its database", subjects::defragmented),
+    goal("downgrade-refused", "a downgrade was refused", subjects::downgrade_refused).inside(),
+    goal("downgraded", "a downgrade was enabled, and members were restarted", subjects::downgraded)
+        .inside(),
+    goal("forced", "a member served as a forced new cluster", subjects::forced).inside(),
+    goal(
+        "hash-after-compaction",
+        "a member hashed a compacted history",
+        subjects::hash_after_compaction,
+    ),
+    goal("restored", "a cluster served from a restored snapshot", subjects::restored)
+        .needing(&[Capability::Backups]),
 ];
 
 /// The goals that a run reached, in the table's order, each with its first moment.

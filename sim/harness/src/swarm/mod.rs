@@ -10,7 +10,6 @@ mod fit;
 pub mod goals;
 pub mod profiles;
 mod ranges;
-pub mod requests;
 mod scale;
 #[cfg(test)]
 mod tests;
@@ -20,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::capability::{Capabilities, Capability};
+use crate::check::bounds;
 use crate::language::ast::{Action, Flag, Line, Named, StartAction, Statement, Target};
 use crate::language::value::{Entry, Settings, Value, show_duration};
 use crate::language::{Script, parse};
@@ -27,6 +27,7 @@ use crate::run::{Options, VOCABULARY};
 use crate::seed::{Draw, Streams};
 use crate::world::KnownDefect;
 
+use self::fit::Stage;
 use self::profiles::{ProfileLines, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 
@@ -34,6 +35,8 @@ pub use self::scale::{LONG, SHORT, Scale};
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
 /// How many workloads or nemeses are added to a profile's own, by weight.
 const BESIDE: [(u64, usize); 2] = [(2, 0), (1, 1)];
+/// Workloads that need lines before them, so that only a profile can have them.
+const SCRIPTED: [&str; 1] = ["auth"];
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
 /// Fault-free message latency in microseconds, by weight: within a host, rack, region, country.
@@ -56,6 +59,7 @@ const STARTS_AGAIN: [(u64, &str); 2] = [(2, "power-loss"), (1, "kill")];
 /// is periodic, because revision mode runs only every five minutes.
 const FLAGS: &[(&str, &[&str])] = &[
     ("auto-compaction-retention", &["1s", "5s", "20s"]),
+    ("bootstrap-defrag-threshold-megabytes", &["1"]),
     ("compact-hash-check-time", &["500ms", "5s"]),
     ("compaction-batch-limit", &["10", "100", "1000"]),
     ("compat-version", &["3.7"]),
@@ -120,15 +124,16 @@ impl Swarm {
         let timing = Timing::draw(streams, self.scale);
         let (members, profile, given) = self.subject(seed, streams);
         let (size, without) = (members.len(), profile.map_or(&[][..], |profile| profile.without));
-        let (workloads, nemeses) = self.company(streams, &given, without);
         let drawn = *streams.stream("swarm/spells").weigh(&[(3, 1), (1, 2)]);
         let (faults, phases) = given.faults.map_or((self.faults, drawn), |faults| (faults, 1));
+        let flags = self.flags(streams, &timing, &given.flags);
+        let stage = Stage { members: size, flags: &flags, phase: faults / phases };
+        let (workloads, nemeses) = self.company(streams, &given, without, &stage);
 
         let mut statements = vec![Statement::Seed(seed)];
-        statements.extend(self.fit(Statement::Option(options(streams, &timing))));
+        statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
         statements.extend(given.options);
         statements.extend(self.reproduce.clone().map(|it| option("reproduce", Value::Text(it))));
-        let flags = self.flags(streams, &timing, &given.flags);
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         let spares = if nemeses.iter().any(|it| it.kind == "membership") { SPARE } else { 0 };
         if flag_features.iter().any(|flag| flag.contains("InitialCorruptCheck=true")) {
@@ -194,6 +199,7 @@ impl Swarm {
         streams: &Streams,
         given: &ProfileLines,
         without: &[&str],
+        stage: &Stage,
     ) -> (Vec<Named>, Vec<Named>) {
         // Long runs get no extra workloads or nemeses.
         let is_quiet = given.faults.is_some_and(|faults| faults > LONG.faults);
@@ -206,47 +212,47 @@ impl Swarm {
             *streams.stream(&format!("swarm/{of}")).weigh(weights)
         };
         let join = |mut drawn: Vec<Named>, named: &[Named]| {
-            let is_given = |kind: &str| named.iter().any(|it| it.kind == kind);
-            drawn.retain(|it| !without.contains(&it.kind.as_str()) && !is_given(&it.kind));
+            drawn.retain(|drawn| named.iter().all(|it| it.kind != drawn.kind));
             drawn.extend(named.iter().cloned());
             drawn
         };
         let count = beside(&given.workloads, self.scale.workloads, "workloads");
-        let workloads = self.named(VOCABULARY.workloads.iter(), count, streams, "swarm/workload");
+        let workloads = VOCABULARY.workloads.iter().filter(|it| !SCRIPTED.contains(&it.name));
+        let workloads =
+            self.named(workloads, streams, "swarm/workload").map(|it| self.fit_workload(it));
+        let workloads = first(workloads, count);
         let share = |entry: &Entry| self.scale.background.iter().find(|it| it.0 == entry.name);
         let is_on = |entry: &&Entry| {
             let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
             share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
         };
-        let (all, path) = (VOCABULARY.nemeses.iter(), "swarm/nemesis");
+        let (all, path) =
+            (VOCABULARY.nemeses.iter().filter(|it| !without.contains(&it.name)), "swarm/nemesis");
         let count = beside(&given.nemeses, &NEMESES, "nemeses");
-        let drawn = self.named(all.clone().filter(|it| share(it).is_none()), count, streams, path);
-        let background = self.named(all.filter(is_on), usize::MAX, streams, path);
-        let nemeses = drawn.into_iter().chain(background).filter_map(|it| self.fit_nemesis(it));
-        (join(workloads, &given.workloads), join(nemeses.collect(), &given.nemeses))
+        let fit = |nemesis| self.fit_stage(nemesis, stage);
+        let drawn = self.named(all.clone().filter(|it| share(it).is_none()), streams, path);
+        let mut nemeses = first(drawn.filter_map(fit), count);
+        nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
+        (join(workloads, &given.workloads), join(nemeses, &given.nemeses))
     }
 
-    /// Picks `count` possible entries and draws their parameters. Each entry draws its own rank and
-    /// the lowest win, so adding an entry changes only the seeds that pick it.
+    /// The possible entries in a random order, with drawn parameters. Each entry draws its own
+    /// rank, so adding an entry changes only the seeds that pick it.
     fn named<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
-        count: usize,
         streams: &Streams,
         path: &str,
-    ) -> Vec<Named> {
-        let own = |entry: &Entry| format!("{path}/{}", entry.name);
+    ) -> impl Iterator<Item = Named> {
+        let own = move |entry: &Entry| format!("{path}/{}", entry.name);
         let lots = entries.filter(|it| self.can(it));
         let mut lots: Vec<(u64, &Entry)> =
             lots.map(|entry| (streams.stream(&own(entry)).below(u64::MAX), entry)).collect();
         lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
-        lots.truncate(count);
-        lots.sort_by_key(|(_, entry)| entry.name);
-        let drawn = lots.into_iter().map(|(_, entry)| Named {
+        lots.into_iter().map(move |(_, entry)| Named {
             kind: entry.name.to_owned(),
             settings: ranges::settings(entry, self.scale, streams, &own(entry)),
-        });
-        drawn.collect()
+        })
     }
 
     /// Randomly drawn flags that the servers take, overridden by the profile's.
@@ -264,6 +270,13 @@ impl Swarm {
     }
 }
 
+/// The first of them, by name.
+fn first(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
+    let mut first: Vec<Named> = all.take(count).collect();
+    first.sort_by(|one, other| one.kind.cmp(&other.kind));
+    first
+}
+
 fn names(numbers: RangeInclusive<usize>) -> Vec<String> {
     numbers.map(|number| format!("n{number}")).collect()
 }
@@ -272,10 +285,17 @@ fn option(name: &str, value: Value) -> Statement {
     Statement::Option(Settings(vec![(name.to_owned(), value)]))
 }
 
-fn options(streams: &Streams, timing: &Timing) -> Settings {
+fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     let mut options = timing.options(Options::draw_wire(streams));
     let database = *streams.stream("swarm/database").weigh(&DATABASES);
     options.0.push(("database".to_owned(), Value::Words(vec![database.to_owned()])));
+    if streams.stream("swarm/mmap").below(2) == 0 {
+        options.0.push(("mmap".to_owned(), Value::Switch));
+    }
+    if scale.has_patient_clients {
+        let timeout = bounds::patient_timeout(Duration::from_millis(timing.election_ms));
+        options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout)));
+    }
     let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
     options.0.push(("client-window".to_owned(), Value::Size(window)));
     let reads = *streams.stream("swarm/follower-reads").pick(&["heartbeat", "direct"]);

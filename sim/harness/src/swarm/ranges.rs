@@ -31,6 +31,7 @@ const RANGES: &[(&str, Range)] = &[
     ("keys", OneOf(&["1", "2", "4", "8", "16", "200"])),
     ("prefix", Default),
     ("rate", OneOf(&["5/s", "20/s", "50/s", "100/s"])),
+    ("service", OneOf(&["50%", "100%"])),
     ("targets", Range::Some),
     ("zipf", OneOf(&["50%", "100%"])),
     ("half-open.clients", OneOf(&["25%", "100%"])),

@@ -30,6 +30,8 @@ pub struct Scale {
     pub(super) usual_one_in: u64,
     /// Client timeouts in milliseconds.
     pub(super) timeouts_ms: &'static [u64],
+    /// Whether some clients wait until an answer is overdue.
+    pub(super) has_patient_clients: bool,
     /// Flags that every seed has, with their values.
     pub(super) flags: &'static [(&'static str, &'static [&'static str])],
     /// Parameters that are always drawn, by name or by `kind.name`, with their values.
@@ -45,7 +47,7 @@ pub static LONG: Scale = Scale {
     after_start: "",
     after_heal: "",
     profiles: PROFILES,
-    free: 11,
+    free: 14,
     sizes: &[(2, 1), (1, 2), (8, 3), (1, 4), (5, 5), (1, 6), (2, 7)],
     workloads: &[(5, 1), (3, 2), (2, 3)],
     heartbeats_ms: &[10, 20, 50, 100, 200],
@@ -53,6 +55,7 @@ pub static LONG: Scale = Scale {
     usual_one_in: 2,
     // Some exceed the member's request timeout.
     timeouts_ms: &[500, 1_000, 2_000, 5_000, 10_000],
+    has_patient_clients: true,
     flags: &[],
     parameters: &[],
     background: &[],
@@ -75,6 +78,7 @@ pub static SHORT: Scale = Scale {
     usual_one_in: 12,
     // A client that waits for a dead member makes no requests.
     timeouts_ms: &[300, 500, 1_000],
+    has_patient_clients: false,
     flags: &[("snapshot-count", &["10", "20", "50", "200"])],
     parameters: &[
         ("clients", &["2", "4", "8"]),

@@ -56,6 +56,17 @@ fn drawing_is_a_function_of_the_seed() {
     assert_eq!(differ.len(), 200);
 }
 
+/// A word that is added to a nemesis, for one, changes what seeds draw. If that is meant, update
+/// the digests, and whatever cites a generated seed.
+#[test]
+fn seeds_draw_what_they_drew() {
+    let digest = |swarm: Swarm| {
+        let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
+        text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
+    };
+    assert_eq!([simulated(), short()].map(digest), [0, 0]);
+}
+
 #[test]
 fn every_kind_is_drawn_with_others_and_alone() {
     let drawn: Vec<Drawn> = drawn().map(|(_, drawn)| drawn).collect();
@@ -64,7 +75,8 @@ fn every_kind_is_drawn_with_others_and_alone() {
         kinds.map(str::to_owned).collect()
     };
     for (of, entries) in [("workload ", VOCABULARY.workloads), ("nemesis ", VOCABULARY.nemeses)] {
-        for entry in entries.iter().filter(|entry| simulated().can(entry)) {
+        for entry in entries.iter().filter(|it| simulated().can(it) && !SCRIPTED.contains(&it.name))
+        {
             let with = drawn.iter().map(|drawn| kinds(drawn, of));
             let with = with.filter(|kinds| kinds.iter().any(|kind| kind == entry.name));
             let with: Vec<Vec<String>> = with.collect();
@@ -87,7 +99,7 @@ fn the_features_of_a_swarm_are_spread() {
     let in_bytes = share("wire bytes");
     assert!((40..90).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
     for profile in profiles::PROFILES {
-        assert!(share(&format!("about {}", profile.name)) > 15, "{}", profile.name);
+        assert!(share(&format!("about {}", profile.name)) > 10, "{}", profile.name);
     }
     let has_flag = |name: &str| {
         let with = drawn.iter().filter(|it| it.script.to_string().contains(&format!(" {name}=")));

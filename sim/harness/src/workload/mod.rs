@@ -9,6 +9,7 @@
 //! To add a workload: a file beside this one and a line in `BUILT_IN`; or, from another crate,
 //! `Registry::with_workload`.
 
+mod auth;
 mod concurrency;
 mod generator;
 mod kubernetes;
@@ -36,6 +37,7 @@ pub type Build = fn(&Settings) -> Box<dyn Workload>;
 /// The built-in workloads.
 pub const BUILT_IN: &[(Entry, Build)] = &[
     (transactions::APPEND, |it| Box::new(transactions::Transactions::append(it))),
+    (auth::ENTRY, |it| Box::new(auth::AuthWorkload::new(it))),
     (concurrency::ELECTION, |it| Box::new(concurrency::ConcurrencyWorkload::elections(it))),
     (kubernetes::ENTRY, |it| Box::new(kubernetes::Kubernetes::new(it))),
     (lease::ENTRY, |it| Box::new(lease::LeaseWorkload::new(it))),
@@ -70,7 +72,8 @@ pub trait Clients {
     }
     /// A slot's random stream.
     fn stream(&mut self, slot: usize) -> &mut Stream;
-    /// Sends a request to a member. The slot is busy until `Workload::completed`.
+    /// Sends a request to a member. The slot is busy until `Workload::completed`. A slot that has
+    /// logged in presents its own token from then on.
     fn invoke(&mut self, slot: usize, member: MemberIndex, call: Call);
     /// Closes the slot's watch; `Workload::completed` follows.
     fn close(&mut self, slot: usize);

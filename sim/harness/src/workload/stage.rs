@@ -341,6 +341,7 @@ impl Clients for Fixture {
             call,
             completed: Time::NEVER,
             outcome: None,
+            login: None,
         });
         let after = self.on_the_way();
         self.schedule(after, Due::Arrive(id));

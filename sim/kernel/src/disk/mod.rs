@@ -543,13 +543,17 @@ impl File {
         self.run(|state| state.try_lock(self.node, self.handle))
     }
 
-    /// Maps a file that shares pages with a base, in the time that it takes to read it. Other
-    /// files are not mapped, so that their reads remain points at which faults strike.
+    /// Whether the file shares pages with a base, so that reading all of it would copy them.
+    pub fn shares_base(&self) -> bool {
+        self.run(|state| Ok(state.file(self.node).pages().shares_base())).unwrap_or(false)
+    }
+
+    /// Maps the file, in the time that it takes to read it. Fails if a read would.
     pub fn map(&mut self, len: u64) -> Option<Pages> {
         const READAHEAD_BYTES: usize = 128 << 10;
         let pages = self.run(|state| {
             let pages = state.file(self.node).pages();
-            Ok((pages.shares_base() && !state.faults.next_read).then(|| pages.clone()))
+            Ok((!state.faults.next_read).then(|| pages.clone()))
         });
         let (pages, mut buffer) = (pages.ok()??, vec![0; READAHEAD_BYTES]);
         for offset in (0..len).step_by(READAHEAD_BYTES) {

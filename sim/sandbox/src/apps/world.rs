@@ -9,8 +9,8 @@ use detsim::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
 use detsim::hosts::{self, OnKernel, host_of};
 use detsim::seed::RandomSource;
 use detsim::world::{
-    Backups, Clients, DiskState, Faults, Hosts, KnownDefect, Launch, MemberStatus, Simulation,
-    World, WorldError, WorldEvent,
+    Backups, Clients, DiskState, Faults, Hosts, KnownDefect, Launch, LoginScope, MemberStatus,
+    Simulation, World, WorldError, WorldEvent,
 };
 use detsim_guest::protocol::Event;
 use detsim_kernel::{HostId, Kernel};
@@ -201,8 +201,8 @@ impl<W: OnKernel> Clients for WithApps<W> {
         self.inner.close(op);
     }
 
-    fn log_in(&mut self, token: &str) {
-        self.inner.log_in(token);
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.inner.log_in(token, scope);
     }
 }
 

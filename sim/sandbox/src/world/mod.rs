@@ -15,7 +15,6 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use bytes::Bytes;
-use detcd::member::io::Credentials;
 use detsim::capability::{Capabilities, Capability};
 use detsim::client::Clients;
 use detsim::fault::LinkQuality;
@@ -24,7 +23,7 @@ use detsim::language::Script;
 use detsim::run::Options;
 use detsim::seed::RandomSource;
 use detsim::world::{
-    self, Backups, Bypass, DiskState, Hosts, Simulation, World, WorldError, WorldEvent,
+    self, Backups, Bypass, DiskState, Hosts, LoginScope, Simulation, World, WorldError, WorldEvent,
 };
 use detsim_guest::protocol;
 use detsim_kernel::{HostId, Monotonic, Settings};
@@ -252,8 +251,8 @@ impl world::Clients for SandboxWorld {
         self.with_clients(|clients, wire| clients.close_watch(wire, op));
     }
 
-    fn log_in(&mut self, token: &str) {
-        self.clients.clients.credentials = Credentials::Token(token.to_owned().into());
+    fn log_in(&mut self, token: &str, scope: LoginScope) {
+        self.clients.clients.log_in(token, scope);
     }
 }
 

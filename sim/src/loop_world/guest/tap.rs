@@ -49,6 +49,8 @@ impl Tap<'_> {
         let socket = stream.and_then(|number| self.sockets.id(number));
         // Without room in the window, the production transport queues the message or drops it.
         let Some(socket) = socket.filter(|socket| kernel.is_writable(*socket)) else {
+            let is_posted = kind == MessageType::MsgAppResp && self.wire.peers.posts_to(to, kind);
+            self.probe.posted_acknowledgements += u64::from(is_posted);
             return self.wire.send(Output::Send { to, message }, node);
         };
         let bytes = message.wire_bytes() as u32;
@@ -169,7 +171,7 @@ impl Transport for Tap<'_> {
     #[inline]
     fn on_step(&mut self, spent: u64, node: &mut Context<'_>) {
         if self.end.is_none() {
-            let overrun = self.probe.stepped(self.world, node, spent, self.workers.files);
+            let overrun = self.probe.stepped(self.world, node, spent, |it| self.workers.counts(it));
             self.end = overrun.err().map(|it| End::Panic(it.to_string()));
         }
     }

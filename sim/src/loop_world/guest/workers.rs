@@ -13,9 +13,9 @@ use detcd::storage::disk::Disk;
 use detcd::storage::schema::DatabaseImage;
 use detcd::time::Now;
 use detcd_wire::node::Node;
-use detsim_record::{DiskTransition, FileStats, MemberIndex, Time};
+use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
 
-use super::super::observer::Transitions;
+use super::super::observer::{Transitions, WorkerCounts};
 use super::super::{Shared, host_of};
 use crate::disk::VirtualDisk;
 use crate::hosts::path;
@@ -58,6 +58,7 @@ pub(super) struct Workers {
     pub files: FileStats,
     /// The index of the newest snapshot at the last purge.
     newest: u64,
+    abandoned_transfers: u64,
 }
 
 impl Workers {
@@ -68,6 +69,18 @@ impl Workers {
     /// Whether a lane's job waits for a hung disk.
     pub fn waits(&self, lane: Lane) -> bool {
         matches!(self.states[lane as usize].0, WorkerState::Hung(_))
+    }
+
+    /// What the workers hold, and have done.
+    pub fn counts(&self, world: &Shared) -> WorkerCounts {
+        let (pins, receipts) = self.database.as_ref().map_or((0, 0), DatabaseWorker::transfers);
+        let is_kept = |name: &&String| {
+            *name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
+        };
+        let names = world.disk(self.index).names(&world.hosts[self.index].dirs.1);
+        let temporary_files = (names.len() - names.iter().filter(is_kept).count()) as u64;
+        let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
+        WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
     }
 
     /// Starts the jobs that have waited for a hung disk.
@@ -186,6 +199,7 @@ impl Workers {
         job: DatabaseJob,
     ) -> Result<WorkerState, Failure> {
         let (name, changes) = (job.name(), self.changes(world));
+        self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
         let worker = self.database.as_mut().expect("only members with a database ask");
         let (done, lines) = (worker.perform(job)?, worker.take_lines());
         self.observe_job(world, (Lane::Database, name), changes, lines);

@@ -28,7 +28,7 @@ use detsim_record::{
 };
 
 use self::ledger::Ledger;
-pub use self::probe::Probe;
+pub use self::probe::{Probe, WorkerCounts};
 pub use self::transitions::Transitions;
 use crate::convert::{self, decode_conf_change, decode_normal};
 

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use detcd::config::{CompatVersion, Config};
+use detcd::config::{AutoCompaction, CompatVersion, Config};
 use detcd::driver::node::Context;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::member::{Member, RaftView};
-use detsim_record::{FileStats, LogStats, MemberIndex, OpId, ResourceSample};
+use detsim_record::{
+    FileStats, Held, LogStats, MemberIndex, OpId, ProcessFlags, RarePaths, ResourceSample,
+    Retention, Time,
+};
 use thiserror::Error;
 
 use super::super::{DatabaseKind, Shared, host_of};
@@ -22,6 +25,35 @@ const SAMPLED: u64 = 1_024;
 #[derive(Debug, Error)]
 #[error("a step spent {0} units of its budget of {STEP_BUDGET}")]
 pub struct Overrun(u64);
+
+/// What a process's disk workers hold, and have done.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkerCounts {
+    /// The files left by the last purge.
+    pub files: FileStats,
+    pub held: Held,
+    pub abandoned_transfers: u64,
+}
+
+/// The flags that a checker holds a process to. Its start is filled in later.
+fn flags(member: MemberIndex, config: &Config) -> ProcessFlags {
+    let ms = |time: Duration| time.as_millis() as u64;
+    ProcessFlags {
+        at: Time::ZERO,
+        member,
+        retention: match config.auto_compaction {
+            AutoCompaction::Off => Retention::All,
+            AutoCompaction::Periodic(period) => Retention::Period(ms(period)),
+            AutoCompaction::Revisions(kept) => Retention::Revisions(kept),
+        },
+        snapshot_count: config.snapshot_count,
+        pre_vote: config.pre_vote,
+        strict_reconfig_check: config.strict_reconfig_check,
+        max_request_bytes: config.max_request_bytes as u64,
+        progress_interval_ms: ms(config.watch_progress_notify_interval),
+        token_ttl_ms: config.signer.is_none().then(|| ms(config.auth_token_ttl)),
+    }
+}
 
 /// What is known of one process.
 #[derive(Debug)]
@@ -43,6 +75,9 @@ pub struct Probe {
     /// How many snapshots, and how many segments of the log, are kept; 0 for all.
     files_max: (u64, u64),
     request_timeout: Duration,
+    flags: ProcessFlags,
+    /// Acknowledgements of appends that no stream has carried.
+    pub posted_acknowledgements: u64,
 }
 
 impl Probe {
@@ -58,6 +93,8 @@ impl Probe {
             cuts_early: config.compat >= CompatVersion::V3_6,
             files_max: (config.max_snapshots as u64, config.max_wals as u64),
             request_timeout: config.request_timeout(),
+            flags: flags(index, config),
+            posted_acknowledgements: 0,
         }
     }
 
@@ -82,6 +119,8 @@ impl Probe {
             let host = &mut world.hosts[self.index];
             (host.identity, host.runs_member) = (Some(identity), true);
             world.observer.identified(self.index, identity.0);
+            let at = world.now();
+            world.observer.internals.flags.push(ProcessFlags { at, ..self.flags });
         }
     }
 
@@ -133,7 +172,7 @@ impl Probe {
         }
     }
 
-    /// Records the member's state after a step. `files` are those left by the last purge.
+    /// Records the member's state after a step.
     ///
     /// # Errors
     ///
@@ -143,7 +182,7 @@ impl Probe {
         world: &mut Shared,
         node: &Context<'_>,
         spent: u64,
-        files: FileStats,
+        workers: impl FnOnce(&Shared) -> WorkerCounts,
     ) -> Result<(), Overrun> {
         if self.is_background && spent > STEP_BUDGET {
             return Err(Overrun(spent));
@@ -151,7 +190,8 @@ impl Probe {
         self.identify(world, node.member);
         let Some(seen) = self.seen(world) else { return Ok(()) };
         if self.meter.is_due(seen.at) {
-            self.measure(world, seen, node, files);
+            let workers = workers(world);
+            self.measure(world, seen, node, workers);
         }
         let Some(view) = raft_view(node.member) else { return Ok(()) };
         let before = self.recorded.replace(view);
@@ -168,11 +208,17 @@ impl Probe {
     }
 
     /// Records the member's resource statistics, along with the world's own counts.
-    fn measure(&self, world: &mut Shared, seen: Seen, node: &Context<'_>, files: FileStats) {
+    fn measure(&self, world: &mut Shared, seen: Seen, node: &Context<'_>, workers: WorkerCounts) {
         let now = node.now.monotonic;
         let Some(stats) = node.member.stats(now) else { return };
         let counted = self.meter.reading();
-        let files = (world.options.database != DatabaseKind::None).then_some(files);
+        let files = (world.options.database != DatabaseKind::None).then_some(workers.files);
+        let (pins, receipts) = node.queues.disk.transfers();
+        let held = Held {
+            pins: workers.held.pins.max(pins as u64).saturating_sub(stats.offers),
+            receipts: workers.held.receipts.max(receipts as u64),
+            ..workers.held
+        };
         let syncs = world.kernel.disk(host_of(self.index)).syncs();
         world.observer.internals.measured.push(ResourceSample {
             at: seen.at,
@@ -207,6 +253,12 @@ impl Probe {
             wait_limit_ms: self.request_timeout.as_millis() as u64,
             database_bytes: stats.database_bytes,
             quota_bytes: stats.quota_bytes,
+            held,
+            paths: RarePaths {
+                lingered: stats.lingered,
+                posted_acknowledgements: self.posted_acknowledgements,
+                abandoned_transfers: workers.abandoned_transfers,
+            },
         });
     }
 }

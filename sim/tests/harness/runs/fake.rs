@@ -314,7 +314,7 @@ impl Clients for FakeWorld {
 
     fn close(&mut self, _: OpId) {}
 
-    fn log_in(&mut self, _: &str) {}
+    fn log_in(&mut self, _: &str, _: detsim::world::LoginScope) {}
 }
 
 impl Simulation for FakeWorld {

@@ -18,6 +18,11 @@ impl PeerConnections {
         output.is_empty().then_some(number)
     }
 
+    /// Whether a message of this kind would be posted, because no stream can carry it.
+    pub fn posts_to(&self, to: MemberId, kind: MessageType) -> bool {
+        self.peers.stream_for(to, kind).is_none()
+    }
+
     /// Notes that the host has received a message on a connection. Returns its sender, if that is a
     /// stream.
     pub fn bypassed_from(&mut self, number: u32, now: Now) -> Option<MemberId> {

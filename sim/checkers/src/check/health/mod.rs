@@ -193,6 +193,20 @@ impl<'a> Health<'a> {
         &spans[spans.partition_point(|span| span.until <= at)..]
     }
 
+    /// Why the member has not had one working leader for all of `from..=to`; `None` if it has.
+    pub(super) fn impairment(
+        &self,
+        member: MemberIndex,
+        from: Time,
+        to: Time,
+    ) -> Option<Exemption> {
+        let mut spans = self.spans_from(member, from).iter().take_while(|span| span.since <= to);
+        match spans.clone().next() {
+            Some(span) if span.term.is_ok() && span.since <= from && to < span.until => None,
+            _ => spans.find_map(|span| span.term.err()).or(Some(Exemption::NoLeader)),
+        }
+    }
+
     /// For each voter of a member that leads just before `at`: since when it has followed that
     /// leader unimpaired, or why it does not. The leader comes first. Empty unless the member leads
     /// and is a voter.

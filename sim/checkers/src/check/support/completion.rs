@@ -10,6 +10,15 @@ pub(in crate::check) const NO_SPACE: &str = "etcdserver: mvcc: database space ex
 /// The refusal of a request above `--max-request-bytes`.
 pub(in crate::check) const TOO_LARGE: &str = "etcdserver: request is too large";
 
+/// The refusal of a token that has expired or was revoked.
+pub(in crate::check) const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
+
+/// The error for a request without permission.
+pub(in crate::check) const DENIED: &str = "etcdserver: permission denied";
+
+/// The error for a request authenticated before users or roles changed.
+pub(in crate::check) const OLD: &str = "etcdserver: revision of auth store is old";
+
 /// Whether the client gave up before any response.
 pub(in crate::check) fn is_client_timeout(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)

@@ -2,14 +2,16 @@
 //! client could. This adds those requests to a history, so that the checkers of keys can explain
 //! what they wrote. An outcome is known only where the service's response determines it.
 
+use std::collections::BTreeMap;
+
 use detsim_record::{
-    Blob, Body, Call, CheckReport, Command, Compare, ConcurrencyCall, Contender, DeleteRange,
-    History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply,
-    SortOrder, SortTarget, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, CheckReport, ClientId, Command, Compare, ConcurrencyCall, Contender,
+    DeleteRange, History, Internals, OpId, Operation, Operator, Outcome, Put, Range, RangeReply,
+    Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use super::completion::{Completion, completion};
-use super::steps::attempts;
+use super::steps::each_attempt;
 
 /// A history with the members' requests after its own operations.
 pub(in crate::check) struct Expanded {
@@ -27,9 +29,9 @@ impl Expanded {
             history.operations.iter().filter_map(|it| Some((it, requested(it)?))).peekable();
         requested.peek()?;
         let mut expanded = history.clone();
-        let mut origins = Vec::new();
+        let (mut origins, entrants) = (Vec::new(), Entrants::of(history));
         for (origin, requested) in requested {
-            for (call, reply) in requests(history, origin, requested) {
+            for (call, reply) in requests(&entrants, origin, requested) {
                 let id = OpId(expanded.operations.len() as u32);
                 let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
                 let outcome = Some(reply.map_or_else(unknown, Outcome::Ok));
@@ -55,9 +57,17 @@ impl Expanded {
     fn link_entries(&mut self) {
         let own = self.history.operations.len() - self.origins.len();
         let added = self.history.operations[own..].iter_mut().zip(&self.origins);
-        let mut free: Vec<(&mut Operation, &OpId)> = added.collect();
+        let mut by_key: BTreeMap<Blob, Vec<(&mut Operation, &OpId)>> = BTreeMap::new();
+        for (operation, origin) in added {
+            if let Some(key) = contended(&operation.call).cloned() {
+                by_key.entry(key).or_default().push((operation, origin));
+            }
+        }
         for entry in self.internals.iter_mut().flat_map(|it| &mut it.committed) {
             let Command::Client(logged) = &entry.command else { continue };
+            let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
+                continue;
+            };
             let found = free.iter().rposition(|(operation, origin)| match entry.op {
                 Some(op) => op == **origin && is_instance(logged, &operation.call),
                 None => operation.invoked <= entry.at && is_instance(logged, &operation.call),
@@ -78,27 +88,57 @@ pub(in crate::check) fn requested(operation: &Operation) -> Option<&ConcurrencyC
     }
 }
 
-/// Whether only this operation can have created the key by the time it completed.
-pub(in crate::check) fn is_first_to_write(
-    history: &History,
-    operation: &Operation,
-    key: &Blob,
-) -> bool {
-    let enters = |other: &Operation| match requested(other) {
-        Some(ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. }) => {
-            contender.key() == *key
+/// The contender's key, if a write has the form of those that the services make.
+fn contended(call: &Call) -> Option<&Blob> {
+    match call {
+        Call::Txn(txn) => Some(&txn.compare.first()?.key),
+        Call::DeleteRange(delete) => Some(&delete.key),
+        _ => None,
+    }
+}
+
+/// For each key that a service may create: who has tried to, and when.
+pub(in crate::check) struct Entrants(BTreeMap<Blob, Vec<(ClientId, Time)>>);
+
+impl Entrants {
+    pub fn of(history: &History) -> Entrants {
+        let mut keys: BTreeMap<Blob, Vec<_>> = BTreeMap::new();
+        // An imported snapshot may have any key.
+        let operations = if history.imported == 0 { &history.operations[..] } else { &[] };
+        for operation in operations {
+            if let Some(
+                ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. },
+            ) = requested(operation)
+            {
+                keys.entry(contender.key())
+                    .or_default()
+                    .push((operation.client, operation.invoked));
+            }
         }
-        _ => attempts(&other.call).iter().any(|attempt| attempt.put.key == *key),
-    };
-    let mut earlier = history.operations.iter().filter(|it| it.invoked <= operation.completed);
-    // The member's requests for the operation share its client and its time.
-    let is_own = |it: &Operation| (it.client, it.invoked) == (operation.client, operation.invoked);
-    history.imported == 0 && !earlier.any(|other| !is_own(other) && enters(other))
+        let is_used = !keys.is_empty();
+        for operation in operations.iter().filter(|_| is_used) {
+            each_attempt(&operation.call, &mut |attempt| {
+                if let Some(all) = keys.get_mut(&attempt.put.key) {
+                    all.push((operation.client, operation.invoked));
+                }
+            });
+        }
+        Entrants(keys)
+    }
+
+    /// Whether only this operation can have created the key by the time it completed.
+    pub fn is_first(&self, operation: &Operation, key: &Blob) -> bool {
+        // The member's requests for the operation share its client and its time.
+        let is_no_rival = |it: &(ClientId, Time)| {
+            *it == (operation.client, operation.invoked) || it.1 > operation.completed
+        };
+        self.0.get(key).is_some_and(|all| all.iter().all(is_no_rival))
+    }
 }
 
 /// The requests that a member may make for an operation, each with its reply if that is known.
 fn requests(
-    history: &History,
+    entrants: &Entrants,
     origin: &Operation,
     requested: &ConcurrencyCall,
 ) -> Vec<(Call, Option<Reply>)> {
@@ -136,7 +176,7 @@ fn requests(
             let owner = TxnOp::Range(oldest(contender));
             vec![(guarded(Some(0), vec![put, owner.clone()], vec![own, owner]), None)]
         }
-        _ if is_first_to_write(history, origin, &key) => {
+        _ if entrants.is_first(origin, &key) => {
             vec![(guarded(Some(0), vec![put], vec![own]), has_put())]
         }
         // A key that exists already is given the campaign's value.

@@ -274,6 +274,7 @@ fn own_facts(internals: &Internals, owners: &Owners<'_>, number: usize) -> Inter
     own.votes.retain(|it| is_own(it.member, it.at));
     own.facts.retain(|it| is_own(it.member, it.at));
     own.measured.retain(|it| is_own(it.member, it.at));
+    own.flags.retain(|it| is_own(it.member, it.at));
     own.statuses.retain(|it| is_own(it.member, it.at));
     own.repairs.retain(|it| is_own(it.member, it.at));
     own.samples.retain(|it| it.generation == number);

@@ -150,6 +150,7 @@ impl Report<'_> {
             call,
             completed: if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last },
             outcome: Some(outcome),
+            login: None,
         };
         self.operations.push((operation, location(path, record), Vec::new()));
         Ok(())
@@ -181,6 +182,7 @@ impl Report<'_> {
                     call: Call::Watch(watch),
                     completed,
                     outcome: None,
+                    login: None,
                 };
                 self.operations.push((operation, location(path, record), messages));
             }

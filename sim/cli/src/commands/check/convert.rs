@@ -113,6 +113,7 @@ fn operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operatio
             End::Failed => Some(Outcome::Fail(String::new())),
             End::Unknown => None,
         },
+        login: None,
     }
 }
 

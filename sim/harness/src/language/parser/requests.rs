@@ -132,7 +132,7 @@ impl Scope {
             "login" | "auth" | "user" | "role" => users(word, cursor)?,
             "save" => Request::Save { backup: cursor.free("a name for the snapshot")? },
             "hash" => hash(cursor)?,
-            "lock" | "unlock" | "campaign" | "proclaim" | "resign" | "leader" => {
+            "lock" | "unlock" | "campaign" | "proclaim" | "resign" | "leader" | "observe" => {
                 Request::Concurrency(concurrency(word, cursor)?)
             }
             word => key_request(word, cursor)?,
@@ -373,6 +373,7 @@ fn concurrency(word: &str, cursor: &mut Cursor) -> Parsed<ConcurrencyCall> {
     let name = Blob::text(&cursor.free("the name of a lock or an election")?);
     let value = match word {
         "leader" => return Ok(ConcurrencyCall::Leader { name }),
+        "observe" => return Ok(ConcurrencyCall::Observe { name }),
         "campaign" | "proclaim" => Blob::text(&cursor.free("a value")?),
         _ => Blob::default(),
     };
@@ -421,9 +422,11 @@ fn auth(cursor: &mut Cursor) -> Parsed<Request> {
 }
 
 fn user(cursor: &mut Cursor) -> Parsed<Request> {
-    let words = ["add", "delete", "password", "grant", "revoke"];
-    let word = cursor.one_of("add, delete, password, grant or revoke", &words)?;
+    let words = ["add", "delete", "password", "grant", "revoke", "get", "list"];
+    let word = cursor.one_of("add, delete, password, grant, revoke, get or list", &words)?;
     Ok(Request::Auth(match word {
+        "list" => AuthCall::UserList,
+        "get" => AuthCall::UserGet { user: cursor.free("a user")? },
         "add" => {
             let (user, password) = with_password(cursor)?;
             AuthCall::UserAdd { user, password }
@@ -441,10 +444,14 @@ fn user(cursor: &mut Cursor) -> Parsed<Request> {
 }
 
 fn role(cursor: &mut Cursor) -> Parsed<Request> {
-    let words = ["add", "delete", "grant", "revoke"];
-    let word = cursor.one_of("add, delete, grant or revoke", &words)?;
+    let words = ["add", "delete", "grant", "revoke", "get", "list"];
+    let word = cursor.one_of("add, delete, grant, revoke, get or list", &words)?;
+    if word == "list" {
+        return Ok(Request::Auth(AuthCall::RoleList));
+    }
     let role = cursor.free("a role")?;
     Ok(Request::Auth(match word {
+        "get" => AuthCall::RoleGet { role },
         "add" => AuthCall::RoleAdd { role },
         "delete" => AuthCall::RoleDelete { role },
         "grant" => {

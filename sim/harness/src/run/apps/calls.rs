@@ -64,7 +64,16 @@ impl Runner<'_> {
                 app.clients.insert(client);
                 let id = history.next_op();
                 let (invoked, completed, outcome) = (now, Time::NEVER, None);
-                let operation = Operation { id, client, member, invoked, call, completed, outcome };
+                let operation = Operation {
+                    id,
+                    client,
+                    member,
+                    invoked,
+                    call,
+                    completed,
+                    outcome,
+                    login: None,
+                };
                 history.operations.push(operation);
                 open.insert(name, id);
             }

@@ -442,6 +442,7 @@ impl Runner<'_> {
         for (flag, least) in [
             ("max-request-bytes", &mut settings.max_request_bytes),
             ("compaction-batch-limit", &mut settings.compaction_batch_limit),
+            ("auth-token-ttl", &mut settings.auth_token_ttl_s),
         ] {
             *least = number(flag).map_or(*least, |number: u64| number.min(*least));
         }

@@ -287,6 +287,7 @@ mod tests {
                 '?' => Some(Outcome::Unknown(String::new())),
                 _ => None,
             },
+            login: None,
         };
         History { operations: (0..).zip(puts).map(operation).collect(), ..History::default() }
     }

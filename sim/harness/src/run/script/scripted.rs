@@ -407,6 +407,7 @@ fn keys(body: &Body) -> Vec<&KeyValue> {
         Body::DeleteRange { prev_kvs, .. } => prev_kvs.iter().collect(),
         Body::Txn(txn) => read_by(txn),
         Body::Leader(kv) => vec![kv],
+        Body::Observed(all) => all.iter().map(|it| &it.kv).collect(),
         _ => Vec::new(),
     }
 }

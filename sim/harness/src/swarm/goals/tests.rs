@@ -56,6 +56,7 @@ fn operation(run: &mut RunRecord, times: (u64, u64), call: Call, outcome: Outcom
         call,
         completed: ms(times.1),
         outcome: Some(outcome),
+        login: None,
     });
     id
 }

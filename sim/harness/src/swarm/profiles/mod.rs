@@ -21,7 +21,7 @@ use crate::seed::{Draw, Streams};
 
 /// Default values for a profile's fields.
 const PLAIN: SwarmProfile =
-    SwarmProfile { name: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
+    SwarmProfile { name: "", goal: "", turns: 1, sizes: &[], without: &[], flags: "", lines: &[] };
 
 /// Nemeses that may leave fewer members behind than a cluster began with.
 const LOSSES: &[&str] = &[
@@ -41,6 +41,8 @@ const LOSSES: &[&str] = &[
 pub struct SwarmProfile {
     /// Its name in a seed's feature list.
     pub name: &'static str,
+    /// The goal that it exists for.
+    pub goal: &'static str,
     /// How many seeds it gets in each rotation.
     turns: usize,
     /// The allowed cluster sizes; empty for any.

@@ -6,6 +6,7 @@ use super::{LOSSES, PLAIN, SwarmProfile};
 pub const SHORT_PROFILES: &[SwarmProfile] = &[
     SwarmProfile {
         name: "a single member",
+        goal: "log-applied-again",
         turns: 2,
         sizes: &[1],
         without: LOSSES,
@@ -20,6 +21,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "members that die while they write",
+        goal: "log-applied-again",
         turns: 3,
         sizes: &[3],
         without: LOSSES,
@@ -34,6 +36,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "interrupted defragmentations",
+        goal: "defragmented",
         turns: 2,
         sizes: &[1, 3],
         without: LOSSES,
@@ -48,6 +51,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "interrupted compactions",
+        goal: "hash-after-compaction",
         turns: 2,
         sizes: &[1, 1, 3],
         without: LOSSES,
@@ -63,6 +67,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "the past and its compaction",
+        goal: "read-compacted",
         sizes: &[1, 3, 3],
         without: LOSSES,
         lines: &[
@@ -74,6 +79,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "watchers and compactions",
+        goal: "compaction-met-watch",
         turns: 3,
         sizes: &[1, 1, 3],
         without: LOSSES,
@@ -88,6 +94,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "slow watchers",
+        goal: "watch-progress",
         turns: 2,
         sizes: &[1, 1, 3],
         without: LOSSES,
@@ -103,6 +110,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "watchers of a member that was away",
+        goal: "watched-across-snapshot",
         turns: 3,
         sizes: &[3],
         without: LOSSES,
@@ -127,6 +135,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "members that stand still",
+        goal: "stale-leader-asked",
         turns: 3,
         sizes: &[3],
         without: LOSSES,
@@ -142,6 +151,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "leaders that change",
+        goal: "leader-lost-in-flight",
         sizes: &[3, 3, 5],
         lines: &[
             "workload {register clients=8 keys=2|append|wr} rate=100/s",
@@ -153,6 +163,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "leases and slow leaders",
+        goal: "lease-outlived-leader",
         sizes: &[3],
         lines: &[
             "workload {lease clients=8 ttl=1s..3s|lock ttl=1s..3s|election ttl=1s..3s}",
@@ -163,6 +174,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "snapshots on their way",
+        goal: "snapshot-installed",
         sizes: &[3],
         flags: "snapshot-count=10 snapshot-catchup-entries={1|5} max-wals={1|5}",
         lines: &[
@@ -175,6 +187,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "members that come and go",
+        goal: "conf-change",
         sizes: &[3, 4],
         flags: "strict-reconfig-check={true|false}",
         lines: &[
@@ -187,6 +200,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "operators",
+        goal: "defragmented",
         sizes: &[1, 3],
         flags: "{quota-backend-bytes=1000000|corrupt-check-time=500ms}",
         lines: &[
@@ -199,6 +213,7 @@ pub const SHORT_PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "restored for new clients",
+        goal: "restored",
         turns: 1,
         sizes: &[1, 3],
         without: LOSSES,

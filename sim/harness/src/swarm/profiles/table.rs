@@ -6,6 +6,7 @@ use super::{LOSSES, PLAIN, SwarmProfile};
 pub const PROFILES: &[SwarmProfile] = &[
     SwarmProfile {
         name: "snapshots on their way",
+        goal: "snapshot-installed",
         turns: 3,
         sizes: &[3, 5],
         flags: "snapshot-count={10|50} snapshot-catchup-entries={1|5|10} max-wals={1|5}",
@@ -28,6 +29,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a snapshot on its way",
+        goal: "snapshot-installed",
         turns: 3,
         sizes: &[3, 5],
         without: LOSSES,
@@ -56,6 +58,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a member is replaced",
+        goal: "member-replaced",
         turns: 2,
         sizes: &[5],
         without: LOSSES,
@@ -78,6 +81,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "power",
+        goal: "power-loss-of-all",
         turns: 3,
         sizes: &[1, 3],
         lines: &[
@@ -94,6 +98,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "leases and slow leaders",
+        goal: "lease-outlived-leader",
         turns: 3,
         sizes: &[3, 5],
         lines: &[
@@ -108,6 +113,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "members that die while they write",
+        goal: "log-applied-again",
         turns: 2,
         sizes: &[3],
         flags: "snapshot-count={10|10000} snapshot-catchup-entries=5",
@@ -124,6 +130,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "watchers of a member that was away",
+        goal: "watched-across-snapshot",
         turns: 2,
         sizes: &[3],
         without: LOSSES,
@@ -146,6 +153,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a member with a newer term",
+        goal: "term-raised-alone",
         sizes: &[3],
         without: LOSSES,
         flags: "pre-vote=false",
@@ -165,6 +173,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "leaders that change",
+        goal: "leader-lost-in-flight",
         sizes: &[3, 5],
         lines: &[
             "workload register clients=16 rate={400/s|800/s} keys=2",
@@ -179,6 +188,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "messages in disorder",
+        goal: "messages-reordered",
         sizes: &[3],
         lines: &[
             "workload register clients=16 rate=1000/s keys=4",
@@ -189,6 +199,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a learner that stays",
+        goal: "learner-promoted",
         turns: 2,
         sizes: &[4, 5],
         without: LOSSES,
@@ -219,20 +230,24 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a quarter of an hour",
+        goal: "lease-checkpointed",
         flags: "feature-gates=LeaseCheckpoint=true{|,LeaseCheckpointPersist=true} \
-                auto-compaction-mode=periodic auto-compaction-retention={1m|5m} \
+                auto-compaction-mode={periodic auto-compaction-retention={1m|5m}\
+                |revision auto-compaction-retention={1|50}} \
                 corrupt-check-time=1m watch-progress-notify-interval=1m",
         sizes: &[3, 5],
         lines: &[
             "option database={none|logical}",
             "workload lease clients=6 ttl=301s..330s",
-            "nemesis partition shape=leader every=20s..60s for=5s..20s",
+            // A checkpoint and a compaction by revisions need five minutes of one leader.
+            "nemesis partition shape=leader every={20s..60s|330s..400s|330s..400s} for=5s..20s",
             "run 900s",
         ],
         ..PLAIN
     },
     SwarmProfile {
         name: "members that come and go",
+        goal: "conf-change",
         turns: 2,
         sizes: &[3, 4, 5],
         flags: "strict-reconfig-check={true|false} snapshot-count={50|10000}",
@@ -250,6 +265,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     // short timeouts, a new leader is elected before the removed one exits.
     SwarmProfile {
         name: "down to one voter",
+        goal: "single-voter-left",
         turns: 2,
         sizes: &[3],
         without: LOSSES,
@@ -278,6 +294,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "watchers",
+        goal: "wrong-watch-in-company",
         turns: 2,
         sizes: &[3, 5],
         lines: &[
@@ -292,6 +309,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "watchers of quiet keys",
+        goal: "watch-progress",
         sizes: &[3, 5],
         lines: &[
             "workload watch watchers=40 rate=10/s keys=4096 open=60s..120s",
@@ -302,6 +320,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "long histories",
+        goal: "watch-fragmented",
         flags: "max-request-bytes=98304 auto-compaction-retention=0",
         lines: &[
             "option client-window=4MB",
@@ -312,12 +331,14 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "ranges in pieces",
+        goal: "range-streamed",
         flags: "compat-version=3.7",
         lines: &["workload mixed clients=8 rate=200/s keys=40 streams=50%", "run 20s"],
         ..PLAIN
     },
     SwarmProfile {
         name: "large values",
+        goal: "large-value",
         flags: "max-request-bytes=1572864",
         // A low rate, since every member keeps each value in its log and its database.
         lines: &["workload watch rate=1/s large=1500KB"],
@@ -325,6 +346,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "users and roles",
+        goal: "request-denied",
         turns: 2,
         sizes: &[3, 5],
         without: LOSSES,
@@ -362,6 +384,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "rights that end",
+        goal: "right-revoked",
         turns: 4,
         sizes: &[3],
         without: LOSSES,
@@ -409,6 +432,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "full databases",
+        goal: "alarm-raised",
         flags: "quota-backend-bytes={1000000|4000000}",
         lines: &[
             "option database={logical|pages}",
@@ -427,6 +451,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "lost questions",
+        goal: "read-delayed",
         sizes: &[3, 5],
         lines: &[
             "option client-timeout={5s|10s}",
@@ -438,6 +463,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a member far away",
+        goal: "append-window-full",
         sizes: &[3, 5],
         lines: &[
             "workload register clients=32 rate=600/s keys=64",
@@ -448,6 +474,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "more than members can take",
+        goal: "overloaded",
         sizes: &[3],
         lines: &[
             "workload set clients=9000 rate=90000/s reads=0% elements=100000 as=keys",
@@ -460,6 +487,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "operators",
+        goal: "defragmented",
         flags: "compaction-batch-limit={1|10|1000} compaction-sleep-interval={10ms|300ms}",
         lines: &[
             "option database={none|logical|pages}",
@@ -474,6 +502,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "operators who err",
+        goal: "downgrade-refused",
         sizes: &[3],
         without: LOSSES,
         flags: "compat-version=3.6",
@@ -507,6 +536,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "hashes compared",
+        goal: "hash-after-compaction",
         sizes: &[3, 5],
         without: LOSSES,
         flags: "corrupt-check-time=200ms auto-compaction-retention=0",
@@ -525,6 +555,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "a value that rots",
+        goal: "alarm-raised",
         sizes: &[3],
         without: LOSSES,
         flags: "auto-compaction-retention=0 feature-gates=CompactHashCheck=true \
@@ -562,6 +593,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "restored under clients",
+        goal: "restored",
         sizes: &[1, 3, 5],
         without: LOSSES,
         flags: "token=first",
@@ -583,6 +615,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "restored for new clients",
+        goal: "restored",
         sizes: &[1, 3],
         without: LOSSES,
         flags: "token=first",
@@ -607,6 +640,7 @@ pub const PROFILES: &[SwarmProfile] = &[
     },
     SwarmProfile {
         name: "restored beside a member of old",
+        goal: "restored",
         sizes: &[3],
         without: LOSSES,
         flags: "token={first|etcd-cluster}",
@@ -624,6 +658,202 @@ pub const PROFILES: &[SwarmProfile] = &[
             "wait 10s",
             "put x 1 via=n1; expect any",
             "get lost serializable via=n3; expect any",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "locks and elections as a service",
+        goal: "lock-handed-over",
+        turns: 2,
+        sizes: &[1, 3, 3],
+        flags: "snapshot-count={20|10000} snapshot-catchup-entries=5",
+        lines: &[
+            "workload {lock locks=1|election observers=4} clients=6 service={50%|100%} \
+             pause={1ms..20ms|10ms..200ms}",
+            "? nemesis {partition|kill|pause|restart} every=500ms..3s",
+            "run 20s",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "rights in motion",
+        goal: "request-outdated",
+        turns: 3,
+        sizes: &[1, 3, 3],
+        without: LOSSES,
+        flags: "bcrypt-cost=4 auth-token-ttl={1|2|300} snapshot-count={50|10000} \
+                snapshot-catchup-entries=5",
+        lines: &[
+            "run 1s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 6s",
+            "settle",
+            "user add root password=root timeout=60s",
+            "user grant root root timeout=60s",
+            "auth enable timeout=60s",
+            "login root password=root timeout=60s",
+            "workload auth rate={50/s|200/s} changes={4/s|20/s}",
+            "? workload {lock service=50%|lease|watch rate=20/s}",
+            "? nemesis {kill|restart|power-loss} targets=one,all every=2s..6s",
+            "? nemesis {partition|pause|slow-link} every=1s..5s for=500ms..4s",
+            "run 20s",
+        ],
+    },
+    SwarmProfile {
+        name: "a crowd of readers",
+        goal: "round-lingered",
+        sizes: &[3, 5],
+        without: LOSSES,
+        lines: &[
+            "option read-rounds=thrifty latency=50us..200us",
+            "run 1s",
+            "heal",
+            "expect all ready within=60s",
+            "settle",
+            "workload mixed clients=100 rate=30000/s reads=99% keys=2 leases=0% compactions=0%",
+            "? nemesis slow-link targets=follower latency=1ms..5ms every=10ms..50ms for=50ms",
+            "? nemesis move-leader every=50ms..200ms",
+            "run 300ms",
+            "settle",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "posts in place of streams",
+        goal: "posts-only",
+        sizes: &[3],
+        without: LOSSES,
+        flags: "snapshot-catchup-entries=5000",
+        lines: &[
+            "workload {register|mixed} rate=100/s",
+            "run 2s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 6s",
+            // The posts of n3 fail first, so a slot that a failure leaks is missed afterwards.
+            "kill n1 n2",
+            "wait 2s",
+            "start n1 n2",
+            "expect all ready within=60s",
+            "wait 6s",
+            // Renewals of leases could not be forwarded to it.
+            "move-leader n1 timeout=60s",
+            // The others cannot dial it any more, so it has no stream to write to.
+            "member-update n3 urls=http://10.9.9.9:2380 via=n1 timeout=60s",
+            "reset n3 | n1 n2",
+            "wait 5s",
+            "member-update n3 urls=${n3.peer} via=n1 timeout=60s",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "transfers that break off",
+        goal: "transfer-abandoned",
+        sizes: &[3],
+        without: LOSSES,
+        flags: "snapshot-count=20 snapshot-catchup-entries=5",
+        lines: &[
+            "option database=pages client-timeout=100ms",
+            "workload mixed clients=8 rate=100/s keys=64 value=4KB",
+            "run 2s",
+            "heal",
+            "expect all ready within=60s",
+            "let late = follower",
+            "kill late",
+            "wait 4s",
+            "settle",
+            "link rest -> late bandwidth=128KB",
+            "start late",
+            "nemesis {reset clients=0%|half-open} targets=follower every=500ms..2s",
+            "? nemesis move-leader every=1s..4s",
+            "run 10s",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "changes in a row",
+        goal: "conf-changes-in-a-second",
+        sizes: &[3, 5],
+        flags: "strict-reconfig-check=false",
+        lines: &[
+            "nemesis membership every=20ms..400ms for=100ms..600ms",
+            "? nemesis move-leader every=200ms..1s",
+            "run 15s",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "a member that stays down",
+        goal: "transfer-timed-out",
+        sizes: &[3],
+        without: LOSSES,
+        flags: "auto-compaction-retention=1s strict-reconfig-check=true",
+        lines: &[
+            // The leader proposes expiries and compactions while it waits for its successor.
+            "workload lease clients=8 ttl=1s..3s",
+            "run 2s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 6s",
+            "let down = follower",
+            "{kill|power-loss} down",
+            "move-leader down timeout=3s; expect any",
+            "wait 15s",
+            "move-leader down timeout=3s; expect any",
+            "wait 10s",
+            "let other = follower",
+            "member-remove other via=leader timeout=10s; expect any",
+            "start down",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "a downgrade and an upgrade",
+        goal: "downgraded",
+        sizes: &[1, 3],
+        without: LOSSES,
+        flags: "compat-version=3.7 snapshot-count={50|10000} snapshot-catchup-entries=5",
+        lines: &[
+            "option database=pages",
+            "workload {register rate=30/s|lease|watch rate=20/s}",
+            "run 2s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 12s",
+            "downgrade enable 3.6 timeout=60s",
+            "expect all log=\"The server is ready to downgrade\" within=60s",
+            "wait 6s",
+            "restart {each} compat-version=3.6\nexpect all ready within=60s\nwait 2s",
+            "? nemesis {kill|partition} every=1s..3s for=500ms..3s\nrun 10s\nheal",
+            "expect all ready within=60s",
+            "wait 12s",
+            "restart {each} compat-version=3.7\nexpect all ready within=60s\nwait 2s",
+        ],
+        ..PLAIN
+    },
+    SwarmProfile {
+        name: "a forced new cluster",
+        goal: "forced",
+        sizes: &[3, 5],
+        without: LOSSES,
+        flags: "snapshot-count={20|10000} snapshot-catchup-entries=5",
+        lines: &[
+            "run 5s",
+            "heal",
+            "expect all ready within=60s",
+            "wait 6s",
+            "settle",
+            // What its disk does not know to be committed would be lost.
+            "put last v timeout=60s",
+            "wait 3s",
+            "stop n1",
+            "kill all",
+            "start n1 force-new-cluster=true",
+            "expect n1 ready within=60s",
+            "restart n1 force-new-cluster=false",
+            "workload mixed rate=50/s",
+            "wait 5s",
         ],
         ..PLAIN
     },

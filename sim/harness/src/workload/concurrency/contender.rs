@@ -3,12 +3,14 @@
 //!
 //! A separate slot renews the session's lease, unless the contender is careless: then it pauses
 //! until the lease expires and keeps writing until a fence stops it. Requests that fail for lack of
-//! a leader are retried as new operations.
+//! a leader are retried as new operations. A session that calls the service leaves the queueing to
+//! its member, and waits for as long as its client's timeout.
 
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Body, Call, KeyValue, Operation, Outcome, Put, TxnOpReply, TxnReply, WatchMessage,
+    Blob, Body, Call, ConcurrencyCall, KeyValue, Operation, Outcome, Put, TxnOpReply, TxnReply,
+    WatchMessage,
 };
 
 use super::recipe::{self, Recipe, Token};
@@ -24,6 +26,9 @@ const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(50), Duration
 /// How far a careless contender's pause may exceed its lease's TTL.
 const TOO_LONG: Duration = Duration::from_secs(2);
 
+/// The service's refusal of a proclamation by a leader that has been replaced.
+const NOT_LEADER: &str = "election: not leader";
+
 /// Settings shared by all contenders.
 #[derive(Clone, Debug)]
 pub(super) struct ContenderConfig {
@@ -38,6 +43,14 @@ pub(super) struct ContenderConfig {
     /// The maximum number of writes before a release.
     pub writes: u64,
     pub careless_per_10k: u32,
+    pub service_per_10k: u32,
+}
+
+impl ContenderConfig {
+    /// Draws whether the service is called. Without it, nothing is drawn.
+    pub fn calls_service(&self, stream: &mut Stream) -> bool {
+        self.service_per_10k > 0 && stream.chance_per_10k(self.service_per_10k)
+    }
 }
 
 /// A contender's current or next step.
@@ -74,6 +87,7 @@ pub(super) struct Contender {
     before: Option<Blob>,
     lease: Option<Held>,
     is_careless: bool,
+    calls_service: bool,
     /// The renewer found that the lease is gone.
     is_lost: bool,
     has_watch: bool,
@@ -93,6 +107,7 @@ impl Contender {
             before: None,
             lease: None,
             is_careless: false,
+            calls_service: false,
             is_lost: false,
             has_watch: false,
             has_patience: true,
@@ -173,7 +188,35 @@ impl Contender {
         (self.repeats, self.has_patience) = (0, true);
     }
 
+    /// The request of the current step, if the service has one for it.
+    fn service_call(&mut self, recipe: Recipe) -> Option<ConcurrencyCall> {
+        let contender =
+            detsim_record::Contender { name: Blob::text(&self.name), lease: self.lease?.id };
+        let create_revision = self.token.as_ref().map_or(0, |token| token.create_revision);
+        Some(match (recipe, self.stage) {
+            (Recipe::Lock, ContenderStep::Enter) => ConcurrencyCall::Lock(contender),
+            (Recipe::Lock, ContenderStep::Leave) => ConcurrencyCall::Unlock(contender),
+            (Recipe::Election, ContenderStep::Enter) => {
+                // A campaign that is repeated may find its key, with the value of the last attempt.
+                ConcurrencyCall::Campaign { contender, value: self.generator.value(0) }
+            }
+            (Recipe::Election, ContenderStep::Hold { .. }) => {
+                let value = self.generator.value(0);
+                ConcurrencyCall::Proclaim { contender, create_revision, value }
+            }
+            (Recipe::Election, ContenderStep::Leave) => {
+                ConcurrencyCall::Resign { contender, create_revision }
+            }
+            _ => return None,
+        })
+    }
+
     fn call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
+        if self.calls_service
+            && let Some(requested) = self.service_call(config.recipe)
+        {
+            return Call::Concurrency(Box::new(requested));
+        }
         let lease = self.lease.map_or(0, |held| held.id);
         match (self.stage, &self.token) {
             (ContenderStep::Enter, _) => {
@@ -199,6 +242,7 @@ impl Contender {
         self.begin_again();
         self.name = format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
         self.is_careless = stream.chance_per_10k(config.careless_per_10k);
+        self.calls_service = config.calls_service(stream);
         self.value = match config.recipe {
             Recipe::Lock => Blob::default(),
             Recipe::Election => self.generator.value(0),
@@ -254,6 +298,14 @@ impl Contender {
             (ContenderStep::Enter, Some((Body::Txn(reply), revision))) => {
                 self.entered(reply, revision, config, stream);
             }
+            (ContenderStep::Enter, Some((Body::Acquired { key, create_revision }, _))) => {
+                self.token =
+                    Some(Token { key: key.clone(), create_revision: create_revision.unwrap_or(0) });
+                self.stage = match create_revision {
+                    Some(_) => hold(config, stream),
+                    None => ContenderStep::Confirm,
+                };
+            }
             (ContenderStep::Look | ContenderStep::Wait { .. }, _) if !self.has_patience => {
                 self.stage = ContenderStep::Leave;
             }
@@ -265,16 +317,11 @@ impl Contender {
             }
             (ContenderStep::Wait { watches: true, .. }, _) => self.stage = ContenderStep::Look,
             (ContenderStep::Confirm, Some((Body::Range(reply), _))) => {
-                let own = self.token.as_ref().map(|token| token.create_revision);
-                if reply.kvs.first().map(|kv| kv.create_revision) == own {
-                    self.stage =
-                        ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) };
-                } else {
-                    self.begin_again();
-                }
+                self.confirmed(reply.kvs.first(), config, stream);
             }
             (ContenderStep::Hold { left }, _) => {
-                let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded);
+                let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded)
+                    || matches!(outcome, Outcome::Fail(text) if text == NOT_LEADER);
                 match left {
                     _ if is_stopped => self.begin_again(),
                     0 | 1 => self.stage = ContenderStep::Leave,
@@ -290,6 +337,22 @@ impl Contender {
             _ => return false,
         }
         true
+    }
+
+    /// Handles the read of its own key. The service's response has no token, so that is read here.
+    fn confirmed(&mut self, own: Option<&KeyValue>, config: &ContenderConfig, stream: &mut Stream) {
+        match (own, &mut self.token) {
+            (Some(own), Some(token)) if token.create_revision == own.create_revision => {
+                self.stage = hold(config, stream);
+            }
+            // The key may be that of an earlier call which had timed out, and may have been deleted
+            // and put again since the response: so its predecessors are looked up.
+            (Some(own), Some(token)) if token.create_revision == 0 => {
+                token.create_revision = own.create_revision;
+                (self.stage, self.before) = (ContenderStep::Look, None);
+            }
+            _ => self.begin_again(),
+        }
     }
 
     /// Handles the reply to `Enter`. For a lock, the reply also names the current owner.
@@ -330,7 +393,11 @@ impl Contender {
             None if self.before.is_some() && config.recipe == Recipe::Lock => {
                 ContenderStep::Confirm
             }
-            None => ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) },
+            None => hold(config, stream),
         };
     }
+}
+
+fn hold(config: &ContenderConfig, stream: &mut Stream) -> ContenderStep {
+    ContenderStep::Hold { left: 1 + stream.below(config.writes.max(1)) }
 }

@@ -1,4 +1,5 @@
-//! `lock` and `election`: clients that contend by etcd's recipes over keys and leases.
+//! `lock` and `election`: clients that contend by etcd's recipes over keys and leases, or have a
+//! member do that for them, through the `Lock` and `Election` services.
 //!
 //! Each client has two slots: the contender, and a renewer that keeps its session's lease alive in
 //! the background. Elections also have observers. Lock holders write to guarded keys, usually with
@@ -53,6 +54,13 @@ const CARELESS: Parameter = Parameter {
     meaning: "share of sessions that are not kept alive while their holders continue",
 };
 
+const SERVICE: Parameter = Parameter {
+    name: "service",
+    kind: ValueType::Percent,
+    default: "0%",
+    meaning: "share of sessions that call the member's service instead of following the recipe",
+};
+
 /// The parameters of `lock`.
 pub const LOCK: Entry = Entry {
     name: "lock",
@@ -83,6 +91,7 @@ pub const LOCK: Entry = Entry {
             meaning: "maximum uses of the lock before it is released",
         },
         CARELESS,
+        SERVICE,
     ],
 };
 
@@ -121,6 +130,7 @@ pub const ELECTION: Entry = Entry {
             meaning: "maximum proclamations before a leader resigns",
         },
         CARELESS,
+        SERVICE,
     ],
 };
 
@@ -173,6 +183,7 @@ impl ConcurrencyWorkload {
             wait_timeout: span("patience"),
             writes: number("writes"),
             careless_per_10k: number("careless") as u32,
+            service_per_10k: number("service") as u32,
         };
         let clients = number("clients") as usize;
         ConcurrencyWorkload {

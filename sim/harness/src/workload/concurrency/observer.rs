@@ -1,9 +1,9 @@
 //! An election observer reads the current leader, then either watches the contenders from that
-//! revision or reads again.
+//! revision or reads again. Or it asks the service, once or for a stream.
 
 use std::time::Duration;
 
-use detsim_record::{Call, Outcome, Watch};
+use detsim_record::{Blob, Call, ConcurrencyCall, Outcome, Watch};
 
 use super::contender::ContenderConfig;
 use super::recipe;
@@ -43,9 +43,15 @@ impl Observer {
                 })
             }
             None => {
-                let number = clients.stream(slot).below(config.contests.max(1));
-                self.requested = format!("{}{number}", config.prefix);
-                Call::Range(recipe::contenders(&self.requested, 1))
+                let stream = clients.stream(slot);
+                self.requested =
+                    format!("{}{}", config.prefix, stream.below(config.contests.max(1)));
+                let name = Blob::text(&self.requested);
+                match config.calls_service(stream).then(|| stream.below(4)) {
+                    None => Call::Range(recipe::contenders(&self.requested, 1)),
+                    Some(0) => Call::Concurrency(Box::new(ConcurrencyCall::Observe { name })),
+                    Some(_) => Call::Concurrency(Box::new(ConcurrencyCall::Leader { name })),
+                }
             }
         };
         let member = targets(slot, clients);

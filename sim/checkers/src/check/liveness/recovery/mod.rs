@@ -23,7 +23,8 @@ use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::{
-    Completion, TOO_LARGE, completion, is_client_timeout, is_no_space_error, is_timeout,
+    Completion, DENIED, INVALID_TOKEN, OLD, TOO_LARGE, completion, is_client_timeout,
+    is_no_space_error, is_timeout,
 };
 use crate::check::support::describe;
 use crate::model::Model;
@@ -135,6 +136,10 @@ fn failure<'a>(operation: &'a Operation, health: &Health<'_>) -> Option<&'a str>
     let is_answer = match completion(operation) {
         Completion::Refused(_) => true,
         _ if text == TOO_LARGE => health.bounds.may_be_too_large(&operation.call),
+        // `authorization` and `flags` decide whether these are true.
+        _ if text == OLD => true,
+        _ if operation.login.is_some() && [DENIED, INVALID_TOKEN].contains(&text.as_str()) => true,
+        _ if text == INVALID_TOKEN => health.bounds.may_have_expired_tokens(operation.completed),
         _ => !Model::covers(&operation.call) && !is_timeout(outcome),
     };
     (!is_answer).then_some(text)

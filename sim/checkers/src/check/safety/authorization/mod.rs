@@ -1,13 +1,16 @@
 //! Checks authorization: every served request was permitted, and no permitted request is denied.
 //!
-//! All clients share one login. Each operation is checked against every auth state in which it may
-//! have been authorized. For a request that goes through the log or waits for it, these are the
-//! states between its invocation and completion. A member authorizes other requests from its local
-//! state, which may be stale, but is no older than at its last reply to one of the first kind.
+//! Clients share one login, unless they have their own. Each operation is checked against every
+//! auth state in which it may have been authorized. For a request that goes through the log or
+//! waits for it, these are the states between its invocation and completion. A member authorizes
+//! other requests from its local state, which may be stale, but is no older than at its last reply
+//! to one of the first kind.
 //!
 //! Not checked: permissions on leases, which depend on their keys.
 
+mod explain;
 mod phases;
+mod replies;
 #[cfg(test)]
 mod tests;
 mod users;
@@ -15,24 +18,22 @@ mod users;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, FaultEvent, History, MemberIndex,
-    Operation, Outcome, Put, Time, Txn, TxnOp, Watched,
+    AuthCall, Blob, Body, Call, CheckReport, DeleteRange, FaultEvent, History, Internals,
+    MemberIndex, Operation, Outcome, Put, Time, Txn, TxnOp, Watched,
 };
 
+use self::explain::Case;
 use self::phases::{AuthState, Phase};
-use self::users::Need;
+use self::replies::Claim;
+use self::users::{Need, Users};
 use crate::check::Checker;
 use crate::check::exemptions::Exemption;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
-use crate::check::support::completion::{is_linearizable_read, is_serializable_read, is_write};
+use crate::check::support::completion::{
+    DENIED, OLD, is_linearizable_read, is_serializable_read, is_write,
+};
 use crate::check::support::describe;
-
-/// The error for a request without permission.
-const DENIED: &str = "etcdserver: permission denied";
-
-/// The error for a request authenticated before users or roles changed.
-const OLD: &str = "etcdserver: revision of auth store is old";
 
 static NO_END: Blob = Blob::short(b"");
 
@@ -40,7 +41,11 @@ static NO_END: Blob = Blob::short(b"");
 static FIRST: Blob = Blob::short(b"\0");
 
 /// Checks every operation of a run that enables authentication.
-pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckReport {
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Authorization);
     let asks =
         |call: &Call| matches!(call, Call::Auth(requested) if **requested == AuthCall::Enable);
@@ -51,7 +56,7 @@ pub(in crate::check) fn check(history: &History, health: &Health<'_>) -> CheckRe
         report.not_checked("permissions: some users predate the recorded history");
         return report.finish();
     }
-    let authorization = Authorization::of(history, health);
+    let authorization = Authorization::of(history, internals, health);
     history.own_operations().for_each(|operation| authorization.judge(operation, &mut report));
     for watched in &history.watched {
         let watch = &history.operations[watched.op.0 as usize];
@@ -81,12 +86,13 @@ struct LoginRevocation<'a> {
 
 /// Permissions and logins over time.
 struct Authorization<'a> {
+    history: &'a History,
     phases: Vec<Phase>,
     /// The exemption for what a change of unknown outcome explains, unless the run does without it.
     doubt: Option<Exemption>,
     /// When the first change of unknown outcome was invoked.
     doubtful_since: Time,
-    /// The completion time and user of each login.
+    /// The completion time and user of each shared login.
     logins: Vec<(Time, &'a str)>,
     expulsions: Vec<LoginRevocation<'a>>,
     /// Per member, pairs `(a, b)`: from `a` on, it has applied everything acknowledged before `b`.
@@ -96,9 +102,14 @@ struct Authorization<'a> {
 }
 
 impl<'a> Authorization<'a> {
-    fn of(history: &'a History, health: &Health<'_>) -> Authorization<'a> {
+    fn of(
+        history: &'a History,
+        internals: Option<&Internals>,
+        health: &Health<'_>,
+    ) -> Authorization<'a> {
         let mut authorization = Authorization {
-            phases: phases::of(history),
+            history,
+            phases: phases::of(history, internals),
             doubt: health.grant(Exemption::UnknownAuthChange),
             doubtful_since: Time::NEVER,
             logins: Vec::new(),
@@ -141,10 +152,8 @@ impl<'a> Authorization<'a> {
     fn note(&mut self, operation: &'a Operation) {
         let is_answered = matches!(operation.outcome, Some(Outcome::Ok(_)));
         match &operation.call {
-            Call::Auth(change) if **change != AuthCall::Status => {
-                self.note_change(operation, change)
-            }
-            Call::Authenticate { user, .. } if is_answered => {
+            Call::Auth(change) if !change.is_read() => self.note_change(operation, change),
+            Call::Authenticate { user, .. } if is_answered && operation.login.is_none() => {
                 // A login that was invoked earlier but completed later is superseded.
                 self.logins.retain(|(at, _)| *at < operation.completed);
                 self.logins.push((operation.completed, user));
@@ -176,6 +185,12 @@ impl<'a> Authorization<'a> {
         self.phases.last().map_or(Time::ZERO, |last| last.to)
     }
 
+    /// The phases that overlap `from..=to`.
+    fn phases_in(&self, from: Time, to: Time) -> &[Phase] {
+        let begun = &self.phases[..self.phases.partition_point(|phase| phase.from <= to)];
+        &begun[begun.partition_point(|phase| phase.to <= from)..]
+    }
+
     /// Checks one operation.
     fn judge(&self, operation: &Operation, report: &mut Report) {
         let is_watch = matches!(operation.call, Call::Watch(_));
@@ -187,62 +202,86 @@ impl<'a> Authorization<'a> {
             _ => (false, None),
         };
         let ended = created.copied().unwrap_or(operation.completed);
-        if ended >= self.until() || !is_answered && refusal.is_none() {
+        // The login of another cluster is not in this one's history.
+        let is_foreign = operation.login.is_some() && self.own_login(operation).is_none();
+        if ended >= self.until() || !is_answered && refusal.is_none() || is_foreign {
             return;
         }
-        let needs = needs(operation);
-        let callers = self.callers(operation, ended);
         // A lagging member uses stale auth state, which others may then reject as old.
         let from = match is_local(&operation.call) || refusal == Some(OLD) {
             true => self.known_by(operation).min(operation.invoked),
             false => operation.invoked,
         };
-        let is_meanwhile = |phase: &&Phase| phase.from <= ended && phase.to > from;
-        let phases: Vec<&Phase> = self.phases.iter().filter(is_meanwhile).collect();
-        let states = || phases.iter().flat_map(|phase| &phase.states);
-        let may = |state: &AuthState, caller: Option<&str>| {
-            needs.iter().all(|need| state.users.may(caller, *need))
-        };
-        // Whether the outcome fits a state without changes of unknown outcome, and any state.
-        let explained = |fits: &dyn Fn(&AuthState) -> bool| {
-            (states().filter(|state| !state.is_doubtful).any(fits), states().any(fits))
-        };
-        let (rule, (is_certain, is_possible), what) = match refusal {
+        let (needs, callers) = (needs(operation), self.callers(operation, ended));
+        let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
+        let may =
+            |users: &Users, caller: Option<&str>| needs.iter().all(|need| users.may(caller, *need));
+        if let Some(Claim { rule, what, holds }) = replies::of(operation) {
+            self.verify(case, (rule, what), &holds, report);
+        }
+        match refusal {
             None if !needs.is_empty() => {
-                let fits = explained(&|state| callers.iter().any(|caller| may(state, *caller)));
-                ("not-allowed", fits, "was served without permission")
+                let holds = |users: &Users| callers.iter().any(|caller| may(users, *caller));
+                let rule = ("not-allowed", "was served without permission");
+                if self.verify(case, rule, &holds, report) {
+                    self.judge_login(case, &needs, report);
+                }
             }
             Some(DENIED) if is_known_in_full(&operation.call) => {
-                let fits = explained(&|state| callers.iter().any(|caller| !may(state, *caller)));
-                ("denied", fits, "was denied despite having permission")
+                let holds = |users: &Users| callers.iter().any(|caller| !may(users, *caller));
+                let rule = ("denied", "was denied despite having permission");
+                self.verify(case, rule, &holds, report);
             }
-            Some(OLD) => {
-                let is_changing =
-                    |phase: &&Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
-                let fits = (
-                    phases.len() > 1 || phases.iter().any(is_changing),
-                    self.doubtful_since <= ended,
-                );
-                ("outdated", fits, "was refused for a change of users or roles, and there was none")
-            }
-            _ => return,
-        };
-        let find = |report: &mut Report, rule: &str, what: &str| {
-            let caller = callers.last().copied().flatten().unwrap_or("a client without a login");
-            let text = format!("{}: {caller} {what}", describe::operation(operation));
-            report.safety(rule, Evidence { at: ended, ..Evidence::of(&[operation]) }, text);
-        };
-        if report.is_owed(rule, self.doubt.filter(|_| is_possible && !is_certain)) && !is_certain {
-            return find(report, rule, what);
+            Some(OLD) => self.judge_outdated(case, report),
+            _ => {}
         }
-        let is_open =
-            || states().any(|state| needs.iter().any(|need| state.users.may(None, *need)));
-        if refusal.is_none() && is_dated(&operation.call) && !is_open() {
+    }
+
+    /// Checks that users or roles may have changed while a request was in flight.
+    fn judge_outdated(&self, case: Case<'_>, report: &mut Report) {
+        let phases = self.phases_in(case.from, case.ended);
+        let is_changing =
+            |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
+        let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
+        let exemption = self.doubt.filter(|_| self.doubtful_since <= case.ended && !is_certain);
+        if report.is_owed("outdated", exemption) && !is_certain {
+            let what = "was refused for a change of users or roles, and there was none";
+            case.find("outdated", what, None, report);
+        }
+    }
+
+    /// Checks that a served request's login was still valid, if it needed one.
+    fn judge_login(&self, case: Case<'_>, needs: &[Need<'_>], report: &mut Report) {
+        let mut states = self.phases_in(case.from, case.ended).iter().flat_map(|it| &it.states);
+        let is_open = |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
+        if is_dated(&case.operation.call) && !states.any(is_open) {
             report.count(&["logged-out"], 1);
-            if self.is_logged_out(operation, ended) {
-                find(report, "logged-out", "was served although its password changed after login");
+            if self.is_logged_out(case.operation, case.ended) {
+                let what = "was served although its password changed after login";
+                case.find("logged-out", what, None, report);
             }
         }
+    }
+
+    /// Checks that something holds in a state in which the operation may have been served. Returns
+    /// false after a finding.
+    fn verify(
+        &self,
+        case: Case<'_>,
+        (rule, what): (&'static str, &str),
+        holds: &dyn Fn(&Users) -> bool,
+        report: &mut Report,
+    ) -> bool {
+        let states =
+            || self.phases_in(case.from, case.ended).iter().flat_map(|phase| &phase.states);
+        let is_certain = states().any(|state| !state.is_doubtful && holds(&state.users));
+        let exemption = self.doubt.filter(|_| !is_certain && states().any(|it| holds(&it.users)));
+        let is_wrong = report.is_owed(rule, exemption) && !is_certain;
+        if is_wrong {
+            let (change, why) = self.explain(case, holds);
+            case.find(rule, &format!("{what}{why}"), change, report);
+        }
+        !is_wrong
     }
 
     /// Checks that a watch which was canceled for lack of permission may have lacked it.
@@ -253,8 +292,7 @@ impl<'a> Authorization<'a> {
         }
         let from = self.known_by(operation).min(operation.invoked);
         let (needs, callers) = (needs(operation), self.callers(operation, *at));
-        let phases = self.phases.iter().filter(|phase| phase.from <= *at && phase.to > from);
-        let states = phases.flat_map(|phase| &phase.states);
+        let states = self.phases_in(from, *at).iter().flat_map(|phase| &phase.states);
         let may = |state: &AuthState, caller: Option<&str>| {
             needs.iter().all(|need| state.users.may(caller, *need))
         };
@@ -274,12 +312,22 @@ impl<'a> Authorization<'a> {
     /// The possible callers. A request that waits for its member may be sent with a later login. A
     /// shared watch stream keeps the login with which it was opened.
     fn callers(&self, operation: &Operation, ended: Time) -> Vec<Option<&'a str>> {
+        if let Some(login) = self.own_login(operation) {
+            return vec![Some(login.1)];
+        }
         let logins = self.logins[..self.logins_by(ended)].iter().map(|(_, user)| Some(*user));
         let all: Vec<Option<&str>> = std::iter::once(None).chain(logins).collect();
         match &operation.call {
             Call::Watch(watch) if watch.stream > 0 => all,
             _ => all[self.logins_by(operation.invoked)..].to_vec(),
         }
+    }
+
+    /// When the operation's client has logged in by itself, and as whom.
+    fn own_login(&self, operation: &Operation) -> Option<(Time, &'a str)> {
+        let login = &self.history.operations[operation.login?.0 as usize];
+        let Call::Authenticate { user, .. } = &login.call else { return None };
+        Some((login.completed, user))
     }
 
     /// The number of logins completed by `time`.
@@ -289,12 +337,16 @@ impl<'a> Authorization<'a> {
 
     /// Whether every login that the operation may have used was invalid before its invocation.
     fn is_logged_out(&self, operation: &Operation, ended: Time) -> bool {
-        let Some(last) = self.logins_by(operation.invoked).checked_sub(1) else { return false };
-        self.logins[last..self.logins_by(ended)].iter().all(|(at, user)| {
+        let is_revoked = |(at, user): &(Time, &str)| {
             self.expulsions.iter().any(|it| {
                 it.user == *user && *at <= it.invoked && it.completed <= operation.invoked
             })
-        })
+        };
+        match (self.own_login(operation), self.logins_by(operation.invoked).checked_sub(1)) {
+            (Some(own), _) => is_revoked(&own),
+            (None, Some(last)) => self.logins[last..self.logins_by(ended)].iter().all(is_revoked),
+            (None, None) => false,
+        }
     }
 
     /// The time up to which the operation's member must have applied all acknowledged changes.
@@ -366,7 +418,13 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
         | Call::MoveLeader { .. }
         | Call::HashKv { .. }
         | Call::Defragment => needs.push(Need::Root),
-        Call::Auth(requested) if **requested != AuthCall::Status => needs.push(Need::Root),
+        // Users may read their own roles.
+        Call::Auth(it)
+            if matches!(
+                **it,
+                AuthCall::Status | AuthCall::UserGet { .. } | AuthCall::RoleGet { .. }
+            ) => {}
+        Call::Auth(_) => needs.push(Need::Root),
         _ => {}
     }
     needs

@@ -1,17 +1,25 @@
 //! The states that users and roles may be in over time. A change takes effect at some moment after
 //! its invocation: by its response if it is acknowledged, and otherwise at any time, or never.
+//! Each change of the second kind multiplies the states. So if there are many, the log is asked.
 
-use detsim_record::{AuthCall, Call, History, OpId, Operation, Outcome, Time};
+use std::collections::BTreeMap;
+
+use detsim_record::{AuthCall, Call, History, Internals, OpId, Operation, Outcome, Time};
 
 use super::users::Users;
 
 /// More possible states than this at one time end the check.
 const STATES_MAX: usize = 512;
 
+/// With more changes of unknown outcome than this, the log says by when each was applied, if ever.
+const UNKNOWN_MAX: usize = 3;
+
 /// An interval in which no change is invoked or acknowledged.
 pub(super) struct Phase {
     pub from: Time,
     pub to: Time,
+    /// The change that is invoked or acknowledged at its beginning.
+    pub after: Option<OpId>,
     pub states: Vec<AuthState>,
 }
 
@@ -27,40 +35,68 @@ pub(super) struct AuthState {
 
 /// Consecutive phases from the beginning of the run. The last one ends where there are too many
 /// possible states, or never.
-pub(super) fn of(history: &History) -> Vec<Phase> {
-    let mut events: Vec<(Time, &Operation, &AuthCall)> = Vec::new();
-    for operation in &history.operations {
-        let Call::Auth(change) = &operation.call else { continue };
-        if **change != AuthCall::Status && !matches!(operation.outcome, Some(Outcome::Fail(_))) {
-            events.push((operation.invoked, operation, change));
-            events.extend(is_acknowledged(operation).then_some((
-                operation.completed,
-                operation,
-                &**change,
-            )));
-        }
-    }
-    events.sort_by_key(|(at, ..)| *at);
+pub(super) fn of(history: &History, internals: Option<&Internals>) -> Vec<Phase> {
     let first = AuthState { users: Users::default(), applied: Vec::new(), is_doubtful: false };
-    let mut phase = Phase { from: Time::ZERO, to: Time::NEVER, states: vec![first] };
+    let mut phase = Phase { from: Time::ZERO, to: Time::NEVER, after: None, states: vec![first] };
     let mut phases = Vec::new();
     let mut pending: Vec<(&Operation, &AuthCall)> = Vec::new();
-    for (at, operation, change) in events {
+    for (at, operation, change) in events(history, internals) {
         let mut states = phase.states.clone();
         phases.push(Phase { to: at, ..phase });
         match pending.iter().position(|(other, _)| other.id == operation.id) {
             None => pending.push((operation, change)),
             Some(position) => {
                 pending.remove(position);
-                states.retain(|state| state.applied.contains(&operation.id));
-                states.iter_mut().for_each(|state| state.applied.retain(|id| *id != operation.id));
+                states = settled(states, operation);
             }
         }
         let Some(states) = reachable(states, &pending) else { return phases };
-        phase = Phase { from: at, to: Time::NEVER, states };
+        phase = Phase { from: at, to: Time::NEVER, after: Some(operation.id), states };
     }
     phases.push(phase);
     phases
+}
+
+/// In order, when each change begins to be able to take effect, and when that ends, if it does.
+fn events<'a>(
+    history: &'a History,
+    internals: Option<&Internals>,
+) -> Vec<(Time, &'a Operation, &'a AuthCall)> {
+    let changes = history.operations.iter().filter_map(|it| match (&it.call, &it.outcome) {
+        (_, Some(Outcome::Fail(_))) => None,
+        (Call::Auth(change), _) if !change.is_read() => Some((it, &**change)),
+        _ => None,
+    });
+    let unknown = changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
+    let log: Option<BTreeMap<OpId, Time>> = internals
+        .filter(|_| unknown > UNKNOWN_MAX)
+        .map(|it| it.committed.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
+    let mut events = Vec::new();
+    for (operation, change) in changes {
+        let end = match log.as_ref().map(|log| log.get(&operation.id)) {
+            _ if is_acknowledged(operation) => Some(operation.completed),
+            Some(None) => continue,
+            applied => applied.flatten().copied(),
+        };
+        events.extend([operation.invoked].into_iter().chain(end).map(|at| (at, operation, change)));
+    }
+    events.sort_by_key(|(at, ..)| *at);
+    events
+}
+
+/// The states after a change can no longer take effect. One that is not acknowledged may have been
+/// refused for its caller.
+fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> {
+    states.retain(|state| !is_acknowledged(operation) || state.applied.contains(&operation.id));
+    states.sort_by_key(|state| state.is_doubtful);
+    let mut distinct: Vec<AuthState> = Vec::new();
+    for mut state in states {
+        state.applied.retain(|id| *id != operation.id);
+        if !distinct.iter().any(|it| (&it.applied, &it.users) == (&state.applied, &state.users)) {
+            distinct.push(state);
+        }
+    }
+    distinct
 }
 
 fn is_acknowledged(operation: &Operation) -> bool {

@@ -1,12 +1,12 @@
 //! Handwritten histories of permitted and forbidden requests.
 
-use detsim_record::{Right, Watch, WatchMessage};
+use detsim_record::{OpId, Right, Watch, WatchMessage};
 
 use super::*;
 use crate::check::script::{Script, found_one, get, kv, put};
 
 fn check(history: &History) -> CheckReport {
-    super::check(history, &Health::of(history, None, &[]))
+    super::check(history, None, &Health::of(history, None, &[]))
 }
 
 fn auth(call: AuthCall) -> Call {
@@ -76,7 +76,7 @@ fn permitted_requests_are_served_and_others_denied() {
 #[test]
 fn a_password_change_invalidates_earlier_logins() {
     let mut script = with_anna();
-    let (user, password) = ("anna".to_owned(), "other".to_owned());
+    let (user, password) = ("anna".to_owned(), "word".to_owned());
     script.ok(60, 61, auth(AuthCall::UserPassword { user, password }), 1, Body::Auth);
     let read = |script: &mut Script, at| script.ok(at, at + 1, get("a"), 1, found_one(None));
     read(&mut script, 62);
@@ -114,7 +114,11 @@ fn during_a_change_both_outcomes_are_valid() {
     script.answer(change, 70, 1, Body::Auth);
     let denied = script.invoke(72, get("x"));
     script.fail(denied, 73, DENIED);
-    assert_eq!(rules(&script), ["not-allowed", "denied"], "root has no such role, anna has");
+    assert_eq!(
+        rules(&script),
+        ["not-allowed", "not-allowed", "denied"],
+        "root is no user, anna has the role"
+    );
 }
 
 #[test]
@@ -179,4 +183,90 @@ fn concurrent_changes_take_effect_in_either_order_and_later_requests_are_checked
     assert_eq!(rules(&script), [""; 0]);
     script.ok(74, 75, get("y"), 1, found_one(None));
     assert_eq!(rules(&script), ["not-allowed"]);
+}
+
+#[test]
+fn a_client_that_logs_in_by_itself_is_judged_as_its_own_user() {
+    let mut script = with_anna();
+    let add = auth(AuthCall::UserAdd { user: "ben".to_owned(), password: "word".to_owned() });
+    script.ok(2, 3, add, 1, Body::Auth);
+    log_in(&mut script, 60, "ben");
+    let login = OpId(script.history.operations.len() as u32 - 1);
+    let anna = script.ok(62, 63, get("a"), 1, found_one(None));
+    let ben = script.ok(62, 63, get("a"), 1, found_one(None));
+    [login, ben]
+        .into_iter()
+        .for_each(|op| script.history.operations[op.0 as usize].login = Some(login));
+    let findings = check(&script.history).findings;
+    assert_eq!(
+        findings.iter().map(|it| it.operations.last()).collect::<Vec<_>>(),
+        [Some(&ben)],
+        "{anna:?} may"
+    );
+}
+
+#[test]
+fn logins_refusals_and_listings_agree_with_users_and_roles() {
+    let found = |call: Call, outcome: Result<Body, &str>| {
+        let mut script = with_anna();
+        let op = script.invoke(37, call);
+        match outcome {
+            Ok(body) => script.answer(op, 38, 1, body),
+            Err(text) => script.fail(op, 38, text),
+        }
+        rules(&script)
+    };
+    let login = |password: &str| Call::Authenticate {
+        user: "anna".to_owned(),
+        password: password.to_owned(),
+    };
+    let wrong = "etcdserver: authentication failed, invalid user ID or password";
+    assert_eq!(
+        found(login("other"), Ok(Body::Authenticated { token: String::new() })),
+        ["not-allowed"]
+    );
+    assert_eq!(found(login("word"), Err(wrong)), ["denied"]);
+    assert_eq!(found(login("other"), Err(wrong)), [""; 0]);
+    let add = |role: &str| auth(AuthCall::RoleAdd { role: role.to_owned() });
+    assert_eq!(found(add("r"), Err("etcdserver: role name already exists")), [""; 0]);
+    assert_eq!(found(add("s"), Err("etcdserver: role name already exists")), ["wrong-reply"]);
+    assert_eq!(found(add("r"), Ok(Body::Auth)), ["wrong-reply"]);
+    assert_eq!(found(auth(AuthCall::RoleList), Ok(Body::Names(vec!["r".to_owned()]))), [""; 0]);
+    assert_eq!(found(auth(AuthCall::UserList), Ok(Body::Names(Vec::new()))), ["wrong-reply"]);
+}
+
+#[test]
+fn a_finding_names_the_change_and_the_members_that_answer_otherwise() {
+    let mut script = with_anna();
+    let revoke = AuthCall::UserRevoke { user: "anna".to_owned(), role: "r".to_owned() };
+    let root = AuthCall::UserAdd { user: "root".to_owned(), password: "word".to_owned() };
+    script.ok(2, 3, auth(root), 1, Body::Auth);
+    let role = AuthCall::UserGrant { user: "root".to_owned(), role: "root".to_owned() };
+    script.ok(4, 5, auth(role), 1, Body::Auth);
+    log_in(&mut script, 52, "root");
+    let change = script.ok(54, 55, auth(revoke), 1, Body::Auth);
+    log_in(&mut script, 56, "anna");
+    let served = script.ok(60, 61, get("a"), 1, found_one(None));
+    let denied = script.invoke_at(2, 62, get("a"));
+    script.fail(denied, 63, DENIED);
+    let [finding] = &check(&script.history).findings[..] else { panic!() };
+    assert!(
+        finding.explanation.ends_with("gets the other answer from n3"),
+        "{}",
+        finding.explanation
+    );
+    assert_eq!(finding.operations, [change, served]);
+}
+
+#[test]
+fn of_many_changes_of_unknown_outcome_only_those_in_the_log_excuse_anything() {
+    let mut script = with_anna();
+    let changes = ["v", "w", "x", "y"].map(|key| script.invoke(44, grant(Right::Read, key, "")));
+    changes.iter().for_each(|op| script.unknown(*op, 45));
+    script.entry(46, detsim_record::Command::Internal { what: String::new() }, Some(changes[2]));
+    script.ok(70, 71, get("x"), 1, found_one(None));
+    let served = script.ok(72, 73, get("y"), 1, found_one(None));
+    let health = Health::of(&script.history, None, &[]);
+    let findings = super::check(&script.history, Some(&script.internals), &health).findings;
+    assert_eq!(findings.iter().map(|it| it.operations.last()).collect::<Vec<_>>(), [Some(&served)]);
 }

@@ -2,10 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{AuthCall, Blob, Right};
+use detsim_record::{AuthCall, Blob, Body, Permission, Right};
 
 /// The role that may do everything.
-const ROOT: &str = "root";
+pub const ROOT: &str = "root";
+
+const USER_EXISTS: &str = "etcdserver: user name already exists";
+const USER_NOT_FOUND: &str = "etcdserver: user name not found";
+const ROLE_EXISTS: &str = "etcdserver: role name already exists";
+const ROLE_NOT_FOUND: &str = "etcdserver: role name not found";
+const ROLE_NOT_GRANTED: &str = "etcdserver: role is not granted to the user";
+const NOT_GRANTED: &str = "etcdserver: permission is not granted to the role";
+
+/// The refusals that depend on which users, roles and grants exist.
+pub const REFUSALS: [&str; 6] =
+    [USER_EXISTS, USER_NOT_FOUND, ROLE_EXISTS, ROLE_NOT_FOUND, ROLE_NOT_GRANTED, NOT_GRANTED];
 
 /// All users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,15 +24,9 @@ pub struct Users {
     is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, BTreeSet<String>>,
+    passwords: BTreeMap<String, String>,
     /// What each role grants.
-    roles: BTreeMap<String, Vec<Grant>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Grant {
-    right: Right,
-    key: Blob,
-    range_end: Blob,
+    roles: BTreeMap<String, Vec<Permission>>,
 }
 
 /// A permission that a request needs.
@@ -36,16 +41,77 @@ pub enum Need<'a> {
 }
 
 impl Users {
-    /// Applies a change.
+    /// Which of `REFUSALS` a request gets, if any.
+    pub fn refusal(&self, call: &AuthCall) -> Option<&'static str> {
+        let no_user = |user: &String| (!self.users.contains_key(user)).then_some(USER_NOT_FOUND);
+        let no_role = |role: &String| (!self.roles.contains_key(role)).then_some(ROLE_NOT_FOUND);
+        match call {
+            AuthCall::UserAdd { user, .. } => no_user(user).is_none().then_some(USER_EXISTS),
+            AuthCall::RoleAdd { role } => no_role(role).is_none().then_some(ROLE_EXISTS),
+            AuthCall::UserDelete { user }
+            | AuthCall::UserPassword { user, .. }
+            | AuthCall::UserGet { user } => no_user(user),
+            AuthCall::UserGrant { user, role } => {
+                no_user(user).or(no_role(role).filter(|_| role != ROOT))
+            }
+            AuthCall::UserRevoke { user, role } => no_user(user)
+                .or_else(|| (!self.users[user].contains(role)).then_some(ROLE_NOT_GRANTED)),
+            AuthCall::RoleDelete { role }
+            | AuthCall::RoleGrant { role, .. }
+            | AuthCall::RoleGet { role } => no_role(role),
+            AuthCall::RoleRevoke { role, key, range_end } => no_role(role).or_else(|| {
+                let is_other = |it: &Permission| (&it.key, &it.range_end) != (key, range_end);
+                self.roles[role].iter().all(is_other).then_some(NOT_GRANTED)
+            }),
+            AuthCall::Enable
+            | AuthCall::Disable
+            | AuthCall::Status
+            | AuthCall::UserList
+            | AuthCall::RoleList => None,
+        }
+    }
+
+    /// The response to a request that lists something, in ascending order.
+    pub fn listing(&self, call: &AuthCall) -> Option<Body> {
+        Some(match call {
+            AuthCall::UserList => Body::Names(self.users.keys().cloned().collect()),
+            AuthCall::RoleList => Body::Names(self.roles.keys().cloned().collect()),
+            AuthCall::UserGet { user } => {
+                Body::Names(self.users.get(user)?.iter().cloned().collect())
+            }
+            AuthCall::RoleGet { role } => {
+                let mut permissions = self.roles.get(role)?.clone();
+                permissions.sort_unstable();
+                Body::Permissions(permissions)
+            }
+            _ => return None,
+        })
+    }
+
+    /// Whether this is the user's password.
+    pub fn accepts(&self, user: &str, password: &str) -> bool {
+        self.passwords.get(user).is_some_and(|own| own == password)
+    }
+
+    /// Applies a change, unless it is refused.
     pub fn change(&mut self, change: &AuthCall) {
         match change {
+            _ if self.refusal(change).is_some() => {}
             AuthCall::Enable => self.is_enabled = true,
             AuthCall::Disable => self.is_enabled = false,
-            AuthCall::Status | AuthCall::UserPassword { .. } => {}
-            AuthCall::UserAdd { user, .. } => {
-                drop(self.users.insert(user.clone(), BTreeSet::new()))
+            AuthCall::Status
+            | AuthCall::UserGet { .. }
+            | AuthCall::UserList
+            | AuthCall::RoleGet { .. }
+            | AuthCall::RoleList => {}
+            AuthCall::UserAdd { user, password } | AuthCall::UserPassword { user, password } => {
+                self.users.entry(user.clone()).or_default();
+                self.passwords.insert(user.clone(), password.clone());
             }
-            AuthCall::UserDelete { user } => drop(self.users.remove(user)),
+            AuthCall::UserDelete { user } => {
+                self.users.remove(user);
+                self.passwords.remove(user);
+            }
             AuthCall::UserGrant { user, role } => {
                 self.users.entry(user.clone()).or_default().insert(role.clone());
             }
@@ -66,7 +132,7 @@ impl Users {
                     Some(grant) if grant.range_end == *range_end => grant.right = *right,
                     _ => {
                         let (key, range_end) = (key.clone(), range_end.clone());
-                        grants.push(Grant { right: *right, key, range_end });
+                        grants.push(Permission { right: *right, key, range_end });
                     }
                 }
             }
@@ -95,7 +161,7 @@ impl Users {
 }
 
 /// Whether the grants together cover a range. An empty range is treated as its start key.
-fn cover<'a>(grants: impl Iterator<Item = &'a Grant>, key: &Blob, range_end: &Blob) -> bool {
+fn cover<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end: &Blob) -> bool {
     let grants: Vec<_> = grants.map(|grant| limits(&grant.key, &grant.range_end)).collect();
     let (mut reached, mut end) = limits(key, range_end);
     if end.as_ref().is_some_and(|end| *end <= reached) {

@@ -4,13 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Blob, Body, Call, Compare, ConcurrencyCall, History, KeyValue, Operation, Operator, Range,
-    Reply, SortOrder, SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
+    Blob, Body, Call, Compare, History, KeyValue, Operation, Operator, Range, Reply, SortOrder,
+    SortTarget, Target, Time, Txn, TxnOp, TxnOpReply,
 };
 
 use super::{ContestKind, prefix_of};
-use crate::check::support::completion::{Completion, completion, is_linearizable_read, is_write};
-use crate::check::support::concurrency::{is_first_to_write, requested};
+use crate::check::support::completion::{Completion, completion};
 use crate::check::support::steps::{Attempt, Step, attempts, each_attempt, has_changes, taken};
 use crate::model::Span;
 
@@ -61,7 +60,7 @@ pub(super) struct Facts<'a> {
     absent: BTreeMap<Blob, Vec<Shown<'a>>>,
     indices: BTreeMap<(Blob, i64), usize>,
     /// The prefixes of contests.
-    contests: BTreeSet<Blob>,
+    pub contests: BTreeSet<Blob>,
     /// The prefix of each contender's key.
     prefixes: BTreeMap<Blob, Blob>,
     /// Each lease's contender keys, except those that a put may have detached from it.
@@ -91,7 +90,7 @@ impl<'a> Facts<'a> {
             }
         }
         facts.observe(history);
-        history.operations.iter().for_each(|operation| facts.served(history, operation));
+        facts.served(history);
         facts
     }
 
@@ -151,13 +150,13 @@ impl<'a> Facts<'a> {
         Some(&mut self.tenures[index])
     }
 
-    fn present(&mut self, key: &Blob, create_revision: i64, at: i64, operation: &'a Operation) {
+    pub fn present(&mut self, key: &Blob, create_revision: i64, at: i64, operation: &'a Operation) {
         if let Some(tenure) = self.tenure(key, create_revision) {
             tenure.present.push((at, operation));
         }
     }
 
-    fn absent(&mut self, key: &Blob, at: i64, operation: &'a Operation) {
+    pub fn absent(&mut self, key: &Blob, at: i64, operation: &'a Operation) {
         if self.prefixes.contains_key(key) {
             self.absent.entry(key.clone()).or_default().push((at, operation));
         }
@@ -207,51 +206,6 @@ impl<'a> Facts<'a> {
                 }
             }
             _ => {}
-        }
-    }
-
-    /// Records what a response of the lock or the election service proves absent.
-    fn served(&mut self, history: &History, operation: &'a Operation) {
-        let (Some(requested), Completion::Answered(reply)) =
-            (requested(operation), completion(operation))
-        else {
-            return;
-        };
-        let prefix = Blob([&requested.name().0, &b"/"[..]].concat().into());
-        let at = reply.header.revision;
-        let ordered = || {
-            history.operations.iter().filter_map(|other| match completion(other) {
-                Completion::Answered(reply)
-                    if is_write(&other.call) || is_linearizable_read(&other.call) =>
-                {
-                    Some((other, reply.header.revision))
-                }
-                _ => None,
-            })
-        };
-        let absent = match (requested, &reply.body) {
-            (ConcurrencyCall::Unlock(it), _) => return self.absent(&it.key(), at, operation),
-            (ConcurrencyCall::Resign { create_revision: own, .. }, _) => Some((*own, *own, at)),
-            (_, Body::Leader(kv)) => Some((0, kv.create_revision - 1, at)),
-            // The header is from when the campaign began. Its rivals are gone in any later reply.
-            (_, Body::Acquired { create_revision: Some(own), .. }) => {
-                let later = ordered().filter(|(other, _)| other.invoked >= operation.completed);
-                later.map(|(_, revision)| revision).min().map(|at| (0, own - 1, at))
-            }
-            // The response lacks the token. A new key's exceeds all revisions before the call.
-            (_, Body::Acquired { key, .. }) if is_first_to_write(history, operation, key) => {
-                let replies =
-                    history.operations.iter().filter(|it| it.completed <= operation.invoked);
-                let before = replies.filter_map(|other| match completion(other) {
-                    Completion::Answered(reply) => Some(reply.header.revision),
-                    _ => None,
-                });
-                before.max().map(|newest| (0, newest, at))
-            }
-            _ => None,
-        };
-        if let Some((from, to, revision)) = absent.filter(|_| self.contests.contains(&prefix)) {
-            self.vacancies.push(Vacancy { prefix, from, to, revision, operation });
         }
     }
 

@@ -12,6 +12,8 @@
 
 mod beliefs;
 mod facts;
+mod observers;
+mod services;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +22,7 @@ use detsim_record::{Blob, CheckReport, History, Operation, Time};
 
 use self::facts::{Facts, Tenure, Vacancy};
 use crate::check::Checker;
+use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::support::completion::is_one_cluster;
 use crate::check::support::describe;
@@ -78,7 +81,11 @@ impl ContestKind {
 }
 
 /// Checks every contest of a kind.
-pub(in crate::check) fn check(history: &History, kind: ContestKind) -> CheckReport {
+pub(in crate::check) fn check(
+    history: &History,
+    kind: ContestKind,
+    health: &Health<'_>,
+) -> CheckReport {
     let checker = match kind {
         ContestKind::Lock => Checker::Locks,
         ContestKind::Election => Checker::Elections,
@@ -96,6 +103,9 @@ pub(in crate::check) fn check(history: &History, kind: ContestKind) -> CheckRepo
     }
     shared(&facts, &rules, &mut report);
     grows(&facts, &rules, &mut report);
+    if kind == ContestKind::Election {
+        observers::check(history, health, &mut report);
+    }
     let fenced: usize = facts.tenures.iter().map(|tenure| tenure.fenced.len()).sum();
     report.checked(
         crate::check::rules::TOKENS,

@@ -9,6 +9,10 @@ use detsim_record::{
 use super::*;
 use crate::check::script::Script;
 
+fn check(history: &History, kind: ContestKind) -> CheckReport {
+    super::check(history, kind, &Health::of(history, None, &[]))
+}
+
 const NOTHING: [&str; 0] = [];
 
 /// The key of the contender with this lease, as it was created.

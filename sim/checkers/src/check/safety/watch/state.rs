@@ -251,10 +251,14 @@ impl<'a, 'r> WatchState<'a, 'r> {
     fn event(&mut self, event: &Event, watched: &Watched) {
         self.events += 1;
         let revision = event.kv.mod_revision;
-        if !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key)
-            || (if event.is_delete { self.watch.no_delete } else { self.watch.no_put })
-        {
-            let text = format!("it received {}, which its filter excludes", describe_event(event));
+        let is_outside = !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key);
+        if is_outside || (if event.is_delete { self.watch.no_delete } else { self.watch.no_put }) {
+            let why = if is_outside {
+                "whose key is outside its range"
+            } else {
+                "which its filter excludes"
+            };
+            let text = format!("it received {}, {why}", describe_event(event));
             self.violate("filter", watched.at, &text);
             return;
         }
@@ -496,6 +500,9 @@ impl<'a, 'r> WatchState<'a, 'r> {
         let span = Span::new(&self.watch.key, &self.watch.range_end);
         let is_empty = !self.watch.key.is_empty() && span.bounds().is_none();
         let fits = match reason {
+            // A refusal has no other field that a client acts on.
+            _ if !message.events.is_empty() || message.fragment => false,
+            _ if !reason.is_empty() && message.compact_revision != 0 => false,
             "" if message.compact_revision != 0 => return self.compacted(watched),
             "" => !message.created,
             EMPTY_RANGE => message.created && is_empty,

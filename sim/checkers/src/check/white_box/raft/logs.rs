@@ -55,11 +55,14 @@ impl Raft<'_> {
             let key = (fact.cluster, term);
             let (index, other, by) = *known.entry(key).or_insert((first, before, fact.member));
             if (index, other) != (first, before) {
+                let earlier = match by == fact.member {
+                    true => "its own earlier log, before a restart or a truncation".to_owned(),
+                    false => format!("that of {}", self.name(by)),
+                };
                 let text = format!(
                     "term {term} begins at index {first} after term {before} in the log of {}, and \
-                     at {index} after term {other} in that of {}",
+                     at {index} after term {other} in {earlier}",
                     self.name(fact.member),
-                    self.name(by)
                 );
                 self.violate("log-matching", vec![by, fact.member], fact.at, text);
             }

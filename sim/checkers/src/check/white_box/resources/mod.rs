@@ -1,6 +1,6 @@
 //! Checks that members' resource use stays within the bounds set by their flags and their clients:
 //! the in-memory log, watches, stream buffers, proposals, in-flight appends, reads, leases, files,
-//! and the database.
+//! the database, and what transfers of it leave behind.
 //!
 //! White box. Samples are taken about once a second, and a bound that takes time to reach is
 //! checked across consecutive samples: the log must be compacted according to what the database
@@ -9,6 +9,7 @@
 //! Not checked: memory as the operating system counts it, and transport queues.
 
 mod files;
+mod held;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +22,7 @@ use detsim_record::{
 
 use crate::check::Checker;
 use crate::check::bounds::TIMER_DELAY;
+use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 use crate::check::rules;
 use crate::check::support::describe;
@@ -36,7 +38,11 @@ const CUT_EVERY: u64 = 100;
 const INFLIGHT_MAX: u64 = 512;
 
 /// Checks the resource samples of all members.
-pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
     let mut report = Report::new(Checker::Resources);
     let Some(internals) = internals else {
         report.not_checked("resources: the world shows no internals");
@@ -57,6 +63,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         process.queues(&mut report);
         process.files(&mut report);
         process.quota(&mut report);
+        process.held(health, &mut report);
     }
     report.checked(
         rules::RESOURCES,

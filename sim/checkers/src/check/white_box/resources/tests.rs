@@ -37,7 +37,7 @@ fn measurements(at: u64, applied: u64) -> ResourceSample {
 
 fn rules(history: &History, measured: Vec<ResourceSample>) -> Vec<String> {
     let internals = Internals { measured, ..Internals::default() };
-    let report = check(history, Some(&internals));
+    let report = check(history, Some(&internals), &Health::of(history, None, &[]));
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
@@ -199,6 +199,7 @@ fn a_put_that_is_acknowledged_above_the_quota_is_found() {
 
 #[test]
 fn nothing_is_checked_without_internals() {
-    let report = check(&History::default(), None);
+    let history = History::default();
+    let report = check(&history, None, &Health::of(&history, None, &[]));
     assert_eq!(report.not_checked, ["resources: the world shows no internals"]);
 }

@@ -8,6 +8,7 @@
 //! destroy durable data on at most a minority, which then counts as failed.
 
 mod changes;
+mod feasibility;
 mod hosts;
 mod kinds;
 mod links;
@@ -29,6 +30,7 @@ use crate::run::member::{Member, Role};
 use crate::run::runner::{Runner, Stop};
 use crate::seed::{Draw, Stream};
 
+pub(crate) use feasibility::feasible;
 pub use kinds::{EVERY, FOR, KINDS, TARGETS};
 pub use view::View;
 
@@ -256,7 +258,7 @@ impl Runner<'_> {
             is_config_uncertain: self.is_config_doubtful || !self.is_config_known,
             is_changing: self.is_changing(),
             sees_messages: self.world.capabilities().has(Capability::MessageClasses),
-            timing: self.members.iter().map(timing).collect(),
+            timing: self.members.iter().map(|member| timing(&flags(member))).collect(),
             flags: self.members.iter().map(flags).collect(),
         }
     }
@@ -327,8 +329,7 @@ fn flags(member: &Member) -> Vec<(String, String)> {
 }
 
 /// A member's heartbeat interval and election timeout in milliseconds.
-fn timing(member: &Member) -> (u64, u64) {
-    let flags = member.launch.as_ref().map_or(&[][..], |launch| launch.flags.as_slice());
+fn timing(flags: &[(String, String)]) -> (u64, u64) {
     let of = |expected: &str, default| {
         let value = flags.iter().find(|(name, _)| name == expected);
         value.and_then(|(_, value)| value.parse().ok()).unwrap_or(default)

@@ -1,0 +1,86 @@
+//! The words of a finding: the change that gave or took the right, and who answers otherwise.
+
+use std::collections::BTreeSet;
+
+use detsim_record::{Call, Operation, Outcome, Time};
+
+use super::users::Users;
+use super::{Authorization, needs};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::DENIED;
+use crate::check::support::describe;
+
+/// An operation that is being checked.
+#[derive(Clone, Copy)]
+pub(super) struct Case<'a> {
+    pub operation: &'a Operation,
+    /// Its member may have used any state of users and roles between these times.
+    pub from: Time,
+    pub ended: Time,
+    pub caller: Option<&'a str>,
+}
+
+impl Case<'_> {
+    /// Reports that its caller `what`, after this change.
+    pub fn find(self, rule: &str, what: &str, change: Option<&Operation>, report: &mut Report) {
+        let caller = match &self.operation.call {
+            Call::Authenticate { user, .. } => user,
+            _ => self.caller.unwrap_or("a client without a login"),
+        };
+        let text = format!("{}: {caller} {what}", describe::operation(self.operation));
+        let operations = change.into_iter().chain([self.operation]).map(|it| it.id).collect();
+        let evidence =
+            Evidence { operations, members: vec![self.operation.member], at: self.ended };
+        report.safety(rule, evidence, text);
+    }
+}
+
+/// Whether the caller was let through, if the outcome tells.
+fn is_allowed(operation: &Operation) -> Option<bool> {
+    match (&operation.call, operation.outcome.as_ref()?) {
+        (Call::Watch(_), _) => None,
+        (_, Outcome::Ok(_)) => Some(true),
+        (_, Outcome::Fail(text)) if text == DENIED => Some(false),
+        _ => None,
+    }
+}
+
+impl<'a> Authorization<'a> {
+    /// The last change before which the outcome would have been right, and a clause about it.
+    pub(super) fn explain(
+        &self,
+        case: Case<'_>,
+        holds: &dyn Fn(&Users) -> bool,
+    ) -> (Option<&'a Operation>, String) {
+        let earlier = self.phases_in(Time::ZERO, case.from);
+        let last = earlier.iter().rposition(|phase| phase.states.iter().any(|it| holds(&it.users)));
+        let change = last.and_then(|last| self.phases.get(last + 1)?.after);
+        let change = change.map(|op| &self.history.operations[op.0 as usize]);
+        let mut why =
+            change.map_or(String::new(), |it| format!(", since {}", describe::operation(it)));
+        let others: Vec<String> = self.contradicting(case);
+        if !others.is_empty() {
+            why +=
+                &format!("; the same caller gets the other answer from {}", others.join(" and "));
+        }
+        (change, why)
+    }
+
+    /// The other members that decide on the same permissions in the other way, before users or
+    /// roles change again.
+    fn contradicting(&self, case: Case<'_>) -> Vec<String> {
+        let (own, Some(allowed)) = (case.operation, is_allowed(case.operation)) else {
+            return Vec::new();
+        };
+        let [.., phase] = self.phases_in(case.ended, case.ended) else { return Vec::new() };
+        let near = self.history.operations.iter().filter(|it| {
+            (phase.from <= it.invoked && it.completed < phase.to)
+                && it.member != own.member
+                && is_allowed(it) == Some(!allowed)
+                && needs(it) == needs(own)
+                && self.callers(it, it.completed) == [case.caller]
+        });
+        let members: BTreeSet<_> = near.map(|it| it.member).collect();
+        members.into_iter().map(|it| describe::member(self.history, it).to_string()).collect()
+    }
+}

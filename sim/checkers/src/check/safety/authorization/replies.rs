@@ -1,0 +1,55 @@
+//! What the responses of the `Auth` service say about users and roles.
+
+use detsim_record::{AuthCall, Body, Call, Operation, Outcome};
+
+use super::users::{REFUSALS, ROOT, Users};
+
+const WRONG_PASSWORD: &str = "etcdserver: authentication failed, invalid user ID or password";
+
+/// A statement about users and roles that some state of them must bear out.
+pub(super) struct Claim<'a> {
+    pub rule: &'static str,
+    /// What is wrong if none does.
+    pub what: &'static str,
+    pub holds: Box<dyn Fn(&Users) -> bool + 'a>,
+}
+
+fn claim<'a>(
+    rule: &'static str,
+    what: &'static str,
+    holds: impl Fn(&Users) -> bool + 'a,
+) -> Option<Claim<'a>> {
+    Some(Claim { rule, what, holds: Box::new(holds) })
+}
+
+/// What an operation's outcome claims beyond its caller's permissions, if anything.
+pub(super) fn of(operation: &Operation) -> Option<Claim<'_>> {
+    match (&operation.call, operation.outcome.as_ref()?) {
+        (Call::Authenticate { user, password }, Outcome::Ok(_)) => {
+            claim("not-allowed", "logged in with a wrong password", |it| it.accepts(user, password))
+        }
+        (Call::Authenticate { user, password }, Outcome::Fail(text)) if text == WRONG_PASSWORD => {
+            claim("denied", "was refused with the right password", |it| !it.accepts(user, password))
+        }
+        (Call::Auth(call), Outcome::Fail(text)) if REFUSALS.contains(&text.as_str()) => {
+            claim("wrong-reply", "got a refusal that is not true", |it| {
+                it.refusal(call) == Some(text)
+            })
+        }
+        // What the role `root` grants depends on the release.
+        (Call::Auth(call), _) if matches!(&**call, AuthCall::RoleGet { role } if role == ROOT) => {
+            None
+        }
+        (Call::Auth(call), Outcome::Ok(reply)) => {
+            let mut body = reply.body.clone();
+            if let Body::Permissions(permissions) = &mut body {
+                permissions.sort_unstable();
+            }
+            let holds = move |it: &Users| {
+                it.refusal(call).is_none() && it.listing(call).is_none_or(|listed| listed == body)
+            };
+            claim("wrong-reply", "got a response that users and roles contradict", holds)
+        }
+        _ => None,
+    }
+}

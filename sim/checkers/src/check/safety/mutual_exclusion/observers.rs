@@ -1,0 +1,91 @@
+//! `Election.Observe`: an observer is told only what leaders have proclaimed, in order, and learns
+//! of each change (contract-api.md, section 10.3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detsim_record::{
+    Blob, Body, ConcurrencyCall, History, MemberIndex, Observation, Operation, Outcome, Reply,
+    Severity,
+};
+
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::support::concurrency::requested;
+use crate::check::support::describe;
+use crate::check::support::steps::each_attempt;
+
+/// A leader key's create revision and mod revision. Each change of an election increases them.
+type Position = (i64, i64);
+
+fn position(observation: &Observation) -> Position {
+    (observation.kv.create_revision, observation.kv.mod_revision)
+}
+
+fn observed(operation: &Operation) -> Option<(&Operation, &Blob, &[Observation])> {
+    match &operation.outcome {
+        Some(Outcome::Ok(Reply { body: Body::Observed(all), .. })) => {
+            Some((operation, requested(operation)?.name(), all))
+        }
+        _ => None,
+    }
+}
+
+/// Checks all observers that were told anything.
+pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report) {
+    let observers: Vec<_> = history.operations.iter().filter_map(observed).collect();
+    if observers.is_empty() {
+        return;
+    }
+    let mut written = BTreeSet::new();
+    // The acknowledged proclamations, by the member that has applied them, and the election.
+    let mut proclaimed: BTreeMap<(MemberIndex, &Blob), Vec<(&Operation, Position)>> =
+        BTreeMap::new();
+    for operation in &history.operations {
+        each_attempt(&operation.call, &mut |it| _ = written.insert((&it.put.key, &it.put.value)));
+        if let Some(ConcurrencyCall::Proclaim { contender, create_revision, .. }) =
+            requested(operation)
+            && let Some(Outcome::Ok(reply)) = &operation.outcome
+        {
+            let all = proclaimed.entry((operation.member, &contender.name)).or_default();
+            all.push((operation, (*create_revision, reply.header.revision)));
+        }
+    }
+    for (operation, name, all) in observers {
+        report.count(&["wrong-observation"], all.len());
+        let unwritten = all.iter().find(|it| !written.contains(&(&it.kv.key, &it.kv.value)));
+        let repeated =
+            all.windows(2).find(|it| position(&it[0]) >= position(&it[1])).map(|it| &it[1]);
+        let wrong = unwritten.map(|it| (it, "which nobody has proclaimed"));
+        if let Some((it, why)) =
+            wrong.or(repeated.map(|it| (it, "which is no newer than the one before")))
+        {
+            let (what, kv) = (describe::operation(operation), &it.kv);
+            let text = format!(
+                "{what} is told {:?} = {:?} at revision {}, {why}",
+                kv.key, kv.value, kv.mod_revision
+            );
+            report.safety(
+                "wrong-observation",
+                Evidence { at: it.at, ..Evidence::of(&[operation]) },
+                text,
+            );
+        }
+        for (by, own) in proclaimed.get(&(operation.member, name)).into_iter().flatten() {
+            let due = by.completed.after(health.bounds.round());
+            if by.invoked < all[0].at || due > operation.completed {
+                continue;
+            }
+            let exemption = (health.delay(operation.member, by.invoked, due))
+                .or_else(|| health.dead_connection(operation, due));
+            if report.is_owed("unobserved", exemption)
+                && !all.iter().any(|it| it.at <= due && position(it) >= *own)
+            {
+                let (what, change) = (describe::operation(operation), describe::operation(by));
+                let text = format!(
+                    "{what} has not learned of {change}, which the same member has acknowledged"
+                );
+                report.find(Severity::Liveness, "unobserved", Evidence::of(&[by, operation]), text);
+            }
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Checks what flags promise: when history is compacted and a snapshot is taken, how much of the
+//! log stays, pre-votes, the size of requests, safe membership changes, progress notifications and
+//! the lifetime of tokens. `detsim list flags` names the rules of all other flags.
+//!
+//! White box, since only internals show each process's flags, and whether it has a working leader.
+
+mod compaction;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_record::{
+    Body, Call, CheckReport, FaultEvent, History, Internals, MemberIndex, OpId, Operation, Outcome,
+    ProcessFlags, RaftEvent, RaftFact, RaftRole, Reply, ResourceSample, Severity, Time, Watched,
+};
+
+use crate::check::Checker;
+use crate::check::bounds::REDIAL;
+use crate::check::health::Health;
+use crate::check::report::{Evidence, Report};
+use crate::check::safety::watch::Deliveries;
+use crate::check::support::{describe, steps};
+
+/// Checks the promises of all processes.
+pub(in crate::check) fn check(
+    history: &History,
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+) -> CheckReport {
+    let mut report = Report::new(Checker::Flags);
+    let Some(internals) = internals else {
+        report.not_checked("flags: the world shows no internals");
+        return report.finish();
+    };
+    let loads = internals.facts.iter().filter(|it| matches!(it.event, RaftEvent::Loaded { .. }));
+    let promises = Promises { history, internals, health, loads: loads.collect() };
+    let mut processes: BTreeMap<(MemberIndex, u32), Vec<&ResourceSample>> = BTreeMap::new();
+    for sample in internals.measured.iter().filter(|it| it.log.covered.is_some()) {
+        processes.entry((sample.member, sample.incarnation)).or_default().push(sample);
+    }
+    for samples in processes.values() {
+        promises.snapshot_count(samples, &mut report);
+        promises.catchup_entries(samples, &mut report);
+    }
+    promises.auto_compaction(&mut report);
+    promises.pre_vote(&mut report);
+    for operation in history.own_operations() {
+        promises.max_request_bytes(operation, &mut report);
+        promises.strict_reconfig_check(operation, &mut report);
+    }
+    promises.progress_interval(&mut report);
+    promises.token_ttl(&mut report);
+    report.note(internals.flags.len(), "processes held to their flags");
+    report.finish()
+}
+
+struct Promises<'a> {
+    history: &'a History,
+    internals: &'a Internals,
+    health: &'a Health<'a>,
+    /// When members loaded their state, at a start or from a leader's snapshot.
+    loads: Vec<&'a RaftFact>,
+}
+
+impl Promises<'_> {
+    /// The flags of the member's process at this time.
+    fn flags(&self, member: MemberIndex, at: Time) -> Option<&ProcessFlags> {
+        let started =
+            &self.internals.flags[..self.internals.flags.partition_point(|it| it.at <= at)];
+        started.iter().rfind(|it| it.member == member)
+    }
+
+    fn has_loaded(&self, member: MemberIndex, from: Time, to: Time) -> bool {
+        self.loads.iter().any(|it| it.member == member && (from..=to).contains(&it.at))
+    }
+
+    fn find(
+        &self,
+        (severity, rule): (Severity, &str),
+        (member, at): (MemberIndex, Time),
+        what: &str,
+        report: &mut Report,
+    ) {
+        let text =
+            format!("at {} ms {} {what}", at.0 / 1_000_000, describe::member(self.history, member));
+        report.find(severity, rule, Evidence::internal(vec![member], at), text);
+    }
+
+    /// `--snapshot-count`: no more applied entries than that stay without a snapshot for long.
+    fn snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
+        for now in samples {
+            let due =
+                samples.partition_point(|it| it.at.after(self.health.bounds.round()) <= now.at);
+            let (Some(then), Some(flags)) = (samples[..due].last(), self.flags(now.member, now.at))
+            else {
+                continue;
+            };
+            let (count, applied) = (flags.snapshot_count, then.log.applied);
+            if applied > count
+                && report
+                    .is_owed("snapshot-missed", self.health.impairment(now.member, then.at, now.at))
+                && now.log.snapshot.saturating_add(count) < applied
+            {
+                let text = format!(
+                    "has its newest snapshot at index {}, and had applied {applied} {} ms before; \
+                     --snapshot-count is {count}",
+                    now.log.snapshot,
+                    now.at.since(then.at).as_millis()
+                );
+                return self.find(
+                    (Severity::Liveness, "snapshot-missed"),
+                    (now.member, now.at),
+                    &text,
+                    report,
+                );
+            }
+        }
+    }
+
+    /// `--snapshot-catchup-entries`: that many entries stay when the log is compacted.
+    fn catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
+        for pair in samples.windows(2) {
+            let (then, now) = (pair[0], pair[1]);
+            if now.log.base <= then.log.base.max(1) || self.has_loaded(now.member, then.at, now.at)
+            {
+                continue;
+            }
+            report.count(&["catchup-cut"], 1);
+            let (kept, promised) =
+                (now.log.applied.saturating_sub(now.log.base), now.log.catchup_entries);
+            if kept < promised {
+                let text = format!(
+                    "has kept {kept} applied entries; --snapshot-catchup-entries is {promised}"
+                );
+                return self.find(
+                    (Severity::Safety, "catchup-cut"),
+                    (now.member, now.at),
+                    &text,
+                    report,
+                );
+            }
+        }
+    }
+
+    /// `--pre-vote`: a candidate that has not won asks again before it raises its term (Ongaro's
+    /// thesis, section 9.6).
+    fn pre_vote(&self, report: &mut Report) {
+        let mut last = BTreeMap::new();
+        for state in &self.internals.raft {
+            let Some(before) = last.insert((state.member, state.incarnation), state) else {
+                continue;
+            };
+            if before.role == RaftRole::Candidate
+                && self.flags(state.member, state.at).is_some_and(|it| it.pre_vote)
+            {
+                report.count(&["no-pre-vote"], 1);
+                if state.role == RaftRole::Candidate && state.term > before.term {
+                    let text = format!("campaigns in term {} without a pre-vote", state.term);
+                    self.find(
+                        (Severity::Safety, "no-pre-vote"),
+                        (state.member, state.at),
+                        &text,
+                        report,
+                    );
+                }
+            }
+        }
+    }
+
+    /// `--max-request-bytes`: no larger write is acknowledged.
+    fn max_request_bytes(&self, operation: &Operation, report: &mut Report) {
+        let (Call::Put(_) | Call::Txn(_), Some(Outcome::Ok(_))) =
+            (&operation.call, &operation.outcome)
+        else {
+            return;
+        };
+        let Some(flags) =
+            self.flags(operation.member, operation.completed).filter(|_| !operation.call.is_read())
+        else {
+            return;
+        };
+        report.count(&["too-large"], 1);
+        let bytes = steps::payloads(&operation.call).into_iter().sum::<usize>() as u64;
+        if bytes > flags.max_request_bytes {
+            let (what, limit) = (describe::operation(operation), flags.max_request_bytes);
+            let text = format!(
+                "{what} has {bytes} bytes of keys and values; --max-request-bytes is {limit}"
+            );
+            report.safety("too-large", Evidence::of(&[operation]), text);
+        }
+    }
+
+    /// `--strict-reconfig-check`: no change is accepted after which the running voters are no
+    /// quorum. Only a cluster of one may grow in this way.
+    fn strict_reconfig_check(&self, operation: &Operation, report: &mut Report) {
+        let (
+            Call::MemberAdd { is_learner: false, .. } | Call::MemberRemove { .. },
+            Some(Outcome::Ok(Reply { body: Body::Members { added, members }, .. })),
+        ) = (&operation.call, &operation.outcome)
+        else {
+            return;
+        };
+        let &Operation { member, invoked, completed, .. } = operation;
+        let voters: Vec<u64> = members.iter().filter(|it| !it.is_learner).map(|it| it.id).collect();
+        let is_strict = self.flags(member, completed).is_some_and(|it| it.strict_reconfig_check);
+        if !is_strict || (added.is_some() && voters.len() == 2) {
+            return;
+        }
+        // By then the member has noticed that a peer is gone.
+        let since = invoked.before(REDIAL);
+        let exemption = self
+            .health
+            .impairment(member, since, invoked)
+            .or_else(|| self.health.competing_change(operation));
+        let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
+        let running = voters.iter().filter(is_running).count();
+        if report.is_owed("unsafe-change", exemption) && running <= voters.len() / 2 {
+            let (what, voters) = (describe::operation(operation), voters.len());
+            let text = format!(
+                "{what} leaves {voters} voters, of which {running} run; --strict-reconfig-check is on"
+            );
+            report.safety("unsafe-change", Evidence::of(&[operation]), text);
+        }
+    }
+
+    /// Whether the host of the member with this ID ran no process in all of `from..=to`.
+    fn is_down(&self, id: u64, from: Time, to: Time) -> bool {
+        let Some(state) = self.internals.raft.iter().find(|it| it.identity == id) else {
+            return false;
+        };
+        let events = self.history.nemesis_events.iter().rev().filter(|event| event.at <= to);
+        let mut events =
+            events.flat_map(|event| event.fault_events.iter().rev().map(|it| (event.at, it)));
+        events.find_map(|(at, event)| match event {
+            FaultEvent::Ended(member) if *member == state.member => Some(at <= from),
+            FaultEvent::Started(member) if *member == state.member => Some(false),
+            _ => None,
+        }) == Some(true)
+    }
+
+    /// `--watch-progress-notify-interval`: a watch that asked for it hears of progress at the
+    /// second tick without an event. Ticks may be a tenth further apart than the flag says.
+    fn progress_interval(&self, report: &mut Report) {
+        let mut watches: BTreeMap<OpId, Vec<&Watched>> = BTreeMap::new();
+        for watched in &self.history.watched {
+            let call = &self.history.operations[watched.op.0 as usize].call;
+            if matches!(call, Call::Watch(it) if it.progress_notify) {
+                watches.entry(watched.op).or_default().push(watched);
+            }
+        }
+        let deliveries = (!watches.is_empty()).then(|| Deliveries::of(self.history, self.health));
+        for (op, received) in watches {
+            let operation = &self.history.operations[op.0 as usize];
+            let (Call::Watch(watch), Some(flags)) =
+                (&operation.call, self.flags(operation.member, received[0].at))
+            else {
+                continue;
+            };
+            if self.history.app_of(operation.client).is_some() {
+                continue;
+            }
+            let bound = Duration::from_millis(flags.progress_interval_ms) * 22 / 10
+                + self.health.bounds.round();
+            let ends = received[1..]
+                .iter()
+                .map(|it| it.at)
+                .chain([operation.completed.min(self.history.ended)]);
+            for (last, end) in received.iter().zip(ends) {
+                let due = last.at.after(bound);
+                // A watch that has not reached its start revision has no progress to tell.
+                let is_due = due < end
+                    && !last.message.canceled
+                    && watch.start_revision <= last.message.revision + 1;
+                if !is_due {
+                    report.count(&["progress-missed"], usize::from(last.message.progress));
+                    continue;
+                }
+                let exemption = (self.health.impairment(operation.member, last.at, due))
+                    .or_else(|| self.health.dead_connection(operation, due))
+                    .or_else(|| deliveries.as_ref()?.slow_reader(operation, watch));
+                if report.is_owed("progress-missed", exemption) {
+                    let text = format!(
+                        "{} has received nothing for {} ms; --watch-progress-notify-interval is {} ms",
+                        describe::operation(operation),
+                        end.since(last.at).as_millis(),
+                        flags.progress_interval_ms
+                    );
+                    report.find(
+                        Severity::Liveness,
+                        "progress-missed",
+                        Evidence { at: due, ..Evidence::of(&[operation]) },
+                        text,
+                    );
+                }
+            }
+        }
+    }
+}

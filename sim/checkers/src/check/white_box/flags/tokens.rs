@@ -1,0 +1,120 @@
+//! `--auth-token-ttl`: a member accepts a simple token until it has gone unused there for that long
+//! (contract-api.md, section 6.4). Only clients that log in by themselves show their tokens.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use detsim_record::{AuthCall, Call, Operation, Outcome, Time};
+
+use super::Promises;
+use crate::check::bounds::{CLOCK_RESOLUTION, TIMER_DELAY};
+use crate::check::report::{Evidence, Report};
+use crate::check::support::completion::{DENIED, INVALID_TOKEN};
+use crate::check::support::describe;
+
+/// Whether the operation's member has accepted its token, as of its response.
+fn is_served(operation: &Operation) -> bool {
+    match &operation.outcome {
+        _ if matches!(operation.call, Call::Watch(_)) => false,
+        Some(Outcome::Fail(text)) => text == DENIED,
+        outcome => matches!(outcome, Some(Outcome::Ok(_))),
+    }
+}
+
+impl Promises<'_> {
+    pub(super) fn token_ttl(&self, report: &mut Report) {
+        let operations = &self.history.operations;
+        let may_have_effect = |it: &&Operation| !matches!(it.outcome, Some(Outcome::Fail(_)));
+        let changes = operations.iter().filter(may_have_effect).filter_map(|it| match &it.call {
+            Call::Auth(change) => Some((it, &**change)),
+            _ => None,
+        });
+        let changes: Vec<(&Operation, &AuthCall)> = changes.collect();
+        // Without authentication, tokens are ignored.
+        if changes.iter().any(|(_, change)| **change == AuthCall::Disable) {
+            return;
+        }
+        let mut last_uses = BTreeMap::new();
+        for operation in operations {
+            let Some(login) = operation.login.filter(|login| *login != operation.id) else {
+                continue;
+            };
+            let last = last_uses.insert((login, operation.member), operation);
+            let flags = self.flags(operation.member, operation.completed);
+            let Some(ttl) = flags.and_then(|it| it.token_ttl_ms).map(Duration::from_millis) else {
+                continue;
+            };
+            let login = &operations[login.0 as usize];
+            if is_served(operation) {
+                self.has_not_expired(operation, (login, last), ttl, report);
+            }
+            if let Some(last) = last.filter(|it| is_served(it))
+                && operation.completed.after(CLOCK_RESOLUTION) < last.invoked.after(ttl)
+                && !may_be_revoked(login, operation.completed, &changes)
+            {
+                self.is_still_accepted(operation, last, report);
+            }
+        }
+    }
+
+    /// A member learns of a token when it applies the login, which it does again after a restart.
+    fn has_not_expired(
+        &self,
+        operation: &Operation,
+        (login, last): (&Operation, Option<&Operation>),
+        ttl: Duration,
+        report: &mut Report,
+    ) {
+        let bounds = &self.health.bounds;
+        let used =
+            login.completed.after(bounds.round()).max(last.map_or(Time::ZERO, |it| it.completed));
+        let oldest = operation.invoked.before(ttl + TIMER_DELAY);
+        if oldest <= used {
+            return report.count(&["token-kept"], 1);
+        }
+        let exemption = self.health.impairment(
+            operation.member,
+            oldest.before(bounds.catch_up()),
+            operation.completed,
+        );
+        if report.is_owed("token-kept", exemption) {
+            let text = format!(
+                "{} presents a token that this member has not seen for {} ms; --auth-token-ttl is {} s",
+                describe::operation(operation),
+                operation.invoked.since(used).as_millis(),
+                ttl.as_secs()
+            );
+            report.safety("token-kept", Evidence::of(&[operation]), text);
+        }
+    }
+
+    /// A member forgets its tokens when it starts, or installs a snapshot.
+    fn is_still_accepted(&self, operation: &Operation, last: &Operation, report: &mut Report) {
+        let (member, from, to) = (operation.member, last.invoked, operation.completed);
+        let is_refused =
+            matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
+        if report.is_owed("token-dropped", self.health.impairment(member, from, to))
+            && is_refused
+            && !self.has_loaded(member, from, to)
+        {
+            let (what, since) = (describe::operation(operation), to.since(from).as_millis());
+            let text =
+                format!("{what} presents a token that this member has accepted {since} ms before");
+            report.safety("token-dropped", Evidence::of(&[last, operation]), text);
+        }
+    }
+}
+
+/// Whether a change of the login's user may have invalidated its token by then.
+fn may_be_revoked(login: &Operation, by: Time, changes: &[(&Operation, &AuthCall)]) -> bool {
+    let Call::Authenticate { user: own, .. } = &login.call else { return true };
+    changes.iter().any(|(operation, change)| {
+        let (AuthCall::UserPassword { user, .. } | AuthCall::UserDelete { user }) = change else {
+            return false;
+        };
+        let is_acknowledged = matches!(operation.outcome, Some(Outcome::Ok(_)));
+        user == own
+            && operation.invoked <= by
+            && !(is_acknowledged && operation.completed < login.invoked)
+    })
+}

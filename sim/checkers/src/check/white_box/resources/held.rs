@@ -1,0 +1,53 @@
+//! Checks that nothing is left behind: what a transfer or a defragmentation needed is released by
+//! the end of a quiet period, however it ended.
+
+use detsim_record::{Call, Held, Operation};
+
+use super::Process;
+use crate::check::health::Health;
+use crate::check::report::Report;
+
+type Count = fn(&Held) -> u64;
+
+const KINDS: [(&str, Count); 3] = [
+    ("pinned states of its database", |held| held.pins),
+    ("databases that it is receiving", |held| held.receipts),
+    ("temporary files", |held| held.temporary_files),
+];
+
+impl Process<'_> {
+    /// Nothing is held through the whole last round of a quiet period, in which no client has asked
+    /// for it, and no new state was pinned.
+    pub(super) fn held(&self, health: &Health<'_>, report: &mut Report) {
+        for period in health.quiet_periods() {
+            let since = period.until.before(health.bounds.round());
+            let samples =
+                self.measurements.iter().filter(|it| (since..=period.until).contains(&it.at));
+            let samples: Vec<_> = samples.collect();
+            let [first, .., last] = samples[..] else { continue };
+            let holds = |it: &Operation| {
+                matches!(it.call, Call::Snapshot { .. } | Call::Defragment)
+                    && it.invoked <= last.at
+                    && it.completed >= since
+            };
+            if period.healed.after(health.bounds.recovery()) > last.at
+                || !period.survivors.contains(&last.member)
+                || first.log.holds != last.log.holds
+                || self.history.operations.iter().any(holds)
+            {
+                continue;
+            }
+            report.count(&["left-behind"], 1);
+            for (what, count) in KINDS {
+                if samples.iter().all(|it| count(&it.held) > 0) {
+                    let quiet = last.at.since(period.healed).as_millis();
+                    let text = format!(
+                        "still has {what}, {quiet} ms after the last fault: {}",
+                        count(&last.held)
+                    );
+                    return self.find("left-behind", last, &text, report);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The goals that hardly any seed reaches without a profile that exists for them.
+
+use std::time::Duration;
+
+use detsim_kernel::effects::FaultEffect;
+use detsim_record::{
+    AuthCall, Body, Call, Command, ConcurrencyCall, DowngradeAction, FaultEvent, Operation,
+    Outcome, RaftEvent, RaftRole, ResourceSample, Time,
+};
+
+use super::evidence::Evidence;
+
+fn is_ok(operation: &Operation) -> bool {
+    matches!(operation.outcome, Some(Outcome::Ok(_)))
+}
+
+fn measured(it: &Evidence<'_>, predicate: fn(&ResourceSample) -> bool) -> Option<Time> {
+    Some(it.run.internals.measured.iter().find(|sample| predicate(sample))?.at)
+}
+
+pub(super) fn transfer_abandoned(it: &Evidence<'_>) -> Option<Time> {
+    measured(it, |sample| sample.paths.abandoned_transfers > 0)
+}
+
+pub(super) fn round_lingered(it: &Evidence<'_>) -> Option<Time> {
+    measured(it, |sample| sample.paths.lingered > 0)
+}
+
+/// A few are posted whenever a stream is dialed again.
+pub(super) fn posts_only(it: &Evidence<'_>) -> Option<Time> {
+    measured(it, |sample| sample.paths.posted_acknowledgements >= 100)
+}
+
+/// 512 is etcd's limit.
+pub(super) fn window_full(it: &Evidence<'_>) -> Option<Time> {
+    measured(it, |sample| sample.appends_in_flight >= 512)
+}
+
+pub(super) fn member_replaced(it: &Evidence<'_>) -> Option<Time> {
+    let removed = it.success(|operation, _| matches!(operation.call, Call::MemberRemove { .. }))?;
+    it.success(|operation, _| {
+        operation.invoked > removed && matches!(operation.call, Call::MemberAdd { .. })
+    })
+}
+
+pub(super) fn changes_in_a_second(it: &Evidence<'_>) -> Option<Time> {
+    let mut last: Option<Time> = None;
+    it.success(|operation, _| {
+        matches!(
+            operation.call,
+            Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
+        ) && last
+            .replace(operation.completed)
+            .is_some_and(|last| operation.completed.since(last) < Duration::from_secs(1))
+    })
+}
+
+pub(super) fn single_voter_left(it: &Evidence<'_>) -> Option<Time> {
+    let removed = it.success(|operation, _| matches!(operation.call, Call::MemberRemove { .. }))?;
+    let is_single = |event: &RaftEvent| match event {
+        RaftEvent::Configured { voters, .. } => voters.len() == 1,
+        _ => false,
+    };
+    Some(it.run.internals.facts.iter().find(|fact| fact.at > removed && is_single(&fact.event))?.at)
+}
+
+pub(super) fn unsafe_change_refused(it: &Evidence<'_>) -> Option<Time> {
+    it.error(&["unhealthy cluster"])
+}
+
+pub(super) fn transfer_timed_out(it: &Evidence<'_>) -> Option<Time> {
+    it.invocation(|operation| {
+        matches!(operation.call, Call::MoveLeader { .. })
+            && matches!(operation.outcome, Some(Outcome::Unknown(_)))
+    })
+}
+
+pub(super) fn term_raised_alone(it: &Evidence<'_>) -> Option<Time> {
+    it.raft_step(|before, after| {
+        (before.role, after.role) == (RaftRole::Candidate, RaftRole::Candidate)
+            && before.term < after.term
+    })
+}
+
+pub(super) fn messages_reordered(it: &Evidence<'_>) -> Option<Time> {
+    let mut events = it.run.history.nemesis_events.iter();
+    let found = events.find(|event| {
+        let mut effects = event.fault_events.iter().filter_map(|it| it.effect());
+        effects.any(|effect| effect.contains_key(FaultEffect::MessageOvertaken.name()))
+    });
+    Some(found?.at)
+}
+
+pub(super) fn watched_across_snapshot(it: &Evidence<'_>) -> Option<Time> {
+    it.application(|before, after| {
+        let is_open = |watch: &Operation| {
+            matches!(watch.call, Call::Watch(_))
+                && watch.member == after.member
+                && (watch.invoked..watch.completed).contains(&after.at)
+        };
+        after.incarnation == before.incarnation
+            && after.index > before.index + 1
+            && it.operations().any(is_open)
+    })
+}
+
+pub(super) fn lease_checkpointed(it: &Evidence<'_>) -> Option<Time> {
+    it.commit(|entry| matches!(&entry.command, Command::Internal { what } if what.starts_with("checkpoint")))
+}
+
+pub(super) fn range_streamed(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, _| matches!(&operation.call, Call::Range(range) if range.streamed))
+}
+
+pub(super) fn request_denied(it: &Evidence<'_>) -> Option<Time> {
+    it.error(&["permission denied"])
+}
+
+pub(super) fn request_outdated(it: &Evidence<'_>) -> Option<Time> {
+    it.error(&["revision of auth store is old"])
+}
+
+pub(super) fn right_revoked(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, _| {
+        let Call::Auth(change) = &operation.call else { return false };
+        matches!(**change, AuthCall::UserRevoke { .. } | AuthCall::RoleRevoke { .. })
+    })
+}
+
+pub(super) fn lock_handed_over(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, reply| {
+        let releases = |other: &Operation| {
+            let Call::Concurrency(call) = &other.call else { return false };
+            matches!(**call, ConcurrencyCall::Unlock(_) | ConcurrencyCall::Resign { .. })
+        };
+        let later = it.operations().skip(operation.id.0 as usize);
+        matches!(reply.body, Body::Acquired { .. })
+            && later.take_while(|it| it.invoked < operation.completed).any(releases)
+    })
+}
+
+/// etcd asks again after 500 ms.
+pub(super) fn read_delayed(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, _| {
+        matches!(&operation.call, Call::Range(range) if !range.serializable)
+            && operation.completed.since(operation.invoked) >= Duration::from_millis(500)
+    })
+}
+
+pub(super) fn overloaded(it: &Evidence<'_>) -> Option<Time> {
+    it.error(&["too many requests"])
+}
+
+pub(super) fn defragmented(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|operation, _| operation.call == Call::Defragment)
+}
+
+pub(super) fn downgrade_refused(it: &Evidence<'_>) -> Option<Time> {
+    it.error(&["invalid downgrade target", "downgrade job in progress"])
+}
+
+pub(super) fn downgraded(it: &Evidence<'_>) -> Option<Time> {
+    let enabled = it.success(|operation, _| {
+        matches!(operation.call, Call::Downgrade { action: DowngradeAction::Enable, .. })
+    })?;
+    it.commit(|entry| entry.at > enabled && matches!(entry.command, Command::Attributes { .. }))
+}
+
+pub(super) fn forced(it: &Evidence<'_>) -> Option<Time> {
+    let is_forced = |event: &FaultEvent| matches!(event, FaultEvent::Forced(_));
+    let forced =
+        it.run.history.nemesis_events.iter().find(|it| it.fault_events.iter().any(is_forced))?;
+    it.invocation(|operation| operation.invoked > forced.at && is_ok(operation))
+}
+
+pub(super) fn hash_after_compaction(it: &Evidence<'_>) -> Option<Time> {
+    it.success(|_, reply| matches!(reply.body, Body::HashKv { compact_revision: 1.., .. }))
+}
+
+pub(super) fn restored(it: &Evidence<'_>) -> Option<Time> {
+    let (member, since) = *it.run.history.restored.first()?.entered.first()?;
+    it.invocation(|operation| {
+        operation.member == member && operation.invoked > since && is_ok(operation)
+    })
+}

@@ -1,0 +1,261 @@
+//! `auth`: administrators change users, passwords, roles and grants, while workers log in as those
+//! users and use the keys. Grants and requests draw their ranges from a few keys, so they overlap,
+//! nest and adjoin.
+//!
+//! Administrators use the script's login, which must be root's; each worker has its own.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use detsim_record::{
+    AuthCall, Blob, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Right,
+    Target, Txn, TxnOp, Watch,
+};
+
+use super::generator::ValueGenerator;
+use super::{Clients, Pace, Workload, targets, wake_within};
+use crate::language::value::{Entry, Parameter, Settings, ValueType};
+use crate::seed::{Draw, Stream};
+
+/// The workload's name and parameters.
+pub const ENTRY: Entry = Entry {
+    name: "auth",
+    needs: &[],
+    meaning: "users, passwords, roles and grants change while those users log in and work; it \
+              comes after `auth enable` and `login root`",
+    parameters: &[
+        Parameter {
+            name: "clients",
+            kind: ValueType::Count,
+            default: "6",
+            meaning: "number of workers",
+        },
+        Parameter {
+            name: "rate",
+            kind: ValueType::Rate,
+            default: "100/s",
+            meaning: "operations per second of all workers together",
+        },
+        Parameter {
+            name: "changes",
+            kind: ValueType::Rate,
+            default: "8/s",
+            meaning: "requests per second of the administrators",
+        },
+        Parameter {
+            name: "idle",
+            kind: ValueType::Span,
+            default: "1s..5s",
+            meaning: "how long a worker rests now and then, while its token ages",
+        },
+    ],
+};
+
+/// The first slots. Two, so that changes race.
+const ADMINISTRATORS: usize = 2;
+/// The number of users, and of roles.
+const NAMES: u64 = 3;
+const PREFIX: &str = "u";
+const KEYS: u64 = 6;
+/// Go sorts more grants than twelve unstably, and etcd's answers would then be unpredictable.
+const GRANTS_MAX: usize = 8;
+/// How long a watch stays open.
+const OPEN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+
+/// The workload. Slots are the administrators, then the workers.
+pub struct AuthWorkload {
+    /// The requests that create users and roles, and have not been made yet.
+    setup: VecDeque<AuthCall>,
+    /// By user, how many passwords were chosen after the first.
+    passwords: [u64; NAMES as usize],
+    /// By role, the ranges that it may have been granted.
+    grants: [Vec<(Blob, Blob)>; NAMES as usize],
+    workers: Vec<Worker>,
+    paces: (Pace, Pace),
+    idle: (Duration, Duration),
+}
+
+struct Worker {
+    values: ValueGenerator,
+    needs_login: bool,
+    has_watch: bool,
+}
+
+fn user(number: u64) -> String {
+    format!("user{number}")
+}
+
+fn role(number: u64) -> String {
+    format!("role{number}")
+}
+
+fn key(number: u64) -> Blob {
+    Blob::text(&format!("{PREFIX}{number}"))
+}
+
+/// One key, or a range of them.
+fn span(stream: &mut Stream) -> (Blob, Blob) {
+    let first = stream.below(KEYS);
+    let end = match stream.below(5) {
+        0 | 1 => Blob::default(),
+        2 => key(first + 1),
+        _ => key(stream.within(first + 1..=KEYS)),
+    };
+    (key(first), end)
+}
+
+impl AuthWorkload {
+    /// Creates the workload. `settings` must include the defaults.
+    pub fn new(settings: &Settings) -> AuthWorkload {
+        let number = |name| settings.number(name).expect("every parameter is set");
+        let clients = number("clients") as usize;
+        let worker = |slot| Worker {
+            values: ValueGenerator::new(PREFIX, slot),
+            needs_login: true,
+            has_watch: false,
+        };
+        let users =
+            (0..NAMES).map(|it| AuthCall::UserAdd { user: user(it), password: "word0".to_owned() });
+        let roles = (0..NAMES).map(|it| AuthCall::RoleAdd { role: role(it) });
+        let grants = (0..NAMES).map(|it| AuthCall::UserGrant { user: user(it), role: role(it) });
+        AuthWorkload {
+            setup: users.chain(roles).chain(grants).collect(),
+            passwords: Default::default(),
+            grants: Default::default(),
+            workers: (0..clients).map(worker).collect(),
+            paces: (
+                Pace::new(number("changes"), ADMINISTRATORS),
+                Pace::new(number("rate"), clients),
+            ),
+            idle: settings.span("idle").expect("every parameter is set"),
+        }
+    }
+
+    /// An administrator's request. Some name what does not exist, or exists already.
+    fn change(&mut self, stream: &mut Stream) -> AuthCall {
+        let (of_user, of_role) = (stream.below(NAMES), stream.below(NAMES));
+        let (user, role) = (user(of_user), role(of_role));
+        let (password, grants) =
+            (&mut self.passwords[of_user as usize], &mut self.grants[of_role as usize]);
+        match stream.below(100) {
+            0..32 if grants.len() < GRANTS_MAX => {
+                let (key, end) = span(stream);
+                let range_end = if stream.below(12) == 0 { Blob::text("\0") } else { end };
+                grants.push((key.clone(), range_end.clone()));
+                AuthCall::RoleGrant { role, right: stream.pick(&Right::WORDS).1, key, range_end }
+            }
+            0..52 => {
+                let (key, range_end) = match grants.len() as u64 {
+                    0 => span(stream),
+                    count => grants[stream.below(count) as usize].clone(),
+                };
+                AuthCall::RoleRevoke { role, key, range_end }
+            }
+            52..63 => AuthCall::UserGrant { user, role },
+            63..70 => AuthCall::UserRevoke { user, role },
+            70..73 => {
+                *password += 1;
+                AuthCall::UserPassword { user, password: format!("word{password}") }
+            }
+            73..74 => AuthCall::UserDelete { user },
+            74..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
+            80..81 => AuthCall::RoleDelete { role },
+            81..87 => AuthCall::RoleAdd { role },
+            87..91 => AuthCall::UserGet { user },
+            91..97 => AuthCall::RoleGet { role },
+            97 => AuthCall::UserList,
+            98 => AuthCall::RoleList,
+            _ => AuthCall::Status,
+        }
+    }
+
+    /// A worker's request. One login in five tries the password before the latest.
+    fn work(&mut self, index: usize, stream: &mut Stream) -> Call {
+        let (number, worker) = (index as u64 % NAMES, &mut self.workers[index]);
+        if worker.needs_login {
+            let latest = self.passwords[number as usize] as i64;
+            let password = format!("word{}", latest - i64::from(stream.below(5) == 0));
+            return Call::Authenticate { user: user(number), password };
+        }
+        let ((key, range_end), prev_kv) = (span(stream), stream.below(3) == 0);
+        let range = Range { key: key.clone(), range_end: range_end.clone(), ..Range::default() };
+        let mut put = |key| Put { key, value: worker.values.value(0), prev_kv, ..Put::default() };
+        match stream.below(100) {
+            0..30 => Call::Range(range),
+            30..40 => Call::Range(Range { serializable: true, ..range }),
+            40..68 => Call::Put(put(key)),
+            68..78 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
+            78..93 => {
+                let (operator, target) = (Operator::Greater, Target::Version(0));
+                let compare = vec![Compare { key, range_end, operator, target }];
+                let (key, range_end) = span(stream);
+                let failure = vec![TxnOp::Range(Range { key, range_end, ..Range::default() })];
+                let success = vec![TxnOp::Put(put(span(stream).0))];
+                Call::Txn(Box::new(Txn { compare, success, failure }))
+            }
+            93..98 => Call::Watch(Watch { key, range_end, ..Watch::default() }),
+            // Only root may.
+            _ => Call::Auth(Box::new(AuthCall::RoleAdd { role: role(NAMES) })),
+        }
+    }
+}
+
+impl Workload for AuthWorkload {
+    fn slots(&self) -> usize {
+        ADMINISTRATORS + self.workers.len()
+    }
+
+    fn begin(&mut self, clients: &mut dyn Clients) {
+        (0..self.slots()).for_each(|slot| self.paces.0.rest(slot, clients));
+    }
+
+    fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
+        let call = match slot.checked_sub(ADMINISTRATORS) {
+            Some(index) if self.workers[index].has_watch => return clients.close(slot),
+            Some(index) => self.work(index, clients.stream(slot)),
+            None => {
+                let next = self.setup.pop_front();
+                Call::Auth(Box::new(next.unwrap_or_else(|| self.change(clients.stream(slot)))))
+            }
+        };
+        if let Call::Watch(_) = call {
+            self.workers[slot - ADMINISTRATORS].has_watch = true;
+            wake_within(slot, OPEN, clients);
+        }
+        let member = targets(slot, clients);
+        clients.invoke(slot, member, call);
+    }
+
+    fn completed(
+        &mut self,
+        slot: usize,
+        operation: &Operation,
+        outcome: &Outcome,
+        clients: &mut dyn Clients,
+    ) {
+        let Some(index) = slot.checked_sub(ADMINISTRATORS) else {
+            if let (Call::Auth(change), Outcome::Ok(_)) = (&operation.call, outcome)
+                && let AuthCall::RoleRevoke { role: name, key, range_end } = &**change
+                && let Some(number) = (0..NAMES).find(|number| role(*number) == *name)
+            {
+                self.grants[number as usize].retain(|it| (&it.0, &it.1) != (key, range_end));
+            }
+            return self.paces.0.rest(slot, clients);
+        };
+        let worker = &mut self.workers[index];
+        worker.has_watch = false;
+        let has_failed = |why: &str| matches!(outcome, Outcome::Fail(text) if text.contains(why));
+        worker.needs_login = match operation.call {
+            Call::Authenticate { .. } => {
+                !matches!(outcome, Outcome::Ok(_)) && !has_failed("is not enabled")
+            }
+            // It tries other members with the same token first: one of them may still accept it.
+            _ => has_failed("invalid auth token") && clients.stream(slot).below(3) == 0,
+        };
+        match clients.stream(slot).below(60) {
+            _ if worker.needs_login => self.paces.0.rest(slot, clients),
+            0 => wake_within(slot, self.idle, clients),
+            _ => self.paces.1.rest(slot, clients),
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Request coverage: the methods of etcd's API and the fields of their requests that a run used,
+//! with the outcomes. The rows come from the API's protobuf definitions, and a run reaches them
+//! with the bytes that its clients encode. So an empty cell shows what no workload tests, also
+//! where the harness has no word for it.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use detcd::member::io::StreamMessage;
+use detcd::proto::etcdserverpb::{self as pb, watch_request::RequestUnion};
+use detcd_wire::grpc;
+use detsim_record::{Call, Operation, Outcome, RunRecord};
+use prost::encoding::{WireType, decode_key, decode_varint};
+use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
+
+use crate::convert::{self, Shape};
+
+/// How a request can end.
+pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
+
+/// Client errors that mean no response arrived.
+const UNANSWERED: [&str; 2] = ["connection lost", "context deadline exceeded"];
+
+/// The compression flag and the length before a gRPC message.
+const PREFIX_BYTES: usize = 5;
+
+static API: LazyLock<Api> = LazyLock::new(Api::read);
+
+/// The rows: `KV.Range`, `KV.Range limit`, `KV.Range sort_order=ASCEND`, and for the fields of a
+/// nested message `KV.Txn PutRequest.lease`.
+pub fn kinds() -> Vec<&'static str> {
+    API.rows.iter().map(String::as_str).collect()
+}
+
+/// The cells that a run reached, `KV.Put lease: is refused`, in the table's order.
+pub fn reached(run: &RunRecord) -> Vec<String> {
+    let mut by_ending = ENDINGS.map(|_| vec![false; API.rows.len()]);
+    for operation in &run.history.operations {
+        for shape in requests(&operation.call) {
+            API.mark(&shape, &mut by_ending[ending(operation)]);
+        }
+    }
+    let mut cells = Vec::new();
+    for (index, kind) in API.rows.iter().enumerate() {
+        let reached = ENDINGS.iter().zip(&by_ending).filter(|(_, row)| row[index]);
+        cells.extend(reached.map(|(ending, _)| format!("{kind}: {ending}")));
+    }
+    cells
+}
+
+/// An outcome's index in `ENDINGS`. An unanswered read is a definite failure, but counts as lost.
+fn ending(operation: &Operation) -> usize {
+    match &operation.outcome {
+        Some(Outcome::Ok(_)) => 0,
+        Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|it| text.starts_with(it)) => 2,
+        Some(Outcome::Fail(_)) => 1,
+        Some(Outcome::Unknown(_)) | None => 2,
+    }
+}
+
+/// A call's request, and for a watch also those that its client adds on the stream.
+fn requests(call: &Call) -> impl Iterator<Item = Shape> {
+    let mut more = Vec::new();
+    if let Call::Watch(watch) = call {
+        if watch.request_progress_ms > 0 {
+            more.push(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+        }
+        if watch.stream > 0 {
+            let create = pb::WatchCreateRequest { watch_id: 1, ..Default::default() };
+            more.push(RequestUnion::CreateRequest(create));
+            more.push(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 }));
+        }
+    }
+    let more = more.into_iter().map(|request| {
+        let message = StreamMessage::Watch(pb::WatchRequest { request_union: Some(request) });
+        Shape::Stream(detcd::member::io::StreamKind::Watch, Box::new(message))
+    });
+    let is_sent = !matches!(call, Call::Foreign { .. });
+    is_sent.then(|| convert::shape(call)).into_iter().chain(more)
+}
+
+/// The rows of a field.
+enum Field {
+    Scalar(usize),
+    /// One for each value but the default.
+    Enum(BTreeMap<u64, usize>),
+    /// Its own, and the index of its message.
+    Message(usize, usize),
+}
+
+/// The API's definitions, as rows.
+#[derive(Default)]
+struct Api {
+    rows: Vec<String>,
+    /// By path, the row of each method and the index of its request message.
+    methods: BTreeMap<String, (usize, usize)>,
+    /// The fields of each message by number, once for each method that can hold the message.
+    messages: Vec<BTreeMap<u32, Field>>,
+}
+
+impl Api {
+    fn read() -> Api {
+        let pool = DescriptorPool::decode(detcd::proto::DESCRIPTORS)
+            .expect("they were built with the program");
+        let mut api = Api::default();
+        for service in pool.services() {
+            for method in service.methods() {
+                let name = format!("{}.{}", service.name(), method.name());
+                let row = api.row(name.clone());
+                let message = api.message(&name, &method.input(), &mut BTreeMap::new());
+                api.methods
+                    .insert(format!("/{}/{}", service.full_name(), method.name()), (row, message));
+            }
+        }
+        api
+    }
+
+    fn row(&mut self, name: String) -> usize {
+        self.rows.push(name);
+        self.rows.len() - 1
+    }
+
+    /// Adds the rows of a message, unless it is among those that the method is `known` to hold.
+    fn message(
+        &mut self,
+        method: &str,
+        message: &MessageDescriptor,
+        known: &mut BTreeMap<String, usize>,
+    ) -> usize {
+        if let Some(index) = known.get(message.name()) {
+            return *index;
+        }
+        let within = if known.is_empty() { String::new() } else { format!("{}.", message.name()) };
+        let index = self.messages.len();
+        known.insert(message.name().to_owned(), index);
+        self.messages.push(BTreeMap::new());
+        for field in message.fields() {
+            let name = format!("{method} {within}{}", field.name());
+            let rows = match field.kind() {
+                Kind::Enum(values) => {
+                    let values = values.values().filter(|it| it.number() != 0 || field.is_list());
+                    let rows = values
+                        .map(|it| (it.number() as u64, self.row(format!("{name}={}", it.name()))));
+                    Field::Enum(rows.collect())
+                }
+                Kind::Message(inner) => {
+                    Field::Message(self.row(name), self.message(method, &inner, known))
+                }
+                _ => Field::Scalar(self.row(name)),
+            };
+            self.messages[index].insert(field.number(), rows);
+        }
+        index
+    }
+
+    /// Marks the rows of a request.
+    fn mark(&self, shape: &Shape, rows: &mut [bool]) {
+        let (path, bytes) = match shape {
+            Shape::Unary(request) => {
+                let question = grpc::question(request);
+                (question.path, question.message)
+            }
+            Shape::Stream(_, message) => {
+                let (method, bytes) = grpc::encode_message(message);
+                (method.path, bytes)
+            }
+        };
+        let (row, message) = self.methods[path];
+        rows[row] = true;
+        self.mark_fields(message, &bytes[PREFIX_BYTES..], rows);
+    }
+
+    /// Decoding into a `DynamicMessage` would cost more than to simulate the request.
+    fn mark_fields(&self, message: usize, mut bytes: &[u8], rows: &mut [bool]) {
+        const VALID: &str = "it has just been encoded";
+        while !bytes.is_empty() {
+            let (number, wire_type) = decode_key(&mut bytes).expect(VALID);
+            let before = bytes;
+            let value = decode_varint(&mut bytes).expect(VALID);
+            let mut content = match wire_type {
+                WireType::Varint => &before[..before.len() - bytes.len()],
+                WireType::LengthDelimited => bytes.split_off(..value as usize).expect(VALID),
+                other => unreachable!("no request has a field of type {other:?}"),
+            };
+            match &self.messages[message][&number] {
+                Field::Scalar(row) => rows[*row] = true,
+                Field::Message(row, inner) => {
+                    rows[*row] = true;
+                    self.mark_fields(*inner, content, rows);
+                }
+                Field::Enum(values) => {
+                    while !content.is_empty() {
+                        let value = decode_varint(&mut content).expect(VALID);
+                        values.get(&value).into_iter().for_each(|row| rows[*row] = true);
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::{Blob, Put, Range, SortOrder, Txn, TxnOp, Watch};
+
+    use super::*;
+
+    fn rows(call: &Call) -> Vec<&'static str> {
+        let mut marked = vec![false; API.rows.len()];
+        requests(call).for_each(|shape| API.mark(&shape, &mut marked));
+        kinds()
+            .into_iter()
+            .zip(marked)
+            .filter_map(|(row, is_marked)| is_marked.then_some(row))
+            .collect()
+    }
+
+    #[test]
+    fn the_table_has_what_the_harness_cannot_ask_for() {
+        for row in
+            ["Maintenance.Hash", "Auth.UserAdd UserAddOptions.no_password", "Election.Observe name"]
+        {
+            assert!(kinds().contains(&row), "{row}");
+        }
+    }
+
+    #[test]
+    fn a_request_reaches_the_rows_of_the_fields_that_it_sets() {
+        let range = Range { limit: 1, sort_order: SortOrder::Descend, ..Range::default() };
+        assert_eq!(
+            rows(&Call::Range(range)),
+            ["KV.Range", "KV.Range limit", "KV.Range sort_order=DESCEND"]
+        );
+        let put = Put { value: Blob::text("v"), lease: -1, ..Put::default() };
+        let inner = Txn { success: vec![TxnOp::Put(put)], ..Txn::default() };
+        let txn = Call::Txn(Box::new(Txn { failure: vec![TxnOp::Txn(inner)], ..Txn::default() }));
+        let fields = [
+            "success",
+            "RequestOp.request_put",
+            "PutRequest.value",
+            "PutRequest.lease",
+            "RequestOp.request_txn",
+            "failure",
+        ];
+        assert_eq!(rows(&txn)[1..], fields.map(|field| format!("KV.Txn {field}")));
+        let watch = Call::Watch(Watch { no_put: true, ..Watch::default() });
+        assert_eq!(rows(&watch)[2..], ["Watch.Watch WatchCreateRequest.filters=NOPUT"]);
+    }
+}

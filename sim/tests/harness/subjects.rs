@@ -1,0 +1,47 @@
+//! Every profile reaches the goal that it exists for, and correct members pass its scenarios.
+
+use std::time::Duration;
+
+use detsim::capability::Capabilities;
+use detsim::loop_world;
+use detsim::run::{Setup, run};
+use detsim::swarm::profiles::{self, PROFILES, SHORT_PROFILES, SwarmProfile};
+use detsim::swarm::{LONG, SHORT, Scale, Swarm, goals};
+use detsim_record::Verdict;
+
+/// A profile that needs more of its seeds than this for its goal wastes them.
+const SEEDS_MAX: usize = 5;
+
+fn each_reaches_its_goal(scale: &'static Scale, all: &[SwarmProfile]) {
+    let mut swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));
+    swarm.faults = swarm.faults.min(Duration::from_secs(20));
+    let misses = |profile: &&SwarmProfile| {
+        let is_own =
+            |seed: &u64| profiles::of(*seed, scale).is_some_and(|it| it.name == profile.name);
+        !(1..).filter(is_own).take(SEEDS_MAX).any(|seed| {
+            let script = &swarm.draw(seed).script;
+            let record =
+                run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
+            assert_eq!(
+                record.verdict,
+                Verdict::Passed,
+                "{script}{}{:?}",
+                record.reason,
+                record.findings
+            );
+            goals::reached(&record).iter().any(|(goal, _)| *goal == profile.goal)
+        })
+    };
+    let missing: Vec<_> = all.iter().filter(misses).map(|it| (it.name, it.goal)).collect();
+    assert_eq!(missing, []);
+}
+
+#[test]
+fn long_profiles_reach_their_goals() {
+    each_reaches_its_goal(&LONG, PROFILES);
+}
+
+#[test]
+fn short_profiles_reach_their_goals() {
+    each_reaches_its_goal(&SHORT, SHORT_PROFILES);
+}

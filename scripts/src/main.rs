@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use scripts::ci::{self, Options, Peers, Scope};
+use scripts::measure::{self, coverage, mutants};
 use scripts::tidy::{self, Tree};
 
 const USAGE: &str = "\
@@ -15,7 +16,11 @@ usage: cargo run -p scripts -- VERB
           `--without advisories` it needs no network but for packages; with
           `--from planted` before all others it resumes at that stage
   tidy    checks only the repository's style rules
-  bless   runs the tests and regenerates their expected output; review the diff";
+  bless   runs the tests and regenerates their expected output; review the diff
+  coverage A..B
+          counts, for each line of the server, the generated seeds that run it
+  mutants SAMPLE COUNT
+          gives each of the first COUNT mutants of the server in sample number SAMPLE a sweep";
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a folder");
@@ -28,8 +33,19 @@ fn main() -> ExitCode {
         ["full", ref options @ ..] => full(root, options),
         ["tidy"] => run_tidy(root),
         ["bless"] => exit(ci::bless(root)),
+        ["coverage", seeds] => {
+            measure::seeds(seeds).map_or_else(usage, |it| done(coverage::run(root, it)))
+        }
+        ["mutants", sample, count] => match (sample.parse(), count.parse()) {
+            (Ok(sample), Ok(count)) => done(mutants::run(root, sample, count)),
+            _ => usage(),
+        },
         _ => usage(),
     }
+}
+
+fn done(result: Result<(), String>) -> ExitCode {
+    exit(result.inspect_err(|error| eprintln!("{error}")).is_ok())
 }
 
 fn usage() -> ExitCode {

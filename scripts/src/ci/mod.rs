@@ -198,7 +198,7 @@ pub fn bless(root: &Path) -> bool {
     report(stages)
 }
 
-fn cargo(root: &Path) -> Command {
+pub(crate) fn cargo(root: &Path) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(root).env("CARGO_TERM_COLOR", "never");
     if std::env::var_os("CI").is_some() {

@@ -1,5 +1,5 @@
-//! Worker threads: one writes the log, one owns the database, and a few run slow work that touches
-//! neither. The driver decides which jobs they run and in what order.
+//! Worker threads: one writes the log, one owns the database, and a few for each queue of slow work
+//! that touches neither. The driver decides which jobs they run and in what order.
 #![allow(clippy::disallowed_methods, reason = "this is where the process has its threads")]
 
 use std::io;
@@ -17,7 +17,7 @@ use detcd::driver::disk::{DatabaseDone, DatabaseJob, LogDone, LogJob};
 use detcd::driver::open::{self, OpenError, OpenSettings};
 use detcd::member::DiskImage;
 use detcd::member::bootstrap::Resolution;
-use detcd::member::work::{Work, WorkDone};
+use detcd::member::work::{Work, WorkDone, WorkQueue};
 use detcd::report::{Level, LogLine, Stop};
 use detcd::storage::backend::{BoltEngine, Failure, LogStore};
 use detcd::storage::bolt::BoltOptions;
@@ -35,8 +35,13 @@ use crate::telemetry::collector::Collector;
 use crate::telemetry::metered;
 use crate::telemetry::profile;
 
-/// The number of threads for slow work.
-const HELPERS: usize = 2;
+/// The queues of slow work, with the name and the number of their threads.
+const HELPERS: [(WorkQueue, &str, usize); 4] = [
+    (WorkQueue::Entries, "entries", 1),
+    (WorkQueue::Passwords, "passwords", 2),
+    (WorkQueue::ShortReads, "short reads", 2),
+    (WorkQueue::LongReads, "long reads", 2),
+];
 
 /// The maximum number of batches queued for the trace collector.
 const TRACES_MAX: usize = 4;
@@ -105,7 +110,7 @@ enum LogTask {
 pub struct Workers {
     log: Sender<LogTask>,
     database: Sender<DatabaseJob>,
-    tasks: Sender<Box<Work>>,
+    tasks: Vec<(WorkQueue, Sender<Box<Work>>)>,
     traces: SyncSender<Bytes>,
 }
 
@@ -118,16 +123,20 @@ impl Workers {
     pub fn start(config: Config, mailbox: &Mailbox) -> io::Result<Workers> {
         let (log, log_tasks) = channel();
         let (database, database_jobs) = channel();
-        let (tasks, waiting) = channel();
         let traces = run_collector(&config, mailbox)?;
         let own = mailbox.clone();
         Builder::new().name("database".to_owned()).spawn(move || {
             run_database(&config, &own, log_tasks, &database_jobs);
         })?;
-        let waiting = Arc::new(Mutex::new(waiting));
-        for _ in 0..HELPERS {
-            let (waiting, own) = (Arc::clone(&waiting), mailbox.clone());
-            Builder::new().name("helper".to_owned()).spawn(move || help(&waiting, &own))?;
+        let mut tasks = Vec::new();
+        for (queue, name, threads) in HELPERS {
+            let (sender, waiting) = channel();
+            let waiting = Arc::new(Mutex::new(waiting));
+            for _ in 0..threads {
+                let (waiting, own) = (Arc::clone(&waiting), mailbox.clone());
+                spawn(name, move || help(&waiting, &own))?;
+            }
+            tasks.push((queue, sender));
         }
         Ok(Workers { log, database, tasks, traces })
     }
@@ -147,9 +156,10 @@ impl Workers {
         let _ = self.database.send(job);
     }
 
-    /// Runs work on a helper thread.
+    /// Runs work on a thread of its queue.
     pub fn work(&self, work: Box<Work>) {
-        let _ = self.tasks.send(work);
+        let found = self.tasks.iter().find(|(queue, _)| *queue == work.queue);
+        let _ = found.expect("every queue has threads").1.send(work);
     }
 
     /// Queues spans for the trace collector, or drops them if the queue is full.
@@ -305,7 +315,7 @@ pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
     }
 }
 
-/// Spawns a detached thread for blocking on something outside the process.
+/// Spawns a detached thread.
 ///
 /// # Errors
 ///

@@ -212,6 +212,20 @@ impl Lessor {
         lease.map(|lease| lease.keys.iter().cloned().collect()).unwrap_or_default()
     }
 
+    /// How many keys a lease has; 0 if there is no such lease.
+    pub fn key_count(&self, id: LeaseId) -> usize {
+        self.leases.get(&id).map_or(0, |lease| lease.keys.len())
+    }
+
+    /// A lessor that knows only which of these leases exist.
+    pub fn excerpt(&self, ids: impl IntoIterator<Item = LeaseId>) -> Lessor {
+        let mut excerpt = Lessor::new(self.config);
+        ids.into_iter()
+            .filter(|id| self.exists(*id))
+            .for_each(|id| excerpt.restore_lease(id, 0, 0));
+        excerpt
+    }
+
     /// All ids, ascending.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.leases.keys().copied().collect()

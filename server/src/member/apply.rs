@@ -2,6 +2,10 @@
 //!
 //! Every member applies the same entries in the same order with the same effect; only the member
 //! that proposed an entry has a client to answer (contract-cluster.md, section 4.9).
+//!
+//! An entry that would cost more than a slice of the step's budget is visited twice: first to hand
+//! it to a worker with a fork of the store, then to join the result. Later entries wait, while
+//! heartbeats, votes and serializable reads go on.
 
 use std::time::Duration;
 
@@ -9,9 +13,10 @@ use prost::Message as _;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::Server;
-use super::io::{Note, Output, Outputs};
+use super::io::{Note, Output, Outputs, SLICE_BUDGET};
 use super::raft::consensus::into_log_entry;
-use super::server::ProposalWaiter;
+use super::server::{ProposalWaiter, WorkWaiter};
+use super::work::{Job, WorkId, WorkResult};
 use crate::api::{ApiError, Response};
 use crate::auth::{Caller, LoggedOut};
 use crate::config::CompatVersion;
@@ -19,7 +24,7 @@ use crate::message::SnapshotMark;
 use crate::planted::Defect;
 use crate::proto::{etcdserverpb as pb, raftpb};
 use crate::report::{Level, LogLine};
-use crate::state::{Applied, Applier, Command, Consequence, Proposal};
+use crate::state::{Applied, Applier, Command, Consequence, Forked, Proposal};
 use crate::storage::snap::V2Data;
 use crate::time::{Monotonic, Now};
 
@@ -67,7 +72,34 @@ impl AppliedPosition {
     }
 }
 
+/// The next entry to apply, if it is too large for a step.
+#[derive(Debug)]
+pub(super) enum LargeEntry {
+    Running(WorkId),
+    Done(Box<Forked>),
+}
+
 impl Server {
+    /// Whether the next entry is with a worker.
+    pub(super) fn awaits_large_entry(&self) -> bool {
+        matches!(self.large_entry, Some(LargeEntry::Running(_)))
+    }
+
+    pub(super) fn large_entry_done(&mut self, result: Result<WorkResult, ApiError>) {
+        assert!(self.awaits_large_entry(), "an abandoned entry has no waiter");
+        let Ok(WorkResult::Entry(forked)) = result else {
+            unreachable!("an awaited entry has no result like {result:?}")
+        };
+        self.large_entry = Some(LargeEntry::Done(forked));
+    }
+
+    /// Gives up the next entry, because a snapshot includes it.
+    pub(super) fn abandon_large_entry(&mut self) {
+        if let Some(LargeEntry::Running(work)) = self.large_entry.take() {
+            self.waiting.work.take(work);
+        }
+    }
+
     /// Applies one entry.
     pub(super) fn apply(&mut self, owned: Entry, now: Now, out: &mut Outputs) {
         let entry = &owned;
@@ -86,6 +118,9 @@ impl Server {
                 "unknown entry type; must be either EntryNormal or EntryConfChange".to_owned(),
             ),
         }
+        if self.awaits_large_entry() {
+            return self.consensus.apply_later(owned);
+        }
         self.applied.advance(entry);
         self.record_rows();
         let have_users_changed = self.state.auth.revision() != users_before;
@@ -101,7 +136,9 @@ impl Server {
         if have_users_changed || !had_auth && self.state.auth.is_enabled() {
             self.reauthorize_streams(out);
         }
+        let before = out.spent();
         self.hub.notify(&self.state.store, now.monotonic, out);
+        out.exempt(out.spent() - before);
         self.contenders_advance(now, out);
         self.observers_advance(now, out);
     }
@@ -155,6 +192,9 @@ impl Server {
         // etcd 3.5 never answers a downgrade request, so the client times out.
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
+        if self.large_entry.is_none() && self.fork(id, &command, &caller, now, out) {
+            return;
+        }
         let waiter = if is_unanswered { None } else { self.waiting.proposals.take(id) };
         if self.config.defect().is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
@@ -169,6 +209,24 @@ impl Server {
         } else if let Some(waiter) = waiter {
             self.finish(waiter, answer, now, out);
         }
+    }
+
+    /// Hands the command of entry `id` to a worker if it is large. Returns whether it did.
+    fn fork(
+        &mut self,
+        id: u64,
+        command: &Command,
+        caller: &Caller,
+        now: Now,
+        out: &mut Outputs,
+    ) -> bool {
+        let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
+        let is_answered = self.waiting.proposals.has(id);
+        let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
+        let Some(fork) = self.state.fork(command, &by, SLICE_BUDGET) else { return false };
+        let work = self.hand_out(WorkWaiter::LargeEntry, Job::Entry(Box::new(fork)), out);
+        self.large_entry = Some(LargeEntry::Running(work));
+        true
     }
 
     /// Stops at a write that an etcd member took through its v2 API, before a snapshot loses it.
@@ -205,7 +263,15 @@ impl Server {
         let (identity, config, index) = (self.identity, &self.config, self.applied.next_index());
         let by = Applier { identity, config, now: now.monotonic, index, caller, is_answered };
         let before = self.state.store.revision();
-        let Applied { answer, lines, consequence } = self.state.apply(command, &by);
+        let Applied { answer, lines, consequence } = match self.large_entry.take() {
+            None => self.state.apply(command, &by),
+            Some(LargeEntry::Done(forked)) => {
+                // Only rows and leases are left to move, which is a fraction of the work.
+                out.spend(SLICE_BUDGET);
+                self.state.join(&command, *forked)
+            }
+            Some(LargeEntry::Running(_)) => unreachable!("nothing is applied beside a fork"),
+        };
         let added = self.state.store.revision() - before;
         assert!(matches!(added, 0 | 1), "a command makes at most one revision");
         assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");

@@ -327,20 +327,6 @@ pub enum Input {
     Shutdown,
 }
 
-impl Input {
-    /// Whether this input is background work, whose step must stay within `STEP_BUDGET`. Inputs
-    /// that lead to applying client writes are not.
-    pub fn is_background(&self) -> bool {
-        !matches!(
-            self,
-            Input::Request { .. }
-                | Input::StreamMessage { .. }
-                | Input::Raft { .. }
-                | Input::LogDurable(_)
-        )
-    }
-}
-
 /// A change to the transport's set of peers.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum PeerChange {
@@ -577,11 +563,19 @@ impl Recipient {
 pub struct Outputs {
     items: Vec<Output>,
     spent: u64,
+    /// The part of `spent` that went into the largest revision.
+    exempt: u64,
 }
 
-/// Units a step may spend: a unit is one key, entry, event or watcher visited. One request may cost
-/// more by itself when etcd's limits allow it (a large transaction); background work may not.
+/// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
+/// or a kibibyte of values. Work is begun only in the first half of the budget, in slices.
+///
+/// One revision is exempt. Its events go to each watcher as a whole, however many they are.
 pub const STEP_BUDGET: u64 = 20_000;
+
+/// The most that a request or a slice of background work may cost within a step. A larger request
+/// becomes `Output::Work`.
+pub const SLICE_BUDGET: u64 = STEP_BUDGET / 4;
 
 impl Outputs {
     /// Creates an empty buffer.
@@ -622,9 +616,24 @@ impl Outputs {
         self.spent
     }
 
-    /// Returns the units spent and resets the count.
+    /// Whether the step may begin another slice of work.
+    pub(super) fn has_budget(&self) -> bool {
+        self.spent < STEP_BUDGET / 2
+    }
+
+    /// Whether a request that costs at most so many units may run in this step.
+    pub(super) fn affords(&self, units: u64) -> bool {
+        self.has_budget() && units <= SLICE_BUDGET
+    }
+
+    /// Notes that so many of the step's units go into one revision.
+    pub(super) fn exempt(&mut self, units: u64) {
+        self.exempt = self.exempt.max(units);
+    }
+
+    /// Returns the units that count against `STEP_BUDGET`, and begins the next step's count.
     pub fn take_spent(&mut self) -> u64 {
-        std::mem::take(&mut self.spent)
+        std::mem::take(&mut self.spent).saturating_sub(std::mem::take(&mut self.exempt))
     }
 
     /// Takes the outputs in the order they were made.

@@ -50,7 +50,7 @@ impl Member {
         let Some(server) = self.running() else { return Vec::new() };
         let (store, slow) = (&server.state.store, server.hub.counts().unsynced as u64);
         vec![
-            ("etcd_debugging_mvcc_keys_total", "Keys that exist now.", store.live_count),
+            ("etcd_debugging_mvcc_keys_total", "Keys that exist now.", store.live_count()),
             ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind.", slow),
         ]
     }

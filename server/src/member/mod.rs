@@ -113,6 +113,7 @@ struct Server {
     // The replicated state and its persistence.
     state: State,
     applied: apply::AppliedPosition,
+    large_entry: Option<apply::LargeEntry>,
     persistence: persistence::DatabaseQueue,
     snapshots: snapshots::Snapshots,
 

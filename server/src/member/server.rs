@@ -36,7 +36,7 @@ use crate::id::{CallId, ClusterId, MemberId, RequestId, StreamId};
 use crate::member::watch::{WatchHub, WatchSettings};
 use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
-use crate::mvcc::Store;
+use crate::mvcc::{Store, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::{Level, LogLine, Stop};
@@ -99,6 +99,10 @@ pub(super) enum WorkWaiter {
     Login(Box<Login>),
     /// An auth request whose password is being hashed.
     Password(RequestId, Credentials, Box<AuthRequest>),
+    /// The next chunk of a stream.
+    RangeStream(StreamId),
+    /// The next entry to apply.
+    LargeEntry,
 }
 
 /// When the next step is due.
@@ -223,6 +227,7 @@ impl Server {
                 &start.snapshot,
                 start.hard_state.commit.max(consistent.0),
             ),
+            large_entry: None,
             leadership: Leadership::new(now.monotonic),
             ending: Shutdown::default(),
             pace: Schedule::default(),
@@ -484,7 +489,6 @@ impl Server {
     /// Processes all consequences of the input.
     pub(super) fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut slice = APPLY_SLICE;
-        let spent_max = out.spent() + super::io::STEP_BUDGET / 2;
         while self.ending.stop_reason().is_none() {
             self.pump(now, out);
             if self.consensus.has_ready() {
@@ -496,11 +500,10 @@ impl Server {
                 self.send_proposals(&mut batch, now, out);
                 continue;
             }
-            let is_enough = slice == 0 || (slice < APPLY_SLICE && out.spent() >= spent_max);
-            if is_enough || !self.may_apply() {
+            if slice == 0 || !out.has_budget() || !self.may_apply() {
                 break;
             }
-            let applied = self.apply_slice(slice, spent_max, now, out);
+            let applied = self.apply_slice(slice, now, out);
             slice -= applied;
         }
         if self.ending.stop_reason().is_none() {
@@ -517,6 +520,7 @@ impl Server {
         self.consensus.has_to_apply()
             && !self.persistence.is_full()
             && !self.waiting.tasks.is_defragmenting()
+            && !self.awaits_large_entry()
     }
 
     /// Processes raft's readies, without applying entries.
@@ -538,6 +542,8 @@ impl Server {
     }
 
     fn after_settling(&mut self, now: Now, out: &mut Outputs) {
+        // Locks and elections have read the store.
+        out.spend(self.state.store.take_units());
         for id in self.hub.take_ended() {
             self.streams.remove(id);
         }
@@ -549,17 +555,19 @@ impl Server {
         }
     }
 
-    /// Applies up to `limit` entries within the step budget, but at least one, and serves their
-    /// waiters.
-    fn apply_slice(&mut self, limit: usize, spent_max: u64, now: Now, out: &mut Outputs) -> usize {
+    /// Applies up to `limit` entries within the step's budget, and serves their waiters.
+    fn apply_slice(&mut self, limit: usize, now: Now, out: &mut Outputs) -> usize {
         let mut count = 0;
-        let is_affordable = |count: usize, out: &Outputs| count == 0 || out.spent() < spent_max;
-        while count < limit && is_affordable(count, out) && self.ending.stop_reason().is_none() {
-            let Some(entry) = self.consensus.next_to_apply() else { break };
+        while count < limit
+            && out.has_budget()
+            && self.ending.stop_reason().is_none()
+            && !self.awaits_large_entry()
+            && let Some(entry) = self.consensus.next_to_apply()
+        {
+            out.spend(1 + units_of(entry.data.len()));
             self.apply(entry, now, out);
             count += 1;
         }
-        out.spend(count as u64);
         self.consensus.applied_to(self.applied.index());
         self.admit_waiters(now, out);
         let actions = self.waiting.reads.applied(self.applied.index(), now.monotonic);

@@ -2,14 +2,17 @@
 //! runs it on any thread and returns the result as `Input::WorkDone`.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
+use super::io::SLICE_BUDGET;
 use super::server::WorkWaiter;
 use crate::api::ApiError;
 use crate::auth::password;
-use crate::mvcc::View;
+use crate::mvcc::{Counting, Store, View};
 use crate::proto::etcdserverpb as pb;
+use crate::state::{Fork, Forked};
 
 /// Names a unit of work; chosen by the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -24,13 +27,34 @@ pub struct Work {
     pub view: View,
     /// What to do.
     pub job: Job,
+    /// The queue to wait in.
+    pub queue: WorkQueue,
+    /// Dangles once the member has no use for the result.
+    waiter: Weak<()>,
+}
+
+/// Work must not wait for work of another queue, so a driver gives each threads of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkQueue {
+    /// A large entry, for which all later ones wait.
+    Entries,
+    /// Passwords, which anybody may have checked.
+    Passwords,
+    /// Reads that cost no more than `SLICE_BUDGET`.
+    ShortReads,
+    /// Other reads, and hashes.
+    LongReads,
 }
 
 /// What is to be computed from a view.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, Hash)]
 pub enum Job {
     /// A range read.
-    Range(pb::RangeRequest),
+    Range(pb::RangeRequest, Counting),
+    /// A read-only transaction.
+    Txn(pb::TxnRequest),
+    /// A large entry. It has a store of its own.
+    Entry(Box<Fork>),
     /// The hash of the key space at a revision.
     HashKv(i64),
     /// The hash of the current key space.
@@ -63,10 +87,14 @@ pub struct WorkDone {
 }
 
 /// A result by kind of job.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, Hash)]
 pub enum WorkResult {
     /// The result of `Job::Range`; its header has only the revision.
     Range(pb::RangeResponse),
+    /// The result of `Job::Txn`; its header has only the revision.
+    Txn(pb::TxnResponse),
+    /// The result of `Job::Entry`.
+    Entry(Box<Forked>),
     /// The result of `Job::HashKv`; its header has only the revision.
     HashKv(pb::HashKvResponse),
     /// The result of `Job::Hash`.
@@ -77,44 +105,67 @@ pub enum WorkResult {
     PasswordMatches(bool),
 }
 
+impl Job {
+    fn queue(&self, store: &Store) -> WorkQueue {
+        let cost = match self {
+            Job::Entry(_) => return WorkQueue::Entries,
+            Job::HashPassword { .. } | Job::CheckPassword { .. } => return WorkQueue::Passwords,
+            Job::HashKv(_) | Job::Hash => u64::MAX,
+            Job::Range(request, counting) => store.range_cost(request, *counting),
+            Job::Txn(request) => store.txn_cost(request, SLICE_BUDGET),
+        };
+        if cost <= SLICE_BUDGET { WorkQueue::ShortReads } else { WorkQueue::LongReads }
+    }
+}
+
 impl Work {
-    /// Runs the job. May be called on any thread.
+    /// Runs the job. May be called on any thread. If its client has left meanwhile, nothing is
+    /// computed, and the result is an error that the member ignores.
     pub fn run(self) -> WorkDone {
-        let result = match &self.job {
-            Job::Range(request) => self.view.range(request).map(WorkResult::Range),
-            Job::HashKv(revision) => self.view.hash_kv(*revision).map(WorkResult::HashKv),
-            Job::Hash => self.view.hash_kv(0).map(|response| WorkResult::Hash(response.hash)),
+        let Work { id, view, job, waiter, .. } = self;
+        let result = match job {
+            _ if waiter.strong_count() == 0 => Err(ApiError::Stopped),
+            Job::Range(request, counting) => {
+                view.range_counting(&request, counting).map(WorkResult::Range)
+            }
+            Job::Txn(request) => view.read_txn(&request).map(WorkResult::Txn),
+            Job::Entry(fork) => Ok(WorkResult::Entry(Box::new(fork.run()))),
+            Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
+            Job::Hash => view.hash_kv(0).map(|response| WorkResult::Hash(response.hash)),
             Job::HashPassword { password: text, cost, salt } => {
-                password::hash(text, *cost, *salt).map(WorkResult::Password)
+                password::hash(&text, cost, salt).map(WorkResult::Password)
             }
             Job::CheckPassword { password: text, hash } => {
-                Ok(WorkResult::PasswordMatches(password::verify(text, hash)))
+                Ok(WorkResult::PasswordMatches(password::verify(&text, &hash)))
             }
         };
-        WorkDone { id: self.id, result }
+        WorkDone { id, result }
     }
 }
 
 /// The waiters for work that was handed to the driver.
 #[derive(Debug, Default)]
 pub(super) struct PendingWork {
-    waiters: BTreeMap<WorkId, WorkWaiter>,
+    /// Each with what its `Work::waiter` points to.
+    waiters: BTreeMap<WorkId, (WorkWaiter, Arc<()>)>,
     last: u64,
 }
 
 impl PendingWork {
-    pub fn register(&mut self, waiter: WorkWaiter) -> WorkId {
+    pub fn register(&mut self, waiter: WorkWaiter, job: Job, store: &Store) -> Work {
         self.last += 1;
-        let id = WorkId(self.last);
-        self.waiters.insert(id, waiter);
-        id
+        let (id, present) = (WorkId(self.last), Arc::new(()));
+        let (view, queue) = (store.view(), job.queue(store));
+        let work = Work { id, view, job, queue, waiter: Arc::downgrade(&present) };
+        self.waiters.insert(id, (waiter, present));
+        work
     }
 
     pub fn take(&mut self, id: WorkId) -> Option<WorkWaiter> {
-        self.waiters.remove(&id)
+        self.waiters.remove(&id).map(|(waiter, _)| waiter)
     }
 
     pub fn drain(&mut self) -> impl Iterator<Item = WorkWaiter> + use<> {
-        std::mem::take(&mut self.waiters).into_values()
+        std::mem::take(&mut self.waiters).into_values().map(|(waiter, _)| waiter)
     }
 }

@@ -4,15 +4,15 @@
 use bytes::Bytes;
 
 use super::change::{Change, PACKED_VALUE_MAX};
-use super::index::history::History;
+use super::cost::units_of;
 use super::keys::KeyRange;
 use super::pair::{Pair, digests_of};
-use super::range;
+use super::range::{self, Counting};
 use super::revision::Revision;
 use super::store::Store;
 use super::txn::{self, Path};
 use super::written::Written;
-use crate::api::ApiError;
+use crate::api::{ApiError, check};
 use crate::digest::Digest;
 use crate::lease::Lessor;
 use crate::planted::Defect;
@@ -184,7 +184,7 @@ impl Store {
         }
         let mut units = 0;
         self.counts.add_range();
-        let response = range::range(&self.state, request, &mut units);
+        let response = range::range(&self.state, request, Counting::Range, &mut units);
         self.spend(units);
         response.expect("ranges are checked before the transaction executes")
     }
@@ -201,7 +201,10 @@ impl Store {
         let previous =
             if needs_previous { self.state.live(&request.key).map(Change::kv) } else { None };
         let value = match &previous {
-            Some(previous) if request.ignore_value => &previous.value,
+            Some(previous) if request.ignore_value => {
+                self.spend(units_of(previous.value.len()));
+                &previous.value
+            }
             _ => &request.value,
         };
         let lease = match &previous {
@@ -299,22 +302,18 @@ impl Store {
         key: &[u8],
         make: impl FnOnce(Option<&Change>) -> Change,
     ) -> Change {
-        let history = self.state.keys.get_mut(key);
-        let newest = history.as_deref().map(History::newest);
-        let change = make(newest);
-        let replaced = newest.filter(|newest| !newest.is_delete()).map_or(0, Change::digest);
-        self.live_count += u64::from(!change.is_delete());
-        self.live_count -= u64::from(newest.is_some_and(|newest| !newest.is_delete()));
-        match history {
-            Some(history) => history.push(change.clone()),
-            None => self.state.keys.insert(History::new(change.clone())),
-        }
-        assert!(self.live_count <= self.state.keys.len() as u64, "every live key is indexed");
+        let mut replaced = 0;
+        let change = self.state.keys.append(key, |newest| {
+            replaced = newest.filter(|newest| !newest.is_delete()).map_or(0, Change::digest);
+            make(newest)
+        });
         self.live_digest = self.live_digest.wrapping_sub(replaced);
         if !change.is_delete() {
             self.live_digest = self.live_digest.wrapping_add(change.digest());
         }
-        self.footprint.add(&change);
+        let Pair { key, value, .. } = change.pair();
+        self.footprint.grow(check::version_cost(key, value));
+        self.value_bytes_max = self.value_bytes_max.max(value.len());
         let revision = change.revision();
         if revision.main > self.state.compact_revision {
             let link = Digest::of(1).u64(change.digest()).u64(replaced).finish();

@@ -7,6 +7,7 @@
 use std::ops::Bound;
 
 use super::change::Change;
+use super::cost::units_of;
 use super::hash::{CompactionHash, KeyHasher};
 use super::revision::Revision;
 use super::state::StoreState;
@@ -34,6 +35,34 @@ enum CompactionStage {
     Edge(usize),
 }
 
+/// What a slice of compaction may still visit.
+#[derive(Debug)]
+pub(super) struct Budget {
+    changes_left: u64,
+    units_max: u64,
+    units: u64,
+}
+
+impl Budget {
+    pub(super) fn new(changes: u64, units: u64) -> Budget {
+        Budget { changes_left: changes, units_max: units, units: 0 }
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.changes_left == 0 || self.units >= self.units_max
+    }
+
+    pub(super) fn spent(&self) -> u64 {
+        self.units
+    }
+
+    /// Accounts for a change that is hashed, or for finding none.
+    fn spend(&mut self, change: Option<&Change>) {
+        self.changes_left -= 1;
+        self.units += 1 + change.map_or(0, |change| units_of(change.pair().value.len()));
+    }
+}
+
 impl Compaction {
     pub(super) fn new(previous: i64, revision: i64) -> Compaction {
         let hasher = KeyHasher::new(previous, revision);
@@ -54,60 +83,60 @@ impl Compaction {
         self.revision
     }
 
-    /// Visits up to `budget` changes and passes the removed ones to `removed`. Returns the number
-    /// visited, and whether the compaction is finished.
+    /// Visits changes until the budget is spent, and passes the removed ones to `removed`. Returns
+    /// whether the compaction is finished.
     pub(super) fn advance(
         &mut self,
         state: &mut StoreState,
-        budget: u64,
+        budget: &mut Budget,
         defect: Planted,
         removed: &mut dyn FnMut(&Change),
-    ) -> (u64, bool) {
-        let mut spent = 0;
-        while spent < budget {
-            let is_done = match self.stage {
-                CompactionStage::Base(after) => {
-                    spent += self.advance_base(state, after, budget - spent, removed);
-                    false
-                }
+    ) -> bool {
+        while !budget.is_spent() {
+            match self.stage {
+                CompactionStage::Base(after) => self.advance_base(state, after, budget, removed),
                 CompactionStage::Log => {
-                    spent += 1;
+                    budget.spend(state.log.front());
                     self.visit_log_front(state, removed);
-                    false
                 }
                 CompactionStage::Edge(position) => {
-                    spent += 1;
-                    self.visit_edge(state, position, defect, removed)
+                    budget.spend(state.log.get(position));
+                    if self.visit_edge(state, position, defect, removed) {
+                        return true;
+                    }
                 }
-            };
-            if is_done {
-                return (spent, true);
             }
         }
-        (spent, false)
+        false
     }
 
     fn advance_base(
         &mut self,
         state: &mut StoreState,
         after: Revision,
-        budget: u64,
+        budget: &mut Budget,
         removed: &mut dyn FnMut(&Change),
-    ) -> u64 {
-        let rest = (Bound::Excluded(after), Bound::Unbounded);
-        let slice = usize::try_from(budget).unwrap_or(usize::MAX);
-        let changes: Vec<Change> =
-            state.base.range(rest).take(slice).map(|(_, change)| change.clone()).collect();
+    ) {
+        let mut changes = Vec::new();
+        for (_, change) in state.base.range((Bound::Excluded(after), Bound::Unbounded)) {
+            budget.spend(Some(change));
+            changes.push(change.clone());
+            if budget.is_spent() {
+                break;
+            }
+        }
         for change in &changes {
             if !self.visit(state, change, removed) {
                 state.base.remove(&change.revision()).expect("it was read from there");
             }
         }
         self.stage = match changes.last() {
-            Some(last) if changes.len() == slice => CompactionStage::Base(last.revision()),
+            Some(last) if budget.is_spent() => CompactionStage::Base(last.revision()),
             _ => CompactionStage::Log,
         };
-        (changes.len() as u64).max(1)
+        if changes.is_empty() {
+            budget.spend(None);
+        }
     }
 
     fn visit_log_front(&mut self, state: &mut StoreState, removed: &mut dyn FnMut(&Change)) {

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use crate::proto::etcdserverpb::TxnResponse;
-use crate::proto::etcdserverpb::response_op::Response;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreCounts {
@@ -19,18 +18,23 @@ impl StoreCounts {
         self.puts + self.deletes + self.ranges.get()
     }
 
+    /// Adds the operations of a fork.
+    pub fn add(&mut self, fork: &StoreCounts) {
+        self.puts += fork.puts;
+        self.deletes += fork.deletes;
+        *self.ranges.get_mut() += fork.ranges.get();
+        *self.txns.get_mut() += fork.txns.get();
+    }
+
     pub fn add_range(&self) {
         self.ranges.set(self.ranges.get() + 1);
     }
 
-    pub fn add_ranges_of(&self, txn: &TxnResponse) {
-        for op in &txn.responses {
-            match &op.response {
-                Some(Response::ResponseRange(_)) => self.add_range(),
-                Some(Response::ResponseTxn(nested)) => self.add_ranges_of(nested),
-                _ => {}
-            }
-        }
+    /// Counts a read-only transaction, all of whose operations are ranges.
+    pub fn add_read(&self, txn: &TxnResponse) {
+        let before = self.operations();
+        txn.responses.iter().for_each(|_| self.add_range());
+        self.end_txn(before);
     }
 
     /// As in etcd, a transaction counts only if it had several operations.

@@ -26,8 +26,8 @@ impl Footprint {
         self.allocated
     }
 
-    pub(super) fn add(&mut self, change: &Change) {
-        self.in_use += bytes(change);
+    pub(super) fn grow(&mut self, bytes: u64) {
+        self.in_use += bytes;
         self.allocated = self.allocated.max(self.in_use);
     }
 

@@ -9,8 +9,10 @@
 mod apply;
 mod change;
 mod compaction;
+mod cost;
 mod counts;
 mod footprint;
+mod fork;
 mod hash;
 mod index;
 mod keys;
@@ -28,9 +30,11 @@ mod written;
 mod tests;
 
 pub use change::Change;
+pub use cost::units_of;
 pub use footprint::Footprint;
 pub use hash::CompactionHash;
 pub use keys::KeyRange;
+pub use range::Counting;
 pub use restore::{Restore, RestoreError};
 pub use revision::Revision;
 pub use store::Store;

@@ -74,10 +74,31 @@ fn passes_filters(request: &pb::RangeRequest, change: &Change) -> bool {
         && within(pair.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
+/// What the `count` of a response is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Counting {
+    /// The number of keys in the range, whatever the limit and the filters.
+    Range,
+    /// The number of keys in the response, for a chunk of a stream.
+    Chunk,
+}
+
+/// How many keys a request takes from the index before it sorts them.
+pub(super) fn fetched(request: &pb::RangeRequest) -> usize {
+    let limits_first = Sort::of(request).is_ok_and(Sort::limits_first) && !is_filtered(request);
+    match usize::try_from(request.limit) {
+        _ if request.count_only => 0,
+        // One extra key determines `more`.
+        Ok(limit @ 1..) if limits_first => limit.saturating_add(1),
+        _ => usize::MAX,
+    }
+}
+
 /// Answers a range request, adding the keys it visits to `units`.
 pub(super) fn range(
     state: &StoreState,
     request: &pb::RangeRequest,
+    counting: Counting,
     units: &mut u64,
 ) -> Result<pb::RangeResponse, ApiError> {
     let sort = Sort::of(request)?;
@@ -93,7 +114,7 @@ pub(super) fn range(
             }
         }
     } else {
-        fill(state, request, (sort, range, revision), &mut response, units);
+        fill(state, request, (sort, range, revision, counting), &mut response, units);
     }
     if request.keys_only {
         for kv in &mut response.kvs {
@@ -109,31 +130,28 @@ pub(super) fn range(
 fn fill(
     state: &StoreState,
     request: &pb::RangeRequest,
-    (sort, range, revision): (Sort, KeyRange<'_>, i64),
+    (sort, range, revision, counting): (Sort, KeyRange<'_>, i64, Counting),
     response: &mut pb::RangeResponse,
     units: &mut u64,
 ) {
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-    let is_filtered = is_filtered(request);
-    // Fetch one extra key to determine `more`.
-    let fetch = match limit {
-        _ if request.count_only => 0,
-        Some(limit) if sort.limits_first() && !is_filtered => limit.saturating_add(1),
-        _ => usize::MAX,
-    };
-    let mut found = Vec::new();
-    for change in state.live_range(range, revision, units) {
-        response.count += 1;
-        if found.len() < fetch && (!is_filtered || passes_filters(request, change)) {
-            found.push(change);
-        }
+    let fetch = fetched(request);
+    let mut found: Vec<&Change> = state.live_range(range, revision, units).take(fetch).collect();
+    response.count = found.len() as i64;
+    if found.len() == fetch && counting == Counting::Range {
+        let count = state.count(range, revision);
+        *units += count.visited;
+        response.count = count.live as i64;
+    }
+    if is_filtered(request) {
+        found.retain(|change| passes_filters(request, change));
     }
     sort.apply(&mut found);
     if let Some(limit) = limit.filter(|limit| *limit < found.len()) {
         found.truncate(limit);
         response.more = true;
     }
-    if state.defect.is(Defect::RangeCountLimited) && response.more {
+    if counting == Counting::Chunk || state.defect.is(Defect::RangeCountLimited) && response.more {
         response.count = found.len() as i64;
     }
     response.kvs = found.into_iter().map(Change::kv).collect();

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use super::change::Change;
 use super::hash::CompactionHash;
-use super::index::Index;
+use super::index::{Count, Index};
 use super::keys::KeyRange;
 use super::revision::Revision;
 use crate::api::ApiError;
@@ -83,6 +83,11 @@ impl StoreState {
             *units += 1;
             history.at(revision).filter(|change| !change.is_delete())
         })
+    }
+
+    /// Counts the keys of a range at `revision`.
+    pub(super) fn count(&self, range: KeyRange<'_>, revision: i64) -> Count {
+        range.bounds().map(|(start, end)| self.keys.count(start, end, revision)).unwrap_or_default()
     }
 
     /// The revision that a read at `requested` sees.

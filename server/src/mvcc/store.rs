@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::change::Change;
-use super::compaction::Compaction;
+use super::compaction::{Budget, Compaction};
 use super::counts::StoreCounts;
 use super::footprint::Footprint;
 use super::hash::CompactionHash;
 use super::keys::KeyRange;
-use super::range;
+use super::range::{self, Counting};
 use super::state::StoreState;
 use super::txn;
 use super::view::View;
@@ -36,9 +36,9 @@ pub struct Store {
     pub(super) trail: VecDeque<u64>,
     pub(super) footprint: Footprint,
     pub(super) written: WrittenLog,
+    /// No value was ever longer.
+    pub(super) value_bytes_max: usize,
     units: Cell<u64>,
-    /// How many keys exist now.
-    pub(crate) live_count: u64,
     pub(crate) counts: StoreCounts,
 }
 
@@ -60,8 +60,8 @@ impl Store {
             trail: VecDeque::from([0]),
             footprint: Footprint::default(),
             written: WrittenLog::default(),
+            value_bytes_max: 0,
             units: Cell::new(0),
-            live_count: 0,
             counts: StoreCounts::default(),
         }
     }
@@ -107,9 +107,22 @@ impl Store {
     ///
     /// If the revision is compacted or in the future, or the sort option is unknown.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
+        self.range_counting(request, Counting::Range)
+    }
+
+    /// Like `range`, with a choice of what is counted.
+    ///
+    /// # Errors
+    ///
+    /// As `range`.
+    pub fn range_counting(
+        &self,
+        request: &pb::RangeRequest,
+        counting: Counting,
+    ) -> Result<pb::RangeResponse, ApiError> {
         let mut units = 0;
         self.counts.add_range();
-        let response = range::range(&self.state, request, &mut units);
+        let response = range::range(&self.state, request, counting, &mut units);
         self.spend(units);
         response
     }
@@ -124,9 +137,7 @@ impl Store {
         let mut units = 0;
         let response = txn::read(&self.state, request, &mut units);
         if let Ok(response) = &response {
-            let before = self.counts.operations();
-            self.counts.add_ranges_of(response);
-            self.counts.end_txn(before);
+            self.counts.add_read(response);
         }
         self.spend(units);
         response
@@ -164,14 +175,18 @@ impl Store {
         self.compactions.push_back(compaction);
     }
 
-    /// Continues physical compaction for about `budget_units` visited changes. Returns the units
-    /// spent and whether all compactions are finished.
-    pub fn compact_slice(&mut self, budget_units: u64) -> (u64, bool) {
-        let mut spent = 0;
+    /// Continues physical compaction for at most so many visited changes. Returns the units spent
+    /// and whether all compactions are finished.
+    pub fn compact_slice(&mut self, changes: u64) -> (u64, bool) {
+        self.compact_within(changes, u64::MAX)
+    }
+
+    /// Like `compact_slice`, but also stops once `units` are spent, as on large values.
+    pub fn compact_within(&mut self, changes: u64, units: u64) -> (u64, bool) {
+        let mut budget = Budget::new(changes, units);
         while let Some(compaction) = self.compactions.front_mut() {
-            let left = budget_units - spent;
-            if left == 0 {
-                return (spent, false);
+            if budget.is_spent() {
+                return (budget.spent(), false);
             }
             let (defect, footprint) = (self.state.defect, &mut self.footprint);
             let written = &mut self.written;
@@ -180,10 +195,7 @@ impl Store {
                 self.counts.compacted += 1;
                 written.add(|| Written::Removed(change.revision(), change.is_delete()));
             };
-            let (visited, is_done) = compaction.advance(&mut self.state, left, defect, &mut forget);
-            assert!(visited <= left, "a slice of compaction keeps to its budget");
-            spent += visited;
-            if is_done {
+            if compaction.advance(&mut self.state, &mut budget, defect, &mut forget) {
                 let (revision, hash) = (compaction.revision(), compaction.hash());
                 self.compactions.pop_front();
                 self.finish_compaction(revision, hash);
@@ -191,7 +203,7 @@ impl Store {
         }
         let (finished, scheduled) = (self.finished_compact_revision, self.state.compact_revision);
         assert_eq!(finished, scheduled, "every scheduled compaction is queued until it finishes");
-        (spent, true)
+        (budget.spent(), true)
     }
 
     fn finish_compaction(&mut self, revision: i64, hash: Option<CompactionHash>) {
@@ -269,9 +281,19 @@ impl Store {
         self.state.live_at(key, revision)
     }
 
+    /// The lease of a key at a revision that is not compacted; 0 for none.
+    pub fn lease_at(&self, key: &[u8], revision: i64) -> i64 {
+        self.state.live_at(key, revision).map_or(0, |put| put.pair().lease)
+    }
+
     /// How many keys exist now or in the uncompacted past.
     pub fn key_count(&self) -> usize {
         self.state.keys.len()
+    }
+
+    /// How many keys exist now.
+    pub fn live_count(&self) -> u64 {
+        self.state.keys.live()
     }
 
     /// Whether a key exists now.
@@ -299,7 +321,7 @@ impl Store {
         self.units.set(self.units.get() + units);
     }
 
-    /// Work units (changes and keys visited) spent since the last call.
+    /// The units (see `cost`) spent since the last call.
     pub fn take_units(&self) -> u64 {
         self.units.take()
     }

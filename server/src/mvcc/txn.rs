@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use super::keys::KeyRange;
 use super::pair::Pair;
-use super::range;
+use super::range::{self, Counting};
 use super::state::StoreState;
 use crate::api::ApiError;
 use crate::api::check::is_read_only;
@@ -156,8 +156,8 @@ pub(super) fn read(
     }
     let mut responses = Vec::with_capacity(ops.len());
     for request in ranges {
-        let response = Some(Response::ResponseRange(range::range(state, request, units)?));
-        responses.push(pb::ResponseOp { response });
+        let response = range::range(state, request, Counting::Range, units)?;
+        responses.push(pb::ResponseOp { response: Some(Response::ResponseRange(response)) });
     }
     Ok(pb::TxnResponse { header: state.header(), succeeded, responses })
 }

@@ -1,7 +1,7 @@
 //! A store pinned at a revision.
 
 use super::hash;
-use super::range;
+use super::range::{self, Counting};
 use super::state::StoreState;
 use super::txn;
 use crate::api::ApiError;
@@ -30,7 +30,20 @@ impl View {
     ///
     /// If the revision is compacted or in the future, or the sort option is unknown.
     pub fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, ApiError> {
-        range::range(&self.state, request, &mut 0)
+        self.range_counting(request, Counting::Range)
+    }
+
+    /// Like `range`, with a choice of what is counted.
+    ///
+    /// # Errors
+    ///
+    /// As `range`.
+    pub fn range_counting(
+        &self,
+        request: &pb::RangeRequest,
+        counting: Counting,
+    ) -> Result<pb::RangeResponse, ApiError> {
+        range::range(&self.state, request, counting, &mut 0)
     }
 
     /// Serves a read-only transaction.

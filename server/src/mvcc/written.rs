@@ -25,6 +25,10 @@ impl WrittenLog {
         self.0.get_or_insert_default();
     }
 
+    pub(super) fn is_recording(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub(super) fn add(&mut self, written: impl FnOnce() -> Written) {
         if let Some(log) = &mut self.0 {
             log.push(written());

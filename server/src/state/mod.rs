@@ -6,6 +6,7 @@
 
 mod alarms;
 mod command;
+mod fork;
 mod load;
 mod nested;
 mod repair;
@@ -13,13 +14,14 @@ mod rights;
 
 pub(crate) use alarms::Alarms;
 pub use command::{Command, Proposal, Unreadable};
+pub use fork::{Fork, Forked};
 pub use load::Recovered;
 pub use repair::{RaftRecord, Repair};
 
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response, check};
 use crate::auth::{AuthStore, Caller, LoggedOut, Outcome, Row, Tokens};
 use crate::config::{CompatVersion, Config};
-use crate::lease::{CheckpointStorage, Lessor, LessorConfig};
+use crate::lease::{CheckpointStorage, LeaseId, Lessor, LessorConfig};
 use crate::membership::{Downgrade, Identity, MemberChange, Membership};
 use crate::mvcc::Store;
 use crate::planted::Defect;
@@ -181,31 +183,25 @@ impl State {
             Command::Downgrade(downgrade) => self.set_downgrade(downgrade),
             Command::Alarm(request) => self.set_alarm(&request, by),
             Command::Authenticate(login) => self.log_in(login, by),
-            command => {
-                let allowed = self.alarms_allow(&command);
-                match allowed.and_then(|()| self.allows(&command, by.caller, by.config.compat)) {
-                    Ok(()) => self.apply_allowed(command, by),
-                    Err(error) => Applied::answer(Err(error)),
-                }
-            }
+            command => match self.admits(&command, by) {
+                Ok(()) => self.apply_allowed(command, by),
+                Err(error) => Applied::answer(Err(error)),
+            },
         }
+    }
+
+    /// Checks a client's command against alarms and permissions.
+    fn admits(&self, command: &Command, by: &Applier<'_>) -> Result<(), ApiError> {
+        self.alarms_allow(command)?;
+        self.allows(command, by.caller, by.config.compat)
     }
 
     fn apply_allowed(&mut self, command: Command, by: &Applier<'_>) -> Applied {
         let (store, lessor) = (&mut self.store, &mut self.lessor);
         Applied::answer(match command {
-            Command::Put(put) => store.put(&put, lessor).map(Response::Put),
-            Command::DeleteRange(delete) => {
-                store.delete_range(&delete, lessor).map(Response::DeleteRange)
-            }
-            Command::Txn(txn) if by.is_answered => store.txn(&txn, lessor).map(Response::Txn),
-            Command::Txn(txn) => match store.txn_unanswered(&txn, lessor) {
-                Ok(()) => return Applied::nothing(),
-                Err(error) => Err(error),
-            },
-            Command::DeepTxn(txn) => {
-                let flat = Command::Txn(txn.taken_path(store));
-                return self.apply_allowed(flat, by);
+            Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::DeepTxn(_) => {
+                let answer = change_keys(store, lessor, &command, by.is_answered);
+                return Applied { answer, ..Applied::nothing() };
             }
             Command::Compact(pb::CompactionRequest { revision, physical }) => {
                 match store.compact(revision) {
@@ -302,8 +298,13 @@ impl State {
         if self.lessor.is_primary() || !self.store.defect().is(Defect::LeaseKeysLeft) {
             self.store.delete_leased(&keys);
         }
-        self.record(|| schema::lease_revoked(revoke.id));
-        Ok(pb::LeaseRevokeResponse { header: self.header() })
+        Ok(self.revoked(revoke.id))
+    }
+
+    /// Ends a revocation, once the lease and its keys are gone.
+    fn revoked(&mut self, id: LeaseId) -> pb::LeaseRevokeResponse {
+        self.record(|| schema::lease_revoked(id));
+        pb::LeaseRevokeResponse { header: self.header() }
     }
 
     /// Whether lease checkpoints are persisted. Before 3.6 they are only in memory unless a flag is
@@ -420,4 +421,24 @@ impl State {
         }
         line
     }
+}
+
+/// Applies a put, a deletion or a transaction.
+fn change_keys(
+    store: &mut Store,
+    lessor: &mut Lessor,
+    command: &Command,
+    is_answered: bool,
+) -> Result<Option<Response>, ApiError> {
+    Ok(Some(match command {
+        Command::Put(put) => Response::Put(store.put(put, lessor)?),
+        Command::DeleteRange(delete) => Response::DeleteRange(store.delete_range(delete, lessor)?),
+        Command::Txn(txn) if is_answered => Response::Txn(store.txn(txn, lessor)?),
+        Command::Txn(txn) => return store.txn_unanswered(txn, lessor).map(|()| None),
+        Command::DeepTxn(txn) => {
+            let flat = Command::Txn(txn.taken_path(store));
+            return change_keys(store, lessor, &flat, is_answered);
+        }
+        _ => unreachable!("{command:?} changes no keys"),
+    }))
 }

@@ -161,7 +161,10 @@ impl WorkWaiter {
         match self {
             WorkWaiter::Client(client) | WorkWaiter::Password(client, ..) => Some(*client),
             WorkWaiter::Login(login) => Some(login.client),
-            WorkWaiter::PeerHashKv(_) | WorkWaiter::CorruptionCheck => None,
+            WorkWaiter::PeerHashKv(_)
+            | WorkWaiter::CorruptionCheck
+            | WorkWaiter::LargeEntry
+            | WorkWaiter::RangeStream(_) => None,
         }
     }
 }

@@ -10,7 +10,9 @@ use crate::api::{ApiError, check};
 use crate::id::StreamId;
 use crate::member::Server;
 use crate::member::io::{Output, Outputs, StreamItem};
-use crate::member::server::ReadWaiter;
+use crate::member::server::{ReadWaiter, WorkWaiter};
+use crate::member::work::{Job, WorkId, WorkResult};
+use crate::mvcc::{Counting, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::time::Now;
@@ -24,12 +26,26 @@ struct RangeStream {
     rest: pb::RangeRequest,
     /// The number of keys in the next chunk.
     keys: i64,
-    /// How many keys the whole range has, once that is known.
-    count: Option<i64>,
+    /// How many keys have been sent.
+    sent: i64,
     /// The header as of the first read; `None` until then.
     header: Option<pb::ResponseHeader>,
     /// The remaining flow-control window, in bytes.
     window: i64,
+    /// The work that reads the next chunk, if that was too large for a step.
+    reading: Option<WorkId>,
+}
+
+impl RangeStream {
+    /// The request for the next chunk. Only keys that will not be sent need to be counted, with the
+    /// last one.
+    fn next_chunk(&self) -> (pb::RangeRequest, Counting) {
+        let is_last = (1..=self.keys).contains(&self.rest.limit) || self.rest.count_only;
+        match is_last {
+            true => (self.rest.clone(), Counting::Range),
+            false => (pb::RangeRequest { limit: self.keys, ..self.rest.clone() }, Counting::Chunk),
+        }
+    }
 }
 
 /// All open range streams.
@@ -40,7 +56,8 @@ impl Server {
     pub(super) fn range_open(&mut self, id: StreamId, window_bytes: u64) {
         let (rest, window) = (pb::RangeRequest::default(), i64::try_from(window_bytes));
         let window = window.unwrap_or(i64::MAX);
-        let stream = RangeStream { rest, keys: FIRST_KEYS, count: None, header: None, window };
+        let stream =
+            RangeStream { rest, keys: FIRST_KEYS, sent: 0, header: None, window, reading: None };
         self.waiting.range_streams.0.insert(id, stream);
     }
 
@@ -102,46 +119,83 @@ impl Server {
         }
     }
 
-    /// Reads and sends chunks until the window is exhausted.
+    /// Reads and sends chunks until the window is exhausted, or one has to be read elsewhere.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
-        let small = self.config.max_request_bytes / 2;
-        while let Some(stream) = self.waiting.range_streams.0.get_mut(&id) {
-            let Some(header) = stream.header.filter(|_| stream.window > 0) else { return };
-            let left = stream.rest.limit;
-            let limit = if left > 0 { stream.keys.min(left) } else { stream.keys };
-            let chunk =
-                match self.state.store.range(&pb::RangeRequest { limit, ..stream.rest.clone() }) {
-                    Ok(chunk) => chunk,
-                    Err(error) => return self.range_fail(id, error, out),
-                };
-            let count = *stream.count.get_or_insert(chunk.count);
-            let is_last = !chunk.more || left > 0 && chunk.kvs.len() as i64 >= left;
-            let mut response = pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() };
-            if let Some(last) = response.kvs.last() {
-                stream.rest.key = match self.config.defect().is(Defect::RangeStreamContinuation) {
-                    true => last.key.clone(),
-                    false => [&last.key[..], b"\0"].concat().into(),
-                };
-                stream.rest.limit = if left > 0 { left - response.kvs.len() as i64 } else { 0 };
+        let is_due =
+            |it: &&RangeStream| it.header.is_some() && it.window > 0 && it.reading.is_none();
+        while let Some(stream) = self.waiting.range_streams.0.get(&id).filter(is_due) {
+            let (store, (request, counting)) = (&self.state.store, stream.next_chunk());
+            if out.affords(store.range_cost(&request, counting)) {
+                let chunk = store.range_counting(&request, counting);
+                out.spend(store.take_units());
+                self.range_send(id, chunk, out);
+            } else {
+                store.counts.add_range();
+                let job = Job::Range(request, counting);
+                let work = self.hand_out(WorkWaiter::RangeStream(id), job, out);
+                self.waiting.range_streams.0.entry(id).and_modify(|it| it.reading = Some(work));
             }
-            if is_last {
-                (response.header, response.more, response.count) =
-                    (Some(header), chunk.more, count);
-            }
-            let response = pb::RangeStreamResponse { range_response: Some(response) };
-            let bytes = response.encoded_len();
-            if bytes < small {
-                stream.keys *= 2;
-            } else if bytes > small * 4 {
-                stream.keys = (stream.keys / 2).max(1);
-            }
-            stream.window = stream.window.saturating_sub_unsigned(bytes as u64);
-            let item = Box::new(StreamItem::Range(response));
-            out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
-            if is_last {
-                self.stream_close(id, out);
-                out.push(Output::StreamEnd { id, result: Ok(()) });
-            }
+        }
+    }
+
+    /// Takes a chunk that was read outside the step.
+    pub(super) fn range_read(
+        &mut self,
+        id: StreamId,
+        result: Result<WorkResult, ApiError>,
+        out: &mut Outputs,
+    ) {
+        let chunk = result.map(|result| match result {
+            WorkResult::Range(chunk) => chunk,
+            other => unreachable!("a range has no result like {other:?}"),
+        });
+        self.range_send(id, chunk, out);
+        self.range_resume(id, out);
+    }
+
+    fn range_send(
+        &mut self,
+        id: StreamId,
+        chunk: Result<pb::RangeResponse, ApiError>,
+        out: &mut Outputs,
+    ) {
+        let chunk = match chunk {
+            Ok(chunk) => chunk,
+            Err(error) => return self.range_fail(id, error, out),
+        };
+        let Some(stream) = self.waiting.range_streams.0.get_mut(&id) else { return };
+        let (left, keys) = (stream.rest.limit, chunk.kvs.len() as i64);
+        let is_last = !chunk.more || left > 0 && keys >= left;
+        let response = match is_last {
+            true => pb::RangeResponse {
+                header: stream.header,
+                count: stream.sent + chunk.count,
+                ..chunk
+            },
+            false => pb::RangeResponse { kvs: chunk.kvs, ..pb::RangeResponse::default() },
+        };
+        if let Some(last) = response.kvs.last() {
+            stream.rest.key = match self.config.defect().is(Defect::RangeStreamContinuation) {
+                true => last.key.clone(),
+                false => [&last.key[..], b"\0"].concat().into(),
+            };
+            stream.rest.limit = if left > 0 { left - keys } else { 0 };
+        }
+        (stream.sent, stream.reading) = (stream.sent + keys, None);
+        let response = pb::RangeStreamResponse { range_response: Some(response) };
+        let (bytes, small) = (response.encoded_len(), self.config.max_request_bytes / 2);
+        if bytes < small {
+            stream.keys *= 2;
+        } else if bytes > small * 4 {
+            stream.keys = (stream.keys / 2).max(1);
+        }
+        stream.window = stream.window.saturating_sub_unsigned(bytes as u64);
+        out.spend(units_of(bytes));
+        let item = Box::new(StreamItem::Range(response));
+        out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
+        if is_last {
+            self.stream_close(id, out);
+            out.push(Output::StreamEnd { id, result: Ok(()) });
         }
     }
 
@@ -153,6 +207,8 @@ impl Server {
     }
 
     pub(super) fn range_close(&mut self, id: StreamId) {
-        self.waiting.range_streams.0.remove(&id);
+        if let Some(work) = self.waiting.range_streams.0.remove(&id).and_then(|it| it.reading) {
+            self.waiting.work.take(work);
+        }
     }
 }

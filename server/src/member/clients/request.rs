@@ -6,10 +6,11 @@ use crate::config::CompatVersion;
 use crate::id::RequestId;
 use crate::member::Server;
 use crate::member::auth::logins::Login;
-use crate::member::io::{Credentials, Output, Outputs};
+use crate::member::io::{Credentials, Output, Outputs, SLICE_BUDGET};
 use crate::member::server::{ProposalWaiter, ReadWaiter, WorkWaiter};
 use crate::member::services::concurrency::Primitive;
-use crate::member::work::{Job, Work, WorkDone, WorkResult};
+use crate::member::work::{Job, WorkDone, WorkId, WorkResult};
+use crate::mvcc::Counting;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::v3electionpb::{CampaignRequest, ProclaimRequest};
@@ -297,18 +298,24 @@ impl Server {
                     response.header = Some(self.header(self.state.store.revision()));
                     Response::Range(response)
                 });
-                out.spend(1);
+                out.spend(self.state.store.take_units());
                 self.reply(id, result, out);
             }
             ReadWaiter::Range(id, _, range) => {
                 self.state.store.counts.add_range();
-                self.start_work(WorkWaiter::Client(id), Job::Range(range), out);
+                self.start_work(WorkWaiter::Client(id), Job::Range(range, Counting::Range), out);
+            }
+            ReadWaiter::Txn(id, _, txn)
+                if !out.affords(self.state.store.txn_cost(&txn, SLICE_BUDGET)) =>
+            {
+                self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
             }
             ReadWaiter::Txn(id, _, txn) => {
                 let result = self.state.store.read_txn(&txn).map(|mut response| {
                     response.header = Some(self.header(self.state.store.revision()));
                     Response::Txn(response)
                 });
+                out.spend(self.state.store.take_units());
                 if result.is_err() && self.config.defect().is(Defect::TxnRoErrorPanic) {
                     return self.panic("unexpected error during txn".to_owned());
                 }
@@ -360,9 +367,21 @@ impl Server {
         out: &mut Outputs,
     ) {
         let client = worker.client();
-        let id = self.waiting.work.register(worker);
+        let id = self.hand_out(worker, job, out);
         self.waiting.pending_requests.enter(client, WaitReason::Work(id));
-        out.push(Output::Work(Box::new(Work { id, view: self.state.store.view(), job })));
+    }
+
+    /// Like `start_work`, for a waiter that keeps the ID in order to give the work up.
+    pub(in crate::member) fn hand_out(
+        &mut self,
+        worker: WorkWaiter,
+        job: Job,
+        out: &mut Outputs,
+    ) -> WorkId {
+        let work = self.waiting.work.register(worker, job, &self.state.store);
+        let id = work.id;
+        out.push(Output::Work(Box::new(work)));
+        id
     }
 
     /// Fails the waiter of unfinished work.
@@ -378,7 +397,7 @@ impl Server {
             }
             WorkWaiter::Login(login) => self.reply(login.client, Err(error), out),
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, Err(error), out),
-            WorkWaiter::CorruptionCheck => {}
+            WorkWaiter::CorruptionCheck | WorkWaiter::LargeEntry | WorkWaiter::RangeStream(_) => {}
         }
     }
 
@@ -391,12 +410,19 @@ impl Server {
             WorkWaiter::Password(id, credentials, request) => {
                 return self.password_hashed(id, &credentials, *request, done.result, now, out);
             }
+            WorkWaiter::LargeEntry => return self.large_entry_done(done.result),
+            WorkWaiter::RangeStream(id) => return self.range_read(id, done.result, out),
             WorkWaiter::Client(id) => id,
         };
         let result = done.result.map(|result| match result {
             WorkResult::Range(mut response) => {
                 self.complete_header(&mut response.header);
                 Response::Range(response)
+            }
+            WorkResult::Txn(mut response) => {
+                self.state.store.counts.add_read(&response);
+                self.complete_header(&mut response.header);
+                Response::Txn(response)
             }
             WorkResult::HashKv(mut response) => {
                 let hashed = response.header.as_ref().map(|header| header.revision);
@@ -412,7 +438,7 @@ impl Server {
                 header: Some(self.header(self.state.store.revision())),
                 hash,
             }),
-            WorkResult::Password(_) | WorkResult::PasswordMatches(_) => {
+            WorkResult::Password(_) | WorkResult::PasswordMatches(_) | WorkResult::Entry(_) => {
                 unreachable!("these results are handled above")
             }
         });

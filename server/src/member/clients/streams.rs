@@ -11,7 +11,9 @@ use crate::config::CompatVersion;
 use crate::id::StreamId;
 use crate::member::Server;
 use crate::member::auth::callers::Owner;
-use crate::member::io::{CallOptions, Credentials, Output, Outputs, StreamKind, StreamMessage};
+use crate::member::io::{
+    CallOptions, Credentials, Output, Outputs, SLICE_BUDGET, StreamKind, StreamMessage,
+};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
@@ -228,9 +230,8 @@ impl Server {
     /// Lets watchers catch up, and ends streams that require a leader when there has been none for
     /// three election timeouts.
     pub(in crate::member) fn stream_timers(&mut self, now: Now, out: &mut Outputs) {
-        if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) {
-            let budget = crate::member::io::STEP_BUDGET / 4;
-            let spent = self.hub.tick(&self.state.store, now.monotonic, budget, out);
+        if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
+            let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
             out.spend(spent);
         }
         let timeout = Duration::from_millis(3 * self.config.election_timeout_ms);

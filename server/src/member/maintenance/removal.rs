@@ -5,7 +5,7 @@ use crate::api::{ApiError, Response};
 use crate::id::RequestId;
 use crate::member::Server;
 use crate::member::clients::pending_requests::WaitReason;
-use crate::member::io::{Outputs, STEP_BUDGET};
+use crate::member::io::{Outputs, SLICE_BUDGET};
 use crate::time::{Monotonic, Now};
 
 /// The removal in progress, and the clients waiting for it.
@@ -31,9 +31,12 @@ impl Removal {
 }
 
 impl Server {
-    /// Whether there are old versions to remove and the database backlog has room.
+    /// Whether there are old versions to remove, the database backlog has room, and the store has
+    /// no fork.
     fn may_remove(&self) -> bool {
-        self.state.store.compacting().is_some() && !self.persistence.is_full()
+        self.state.store.compacting().is_some()
+            && !self.persistence.is_full()
+            && self.large_entry.is_none()
     }
 
     /// When the next batch is due.
@@ -43,11 +46,11 @@ impl Server {
 
     /// Removes a batch of old versions if one is due, commits it, and pauses.
     pub(in crate::member) fn removal_timer(&mut self, now: Now, out: &mut Outputs) {
-        if self.removal_deadline().is_none_or(|at| at > now.monotonic) {
+        if self.removal_deadline().is_none_or(|at| at > now.monotonic) || !out.has_budget() {
             return;
         }
         let batch = self.config.compaction_batch_limit as u64;
-        let (spent, done) = self.state.store.compact_slice(batch.min(STEP_BUDGET / 4));
+        let (spent, done) = self.state.store.compact_within(batch, SLICE_BUDGET);
         out.spend(spent);
         self.record_rows();
         self.persistence.flush_soon();

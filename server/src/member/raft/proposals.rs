@@ -96,6 +96,11 @@ impl<W> Proposals<W> {
         !self.unsent.is_empty()
     }
 
+    /// Whether entry `id` has a waiter.
+    pub(in crate::member) fn has(&self, id: u64) -> bool {
+        self.waiting.contains_key(&id)
+    }
+
     /// Removes a waiter that has its result or was canceled. A proposal still held is dropped.
     pub(in crate::member) fn take(&mut self, id: u64) -> Option<W> {
         self.remove(id).map(|waiting| waiting.waiter)

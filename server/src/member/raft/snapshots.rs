@@ -415,6 +415,7 @@ impl Server {
             self.persistence.advance(consistent.0, consistent.1);
         }
         self.applied.skip_to(mark);
+        self.abandon_large_entry();
         self.snapshots.saving = None;
         // Tokens may have been invalidated by the entries that this member skipped.
         self.logins.tokens.forget(None);

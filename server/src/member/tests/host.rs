@@ -8,7 +8,8 @@ use crate::config::Config;
 use crate::driver::disk::{DatabaseJob, DiskEvent, LogDone, LogJob};
 use crate::driver::node::{Context, Node, NodeAction, Transport};
 use crate::member::Member;
-use crate::member::io::{Input, Output};
+use crate::member::io::{Input, Output, STEP_BUDGET};
+use crate::member::work::Work;
 use crate::report::Stop;
 use crate::storage::log::{LogDurable, LogImage, LogReceipt, LogWrite, Staged};
 use crate::time::Now;
@@ -20,6 +21,8 @@ pub(super) struct Outbox {
     pub disk_events: Vec<DiskEvent>,
     /// How many snapshots the member has begun to install.
     pub installs: usize,
+    /// The most units that a step has spent.
+    pub spent_max: u64,
 }
 
 impl Transport for Outbox {
@@ -39,6 +42,11 @@ impl Transport for Outbox {
             self.installs += usize::from(matches!(staged.write(), LogWrite::Snapshot(_)));
         }
     }
+
+    fn on_step(&mut self, spent: u64, _: &mut Context<'_>) {
+        assert!(spent <= STEP_BUDGET, "a step spent {spent} units");
+        self.spent_max = self.spent_max.max(spent);
+    }
 }
 
 /// A log job of writes that is under way.
@@ -57,6 +65,8 @@ pub(super) struct Host {
     pub is_ready: bool,
     /// Only `write_one` writes to the log while this is set.
     pub is_hung: bool,
+    /// While this is set, work is collected here instead of being run.
+    pub held_work: Option<Vec<Work>>,
     /// The driver's database, if it keeps one.
     pub database: Option<Database>,
     writing: Option<Writing>,
@@ -81,6 +91,7 @@ impl Host {
             lines: Vec::new(),
             is_ready: false,
             is_hung: false,
+            held_work: None,
             database,
             writing: None,
             database_job: None,
@@ -109,7 +120,10 @@ impl Host {
                 NodeAction::Log(job) => self.begin(job),
                 NodeAction::Database(job) => self.database_job = Some(job),
                 NodeAction::CloseLog => self.node.log_closed(Ok(())),
-                NodeAction::Work(work) => self.node.submit(Input::WorkDone(Box::new(work.run()))),
+                NodeAction::Work(work) => match &mut self.held_work {
+                    Some(held) => held.push(*work),
+                    None => self.run(*work),
+                },
                 NodeAction::LogLine(line) => {
                     let fields = line.fields.iter().map(|(name, value)| format!(" {name}={value}"));
                     self.lines.push(line.message.clone() + &fields.collect::<String>());
@@ -129,6 +143,15 @@ impl Host {
             let done = database.perform(job, self.node.config());
             self.node.database_done(Ok(done));
         }
+    }
+
+    fn run(&mut self, work: Work) {
+        self.node.submit(Input::WorkDone(Box::new(work.run())));
+    }
+
+    /// Runs the work that was held, and all later work at once.
+    pub fn release_work(&mut self) {
+        self.held_work.take().into_iter().flatten().for_each(|work| self.run(work));
     }
 
     /// Whether `act` or a step would do anything.

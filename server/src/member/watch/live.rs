@@ -8,7 +8,7 @@ use prost::Message;
 use super::watcher::{Slot, SyncState};
 use super::{History, WatchHub};
 use crate::member::io::Outputs;
-use crate::mvcc::Change;
+use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::proto::mvccpb::Event;
@@ -103,6 +103,7 @@ impl WatchHub {
         let header = Some(ResponseHeader { revision, ..self.sender.header });
         let response = WatchResponse { header, events, ..WatchResponse::default() };
         let shared_bytes = response.encoded_len();
+        out.spend(units_of(shared_bytes));
         let mut recipients = Vec::new();
         for slot in slots {
             let watcher = self.watchers.get_mut(slot);

@@ -14,7 +14,7 @@ use super::watcher::{Slot, SyncState, encoded_bytes};
 use super::{History, WatchHub, revision_header};
 use crate::id::StreamId;
 use crate::member::io::Outputs;
-use crate::mvcc::Change;
+use crate::mvcc::{Change, units_of};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::WatchResponse;
 use crate::proto::mvccpb::Event;
@@ -236,7 +236,9 @@ impl WatchHub {
                 // All joined watchers are blocked, and no other needs this revision.
                 break revision - 1;
             }
+            let before = turn.units;
             self.read(&mut turn, revision, &mut changes, history, out);
+            out.exempt(turn.units - before);
             if turn.units >= budget || turn.changes >= TURN_CHANGES {
                 break revision;
             }
@@ -327,7 +329,9 @@ impl WatchHub {
         if self.settings.defect.is(Defect::WatchHistoryNoPrev) {
             event.prev_kv = None;
         }
-        *turn.held(turn.readers[at].stream) += encoded_bytes(&event) as u64;
+        let bytes = encoded_bytes(&event);
+        turn.units += units_of(bytes);
+        *turn.held(turn.readers[at].stream) += bytes as u64;
         turn.readers[at].events.push(event);
     }
 

@@ -3,44 +3,56 @@
 //! A copy-on-write B+ tree. A general-purpose persistent map took 100 bytes per key and missed the
 //! cache on every level. The changes already hold the keys, so a leaf stores only the four bytes of
 //! each key that follow the node's common prefix (Graefe and Larson, "B-tree indexes and CPU
-//! caches", 2001). Nodes are never merged, only removed when empty.
+//! caches", 2001). Nodes are never merged, only removed when empty. Each subtree has a census of
+//! its keys, so a range is counted without being walked.
 
+mod census;
 pub(super) mod history;
 mod key;
+#[cfg(test)]
+mod tests;
 
 use std::hint::black_box;
 use std::iter::successors;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use super::change::Change;
+use census::Census;
+pub(super) use census::Count;
 use history::History;
 use key::IndexKey;
 
 /// A node with this many keys is split. A write while a view is held copies its nodes.
-const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
+pub(super) const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
 /// A node grows by this many slots: doubling would leave a third of them empty.
 const GROWTH: usize = 8;
 
 #[derive(Clone, Default)]
 pub(super) struct Index {
-    root: Arc<IndexNode>,
-    len: usize,
+    root: Subtree,
 }
 
 impl Index {
+    /// The number of histories.
     pub(super) fn len(&self) -> usize {
-        self.len
+        self.root.census.keys as usize
+    }
+
+    /// The number of keys that exist now.
+    pub(super) fn live(&self) -> u64 {
+        self.root.census.live
     }
 
     /// The leaf to which a key belongs, and the lower bound of the next leaf.
     fn leaf(&self, key: &[u8]) -> (&Sorted<History>, Option<&IndexKey>) {
-        let (mut node, mut next) = (&*self.root, None);
+        let (mut node, mut next) = (&*self.root.node, None);
         loop {
             match node {
                 IndexNode::Leaf(leaf) => return (leaf, next),
                 IndexNode::Branch { bounds, children } => {
                     let at = child_for(bounds, key);
-                    (node, next) = (&children[at], bounds.items.get(at).or(next));
+                    (node, next) = (&children[at].node, bounds.items.get(at).or(next));
                 }
             }
         }
@@ -55,12 +67,12 @@ impl Index {
     /// cache misses in a row; here all keys descend in lockstep, so that their misses overlap (Chen
     /// et al., "Improving hash join performance through prefetching", 2004).
     pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root)).collect();
+        let mut cursors: Vec<_> = keys.map(|key| (key, &*self.root.node)).collect();
         // All leaves have the same depth.
         while let Some((_, IndexNode::Branch { .. })) = cursors.first() {
             for (key, node) in &mut cursors {
                 if let IndexNode::Branch { bounds, children } = node {
-                    *node = &children[child_for(bounds, key)];
+                    *node = &children[child_for(bounds, key)].node;
                 }
             }
         }
@@ -74,38 +86,57 @@ impl Index {
         found.into_iter().for_each(|history| touch(history.newest().packed_bytes()));
     }
 
+    /// The history of a key. Only `append` may change its newest change, which the census counts.
     pub(super) fn get_mut(&mut self, key: &[u8]) -> Option<&mut History> {
-        let mut node = &mut self.root;
+        let mut node = &mut self.root.node;
         loop {
             match Arc::make_mut(node) {
                 IndexNode::Leaf(leaf) => return leaf.find(key).ok().map(|at| &mut leaf.items[at]),
                 IndexNode::Branch { bounds, children } => {
-                    node = &mut children[child_for(bounds, key)]
+                    node = &mut children[child_for(bounds, key)].node
                 }
             }
         }
     }
 
-    /// Adds the history of a new key.
-    pub(super) fn insert(&mut self, history: History) {
-        self.len += 1;
-        if let Some((bound, upper)) = Arc::make_mut(&mut self.root).insert(history) {
-            let children = vec![self.root.clone(), Arc::new(upper)];
-            self.root = Arc::new(IndexNode::Branch { bounds: Sorted::new(vec![bound]), children });
+    /// Adds a change that is later than all others. `make` is given the key's newest change.
+    pub(super) fn append(
+        &mut self,
+        key: &[u8],
+        make: impl FnOnce(Option<&Change>) -> Change,
+    ) -> Change {
+        let Some(history) = self.get_mut(key) else {
+            let change = make(None);
+            self.insert(History::new(change.clone()));
+            return change;
+        };
+        let change = make(Some(history.newest()));
+        let is_update = change.is_delete() == history.newest().is_delete();
+        history.push(change.clone());
+        if !is_update {
+            self.root.recount(&change);
+        }
+        change
+    }
+
+    fn insert(&mut self, history: History) {
+        if let Some((bound, upper)) = self.root.insert(history) {
+            let changed = upper.census.changed;
+            let (bounds, children) = (Sorted::new(vec![bound]), vec![self.root.clone(), upper]);
+            self.root = Subtree::new(IndexNode::Branch { bounds, children }, changed);
         }
     }
 
-    /// Removes the history of an existing key.
+    /// Removes the history of a deleted key.
     pub(super) fn remove(&mut self, key: &[u8]) {
-        self.len -= 1;
-        Arc::make_mut(&mut self.root).remove(key);
-        while let IndexNode::Branch { children, .. } = &*self.root
+        self.root.remove(key);
+        while let IndexNode::Branch { children, .. } = &*self.root.node
             && let [only] = &children[..]
         {
             self.root = only.clone();
         }
-        let is_empty = matches!(&*self.root, IndexNode::Leaf(leaf) if leaf.items.is_empty());
-        assert_eq!(self.len == 0, is_empty, "the index counts the keys in its leaves");
+        let is_empty = matches!(&*self.root.node, IndexNode::Leaf(leaf) if leaf.items.is_empty());
+        assert_eq!(self.len() == 0, is_empty, "the index counts the keys in its leaves");
     }
 
     /// The histories from the key `start` up to `end`, ascending.
@@ -124,13 +155,20 @@ impl Index {
     }
 }
 
+/// A node with the census of all keys below it.
+#[derive(Clone, Default)]
+struct Subtree {
+    census: Census,
+    node: Arc<IndexNode>,
+}
+
 #[derive(Clone)]
 enum IndexNode {
     Leaf(Sorted<History>),
     /// `bounds[i]` is the least key that `children[i + 1]` may hold.
     Branch {
         bounds: Sorted<IndexKey>,
-        children: Vec<Arc<IndexNode>>,
+        children: Vec<Subtree>,
     },
 }
 
@@ -151,37 +189,47 @@ fn child_for(bounds: &Sorted<IndexKey>, key: &[u8]) -> usize {
     bounds.search(key).map_or_else(|at| at, |at| at + 1)
 }
 
-impl IndexNode {
+impl Subtree {
+    fn new(node: IndexNode, changed: i64) -> Subtree {
+        Subtree { census: Census::of(&node, changed), node: Arc::new(node) }
+    }
+
     /// Returns the upper half and its lower bound if the node was split.
-    fn insert(&mut self, history: History) -> Option<(IndexKey, IndexNode)> {
-        match self {
+    fn insert(&mut self, history: History) -> Option<(IndexKey, Subtree)> {
+        self.census.add(history.newest());
+        let (bound, upper) = match Arc::make_mut(&mut self.node) {
             IndexNode::Leaf(leaf) => {
                 let upper = leaf.insert(history)?;
-                Some((IndexKey::new(upper.items[0].key()), IndexNode::Leaf(upper)))
+                (IndexKey::new(upper.items[0].key()), IndexNode::Leaf(upper))
             }
             IndexNode::Branch { bounds, children } => {
                 let at = child_for(bounds, history.key());
-                let (bound, child) = Arc::make_mut(&mut children[at]).insert(history)?;
+                let (bound, child) = children[at].insert(history)?;
                 assert_eq!(children.len(), bounds.items.len() + 1, "bounds separate children");
-                children.insert(at + 1, Arc::new(child));
+                children.insert(at + 1, child);
                 let mut upper = bounds.insert(bound)?;
                 let children = children.split_off(bounds.items.len() + 1);
                 assert_eq!(children.len(), upper.items.len(), "a split keeps a bound per child");
-                Some((upper.remove(0), IndexNode::Branch { bounds: upper, children }))
+                (upper.remove(0), IndexNode::Branch { bounds: upper, children })
             }
-        }
+        };
+        let upper = Subtree::new(upper, self.census.changed);
+        self.census.keys -= upper.census.keys;
+        self.census.live -= upper.census.live;
+        Some((bound, upper))
     }
 
-    /// Returns whether the node is empty now.
-    fn remove(&mut self, key: &[u8]) -> bool {
-        match self {
+    fn remove(&mut self, key: &[u8]) {
+        self.census.keys -= 1;
+        match Arc::make_mut(&mut self.node) {
             IndexNode::Leaf(leaf) => {
-                leaf.remove(leaf.find(key).expect("the key is there"));
-                leaf.items.is_empty()
+                let history = leaf.remove(leaf.find(key).expect("the key is there"));
+                assert!(history.newest().is_delete(), "a live key stays in the index");
             }
             IndexNode::Branch { bounds, children } => {
                 let at = child_for(bounds, key);
-                if Arc::make_mut(&mut children[at]).remove(key) {
+                children[at].remove(key);
+                if children[at].census.keys == 0 {
                     children.remove(at);
                     if !bounds.items.is_empty() {
                         bounds.remove(at.saturating_sub(1));
@@ -192,7 +240,6 @@ impl IndexNode {
                     bounds.items.len() + 1,
                     "bounds separate children"
                 );
-                children.is_empty()
             }
         }
     }
@@ -298,64 +345,4 @@ impl<T: Keyed> Sorted<T> {
 /// The four bytes of a key after the prefix, zero-padded, as a big-endian number.
 fn head(key: &[u8], prefix_len: usize) -> u32 {
     u32::from_be_bytes(std::array::from_fn(|at| key.get(prefix_len + at).copied().unwrap_or(0)))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
-
-    use super::*;
-    use crate::mvcc::{Change, Revision};
-    use crate::proto::mvccpb::KeyValue;
-
-    /// Keys that are prefixes of each other, end in zeros, and share long prefixes.
-    fn draw_key(rng: &mut ChaCha8Rng) -> Vec<u8> {
-        let parts: [&[u8]; 5] = [b"\0", b"a", b"b", b"\xff", b"/registry/pods/"];
-        (0..rng.next_u32() % 7).flat_map(|_| parts[rng.next_u32() as usize % 5]).copied().collect()
-    }
-
-    fn assert_same(index: &Index, model: &BTreeSet<Vec<u8>>, rng: &mut ChaCha8Rng) {
-        let (start, last) = (draw_key(rng), draw_key(rng));
-        index.prefetch([&start[..], &last[..]].into_iter());
-        assert_eq!(index.len(), model.len());
-        assert_eq!(index.get(&start).map(History::key), model.get(&start).map(|key| &key[..]));
-        for end in [Bound::Unbounded, Bound::Included(&last[..]), Bound::Excluded(&last[..])] {
-            let range = (Bound::Included(&start[..]), end);
-            let expected = model
-                .iter()
-                .map(|key| &key[..])
-                .filter(|key| RangeBounds::<[u8]>::contains(&range, *key));
-            assert!(index.range(&start, end).map(History::key).eq(expected), "{range:?}");
-        }
-    }
-
-    #[test]
-    fn the_index_matches_an_ordered_set_and_clones_are_unaffected_by_writes() {
-        let rng = &mut ChaCha8Rng::seed_from_u64(1);
-        let (mut index, mut model) = (Index::default(), BTreeSet::new());
-        for _ in 0..2 {
-            let mut keys = Vec::new();
-            while keys.len() < 600 {
-                let key = draw_key(rng);
-                assert_eq!(index.get_mut(&key).is_some(), model.contains(&key));
-                if model.insert(key.clone()) {
-                    let kv = KeyValue { key: key.clone().into(), ..KeyValue::default() };
-                    index.insert(History::new(Change::new(Revision::default(), false, kv, 0)));
-                    keys.push(key);
-                    assert_same(&index, &model, rng);
-                }
-            }
-            let (view, seen) = (index.clone(), model.clone());
-            for key in keys {
-                index.remove(&key);
-                model.remove(&key);
-                assert_same(&index, &model, rng);
-            }
-            assert!(matches!(*index.root, IndexNode::Leaf(_)));
-            assert!(view.range(&[], Bound::Unbounded).map(History::key).eq(seen));
-        }
-    }
 }

@@ -2,6 +2,7 @@
 //! naive model.
 
 mod compaction;
+mod costs;
 mod facts;
 mod hashes;
 mod history;

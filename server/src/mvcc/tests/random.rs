@@ -1,5 +1,6 @@
 //! Compares the store with the model on random requests. Three stores apply the same entries: one
-//! compacts in random slices, one all at once, and one is occasionally restored from its bucket.
+//! compacts in random slices, one all at once, and one is occasionally restored from its bucket and
+//! runs half of the requests on a fork.
 
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
@@ -9,7 +10,7 @@ use super::history::restored;
 use super::language::World;
 use super::model::{Entry, Model};
 use crate::api::ApiError;
-use crate::mvcc::View;
+use crate::mvcc::{Counting, View};
 use crate::proto::etcdserverpb as pb;
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use crate::proto::etcdserverpb::request_op::Request;
@@ -223,8 +224,23 @@ impl Run {
         if let Err(error) = expected {
             *self.errors.entry(error).or_default() += 1;
         }
-        for world in [&mut self.sliced, &mut self.reborn] {
-            assert_eq!(world.run(&request), expected, "{request:?}");
+        let store = &self.sliced.store;
+        let cost = match &request {
+            Request::RequestRange(range) => store.range_cost(range, Counting::Range),
+            Request::RequestPut(_) => 1,
+            Request::RequestDeleteRange(delete) => store.delete_cost(delete),
+            Request::RequestTxn(txn) => store.txn_cost(txn, u64::MAX),
+        };
+        store.take_units();
+        assert_eq!(self.sliced.run(&request), expected, "{request:?}");
+        assert!(self.sliced.store.take_units() <= cost, "{request:?}");
+        let reborn = &mut self.reborn;
+        let own = self.draw.one_in(2).then(|| reborn.store.fork());
+        let own = own.map(|fork| std::mem::replace(&mut reborn.store, fork));
+        assert_eq!(reborn.run(&request), expected, "{request:?}");
+        if let Some(own) = own {
+            let fork = std::mem::replace(&mut reborn.store, own);
+            reborn.store.join(fork);
         }
         match &request {
             Request::RequestTxn(txn) => {

@@ -18,7 +18,7 @@ use super::{Seen, raft_view, trace};
 /// as many entries as it has keys, or samples would take quadratic time and memory.
 const SAMPLED: u64 = 1_024;
 
-/// A step of background work has done too much.
+/// A step has done too much.
 #[derive(Debug, Error)]
 #[error("a step spent {0} units of its budget of {STEP_BUDGET}")]
 pub struct Overrun(u64);
@@ -30,8 +30,6 @@ pub struct Probe {
     pub index: MemberIndex,
     identity: Option<(MemberId, ClusterId)>,
     meter: Meter,
-    /// The current step does background work, which has a budget.
-    is_background: bool,
     /// The raft state last recorded.
     recorded: Option<RaftView>,
     /// The applied index before which its state is not sampled again.
@@ -51,7 +49,6 @@ impl Probe {
             index,
             identity: None,
             meter: Meter::default(),
-            is_background: false,
             recorded: None,
             next_sample: 0,
             catchup_entries: config.snapshot_catchup_entries,
@@ -90,7 +87,6 @@ impl Probe {
         let now = world.kernel.now();
         trace::input(&mut world.kernel.trace, now, self.index, input);
         world.steps += 1;
-        self.is_background = input.is_background();
         self.meter.input(input, self.recorded);
         match input {
             Input::LogDurable(durable) => {
@@ -137,7 +133,7 @@ impl Probe {
     ///
     /// # Errors
     ///
-    /// If the step did background work beyond its budget.
+    /// If the step exceeded its budget.
     pub fn stepped(
         &mut self,
         world: &mut Shared,
@@ -145,7 +141,7 @@ impl Probe {
         spent: u64,
         files: FileStats,
     ) -> Result<(), Overrun> {
-        if self.is_background && spent > STEP_BUDGET {
+        if spent > STEP_BUDGET {
             return Err(Overrun(spent));
         }
         self.identify(world, node.member);

@@ -740,6 +740,11 @@ impl Consensus {
         self.node.has_ready() || self.unguarded.read(|it| !it.is_empty())
     }
 
+    /// Makes an entry that was taken and not applied the next one again.
+    pub(in crate::member) fn apply_later(&mut self, entry: Entry) {
+        self.to_apply.push_front(entry);
+    }
+
     pub(in crate::member) fn has_to_apply(&self) -> bool {
         !self.to_apply.is_empty()
     }

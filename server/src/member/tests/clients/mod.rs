@@ -2,6 +2,7 @@
 
 mod concurrency;
 mod gathered;
+mod large;
 mod nested;
 mod ranges;
 mod read_index;

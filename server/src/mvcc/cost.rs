@@ -1,0 +1,103 @@
+//! Upper bounds on what a request would cost, known before it runs. A member uses them to keep
+//! large requests out of its step.
+//!
+//! The unit is a key visited, or a kibibyte that is hashed, copied or compared.
+
+use super::index::FANOUT;
+use super::keys::KeyRange;
+use super::range::{self, Counting};
+use super::store::Store;
+use crate::proto::etcdserverpb as pb;
+use crate::proto::etcdserverpb::compare::CompareTarget;
+use crate::proto::etcdserverpb::range_request::SortTarget;
+use crate::proto::etcdserverpb::request_op::Request;
+
+/// More than etcd's default limit on a request. A larger value cannot be divided either, and counts
+/// no more.
+const VALUE_UNITS_MAX: u64 = 2_500;
+
+/// The units for the bytes of one value or entry.
+pub fn units_of(bytes: usize) -> u64 {
+    (bytes as u64 / 1_024).min(VALUE_UNITS_MAX)
+}
+
+/// The cost of a transaction's parts so far.
+#[derive(Default)]
+struct Sum {
+    units: u64,
+    /// Later ranges may find the keys that were put.
+    puts: u64,
+}
+
+impl Store {
+    /// The most units that a range would spend.
+    pub fn range_cost(&self, request: &pb::RangeRequest, counting: Counting) -> u64 {
+        let state = &self.state;
+        let Ok(revision) = state.readable(request.revision) else { return 1 };
+        let count = state.count(KeyRange::new(&request.key, &request.range_end), state.revision);
+        // Each later change may hide a key from the walk, and outdate the census of a split leaf.
+        let later = (state.log.len() - state.log_position(revision + 1)) as u64;
+        let hidden = count.keys - count.live + later;
+        let walked = count.keys.min((range::fetched(request) as u64).saturating_add(hidden));
+        let counted = match counting {
+            Counting::Range => count.keys.min(2 * FANOUT as u64 * (1 + later)),
+            Counting::Chunk => 0,
+        };
+        1 + walked * self.key_units(request.sort_target() == SortTarget::Value) + counted
+    }
+
+    /// The most units that a deletion would spend.
+    pub fn delete_cost(&self, request: &pb::DeleteRangeRequest) -> u64 {
+        self.visited(&request.key, &request.range_end, 0)
+    }
+
+    /// The most units that a transaction would spend, or any number above `enough` if that is more.
+    pub fn txn_cost(&self, request: &pb::TxnRequest, enough: u64) -> u64 {
+        let mut sum = Sum::default();
+        self.add_cost(request, enough, &mut sum);
+        sum.units
+    }
+
+    /// Adds both branches, since the comparisons may be the costly part.
+    fn add_cost(&self, request: &pb::TxnRequest, enough: u64, sum: &mut Sum) {
+        for compare in &request.compare {
+            let reads_values = compare.target() == CompareTarget::Value;
+            sum.units += self.visited(&compare.key, &compare.range_end, 0)
+                * self.key_units(reads_values && !compare.range_end.is_empty());
+        }
+        for op in request.success.iter().chain(&request.failure) {
+            if sum.units > enough {
+                return;
+            }
+            match &op.request {
+                Some(Request::RequestRange(range)) => {
+                    // A range may be walked and counted.
+                    let units = 1 + self.key_units(range.sort_target() == SortTarget::Value);
+                    sum.units += self.visited(&range.key, &range.range_end, sum.puts) * units;
+                }
+                Some(Request::RequestPut(put)) => {
+                    sum.units += self.key_units(put.ignore_value);
+                    sum.puts += 1;
+                }
+                Some(Request::RequestDeleteRange(delete)) => {
+                    sum.units += self.visited(&delete.key, &delete.range_end, sum.puts);
+                }
+                Some(Request::RequestTxn(nested)) => self.add_cost(nested, enough, sum),
+                None => {}
+            }
+        }
+    }
+
+    /// How many keys a walk of a range visits at most, after so many more puts.
+    fn visited(&self, key: &[u8], range_end: &[u8], puts: u64) -> u64 {
+        match KeyRange::new(key, range_end) {
+            KeyRange::One(_) | KeyRange::Empty => 1,
+            range => 1 + puts + self.state.count(range, self.state.revision).keys,
+        }
+    }
+
+    /// The most that one key costs.
+    fn key_units(&self, reads_value: bool) -> u64 {
+        1 + if reads_value { units_of(self.value_bytes_max) } else { 0 }
+    }
+}

@@ -1,0 +1,41 @@
+//! Applying one request elsewhere, while the store goes on serving reads. A fork shares the store's
+//! persistent maps and starts its lists empty, so both forking and joining copy next to nothing.
+
+use std::collections::VecDeque;
+
+use super::store::Store;
+
+impl Store {
+    /// A store with the same keys and history, for one request. Until it is joined or dropped, this
+    /// one must neither be written nor compacted.
+    pub fn fork(&self) -> Store {
+        let mut fork = Store::new();
+        fork.state = self.state.clone();
+        fork.finished_compact_revision = self.finished_compact_revision;
+        fork.live_digest = self.live_digest;
+        fork.trail = VecDeque::from([self.trail_end()]);
+        if self.written.is_recording() {
+            fork.note_written();
+        }
+        fork
+    }
+
+    /// Takes over what a fork has changed, as if the request had been applied here. The fork's
+    /// `take_written` must have been called.
+    pub fn join(&mut self, mut fork: Store) {
+        let (own, forked) = (&self.state, &fork.state);
+        assert_eq!(own.log.len() + fork.last.len(), forked.log.len(), "only the fork was written");
+        assert_eq!(own.base.len(), forked.base.len(), "no compaction went on beside a fork");
+        assert_eq!(own.compact_revision, forked.compact_revision, "a fork is not compacted");
+        assert!(fork.take_written().is_empty(), "a fork's changes are taken before it is joined");
+        self.trail.extend(fork.trail.into_iter().skip(1));
+        self.live_digest = fork.live_digest;
+        self.value_bytes_max = self.value_bytes_max.max(fork.value_bytes_max);
+        self.footprint.grow(fork.footprint.in_use());
+        self.counts.add(&fork.counts);
+        self.state = fork.state;
+        if !fork.last.is_empty() {
+            self.last = fork.last;
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Counting the keys of a range. Every page of a list reports how many keys are left, so a count
+//! that walked the range would make the list quadratic.
+//!
+//! A subtree's count of live keys also holds at every revision since a key in it was last created
+//! or deleted. A count at an older revision, as for the later pages of a list, descends only into
+//! the subtrees where that has happened since. Updates change no census.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::history::History;
+use super::{Index, IndexNode, Sorted, Subtree, child_for};
+use crate::mvcc::change::Change;
+
+/// The keys of a subtree.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Census {
+    /// How many have a history.
+    pub keys: u64,
+    /// How many exist now.
+    pub live: u64,
+    /// None was created or deleted after this revision.
+    pub changed: i64,
+}
+
+impl Census {
+    pub(super) fn of(node: &IndexNode, changed: i64) -> Census {
+        let (keys, live) = match node {
+            IndexNode::Leaf(leaf) => {
+                let live = leaf.items.iter().filter(|history| !history.newest().is_delete());
+                (leaf.items.len() as u64, live.count() as u64)
+            }
+            IndexNode::Branch { children, .. } => {
+                let all = children.iter().map(|child| child.census);
+                all.fold((0, 0), |(keys, live), it| (keys + it.keys, live + it.live))
+            }
+        };
+        Census { keys, live, changed }
+    }
+
+    /// Counts the first change of a key.
+    pub(super) fn add(&mut self, first: &Change) {
+        self.keys += 1;
+        self.live += u64::from(!first.is_delete());
+        self.changed = self.changed.max(first.revision().main);
+    }
+}
+
+/// The keys of a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::mvcc) struct Count {
+    /// How many have a history.
+    pub keys: u64,
+    /// How many exist at the revision that was asked for.
+    pub live: u64,
+    /// How many had to be looked at.
+    pub visited: u64,
+}
+
+impl Index {
+    /// Counts the keys from `start` up to `end`, at a revision that is not compacted.
+    pub(in crate::mvcc) fn count(&self, start: &[u8], end: Bound<&[u8]>, revision: i64) -> Count {
+        let mut count = Count::default();
+        self.root.count(Some(start), end, revision, &mut count);
+        count
+    }
+}
+
+impl Subtree {
+    /// Counts a change that deletes a key of this subtree, or creates it again.
+    pub(super) fn recount(&mut self, change: &Change) {
+        match change.is_delete() {
+            true => self.census.live -= 1,
+            false => self.census.live += 1,
+        }
+        self.census.changed = self.census.changed.max(change.revision().main);
+        if let IndexNode::Branch { bounds, children } = Arc::make_mut(&mut self.node) {
+            children[child_for(bounds, change.key())].recount(change);
+        }
+    }
+
+    /// A bound that lies outside this subtree is left out.
+    fn count(&self, start: Option<&[u8]>, end: Bound<&[u8]>, revision: i64, count: &mut Count) {
+        let is_unchanged = self.census.changed <= revision;
+        match &*self.node {
+            _ if start.is_none() && end == Bound::Unbounded && is_unchanged => {
+                count.keys += self.census.keys;
+                count.live += self.census.live;
+            }
+            IndexNode::Leaf(leaf) => {
+                let is_live = |history: &&History| match is_unchanged {
+                    true => !history.newest().is_delete(),
+                    false => history.at(revision).is_some_and(|change| !change.is_delete()),
+                };
+                let histories = within(leaf, start, end);
+                count.keys += histories.len() as u64;
+                count.visited += histories.len() as u64;
+                count.live += histories.iter().filter(is_live).count() as u64;
+            }
+            IndexNode::Branch { bounds, children } => {
+                let first = start.map_or(0, |start| child_for(bounds, start));
+                let last = match end {
+                    Bound::Included(end) | Bound::Excluded(end) => child_for(bounds, end),
+                    Bound::Unbounded => children.len() - 1,
+                };
+                for (at, child) in children.iter().enumerate().take(last + 1).skip(first) {
+                    let end = if at == last { end } else { Bound::Unbounded };
+                    child.count(start.filter(|_| at == first), end, revision, count);
+                }
+            }
+        }
+    }
+}
+
+fn within<'a>(leaf: &'a Sorted<History>, start: Option<&[u8]>, end: Bound<&[u8]>) -> &'a [History] {
+    let below = |key| leaf.search(key).unwrap_or_else(|at| at);
+    let to = match end {
+        Bound::Included(end) => leaf.search(end).map_or_else(|at| at, |at| at + 1),
+        Bound::Excluded(end) => below(end),
+        Bound::Unbounded => leaf.items.len(),
+    };
+    leaf.items.get(start.map_or(0, below)..to).unwrap_or_default()
+}

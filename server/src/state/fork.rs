@@ -1,0 +1,138 @@
+//! Commands that touch too many keys for one step, such as the deletion of a large prefix. Such a
+//! command runs on a fork of the store, on any thread. The state stays as it was, and serves reads,
+//! until it joins the result. The effect is that of `State::apply`, so members may differ in which
+//! way they take.
+
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use pb::request_op::Request as Op;
+
+use super::{Applied, Applier, Command, State, change_keys};
+use crate::api::{ApiError, Response};
+use crate::lease::{LeaseId, Lessor};
+use crate::mvcc::Store;
+use crate::proto::etcdserverpb as pb;
+use crate::storage::database::BucketChange;
+
+/// A command that has passed its checks, with all that it needs of the state.
+#[derive(Debug)]
+pub struct Fork {
+    store: Store,
+    task: Task,
+}
+
+#[derive(Debug)]
+enum Task {
+    /// A deletion or a transaction. The lessor has only the leases that it names.
+    Change { command: Command, lessor: Lessor, is_answered: bool },
+    /// The deletion of a lease's keys.
+    Revoke(Vec<Bytes>),
+}
+
+/// What a fork has done.
+#[derive(Debug)]
+pub struct Forked {
+    store: Store,
+    answer: Result<Option<Response>, ApiError>,
+    rows: Vec<BucketChange>,
+    /// Keys whose lease has changed, with the old and the new one.
+    moved: Vec<(Bytes, LeaseId, LeaseId)>,
+}
+
+impl State {
+    /// A fork for a command that will be carried out and may cost more than `units_max`, in the
+    /// units of `mvcc`. Nothing may be applied or compacted until it is joined or dropped.
+    pub fn fork(&self, command: &Command, by: &Applier<'_>, units_max: u64) -> Option<Fork> {
+        let cost = match command {
+            Command::DeleteRange(delete) => self.store.delete_cost(delete),
+            Command::Txn(txn) => self.store.txn_cost(txn, units_max),
+            Command::DeepTxn(txn) => self.store.txn_cost(&txn.all_paths(), units_max),
+            Command::LeaseRevoke(revoke) => self.lessor.key_count(revoke.id) as u64,
+            _ => 0,
+        };
+        if cost <= units_max || self.admits(command, by).is_err() {
+            return None;
+        }
+        let change = |leases: Vec<LeaseId>| Task::Change {
+            command: command.clone(),
+            lessor: self.lessor.excerpt(leases),
+            is_answered: by.is_answered,
+        };
+        let task = match command {
+            Command::LeaseRevoke(revoke) => Task::Revoke(self.lessor.keys(revoke.id)),
+            Command::Txn(txn) => change(leases_of(txn)),
+            Command::DeepTxn(txn) => change(leases_of(&txn.all_paths())),
+            _ => change(Vec::new()),
+        };
+        Some(Fork { store: self.store.fork(), task })
+    }
+
+    /// Applies a command by taking over the result of its fork.
+    pub fn join(&mut self, command: &Command, forked: Forked) -> Applied {
+        let Forked { store, mut answer, mut rows, moved } = forked;
+        self.store.join(store);
+        self.rows.iter_mut().for_each(|own| own.append(&mut rows));
+        for (key, before, after) in moved {
+            self.lessor.detach(before, &key);
+            if after != 0 {
+                self.lessor.attach(after, &key);
+            }
+        }
+        if let Command::LeaseRevoke(revoke) = command {
+            self.lessor.revoke(revoke.id).expect("a lease with keys exists");
+            answer = Ok(Some(Response::LeaseRevoke(self.revoked(revoke.id))));
+        }
+        Applied { answer, ..Applied::nothing() }
+    }
+}
+
+impl Fork {
+    /// Runs the command.
+    pub fn run(self) -> Forked {
+        let Fork { mut store, task } = self;
+        let (answer, moved) = match task {
+            Task::Change { command, mut lessor, is_answered } => {
+                (change_keys(&mut store, &mut lessor, &command, is_answered), moved(&store))
+            }
+            Task::Revoke(keys) => {
+                store.delete_leased(&keys);
+                (Ok(None), Vec::new())
+            }
+        };
+        Forked { rows: store.take_changes(), store, answer, moved }
+    }
+}
+
+/// The keys whose lease a fork has changed.
+fn moved(fork: &Store) -> Vec<(Bytes, LeaseId, LeaseId)> {
+    let revisions = [fork.revision() - 1, fork.revision()];
+    let moved = fork.last_changes().iter().filter_map(|change| {
+        let [before, after] = revisions.map(|revision| fork.lease_at(change.key(), revision));
+        (before != after).then(|| (change.owned_key(), before, after))
+    });
+    moved.collect()
+}
+
+/// The leases that a transaction may attach keys to.
+fn leases_of(txn: &pb::TxnRequest) -> Vec<LeaseId> {
+    let of_op = |op: &pb::RequestOp| match &op.request {
+        Some(Op::RequestPut(put)) => vec![put.lease],
+        Some(Op::RequestTxn(nested)) => leases_of(nested),
+        _ => Vec::new(),
+    };
+    txn.success.iter().chain(&txn.failure).flat_map(of_op).collect()
+}
+
+/// For the trace of a simulation, which has the command already.
+impl Hash for Fork {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.store.revision().hash(hasher);
+    }
+}
+
+impl Hash for Forked {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        (self.store.digest(), &self.answer).hash(hasher);
+    }
+}
